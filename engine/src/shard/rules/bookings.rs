@@ -59,6 +59,7 @@ impl ShardSet<'_> {
             Some(_) if is_returned => amounts_between(Some(order), None),
             Some(_) => amounts_between(Some(order), Some(&changed(order, records))),
         };
+
         // If any revenue is marked as counted, the cluster already uses `EXACT_MONEY`, even if this
         // node has not switched yet. In that case, add the booking anyway. The command is then
         // refused and retried until the node has switched, so no payment is missed.
@@ -70,6 +71,7 @@ impl ShardSet<'_> {
         if context.protocol_version < protocol::EXACT_MONEY && !amounts.iter().any(is_counted) {
             return;
         }
+
         // A first payment has no refund to offset.
         // A revenue that is not counted yet may lack the payment that would move away from it.
         if paid_at.is_some()
@@ -78,6 +80,9 @@ impl ShardSet<'_> {
         {
             offset_refunds(&mut amounts);
         }
+
+        // Each shard gets one booking, after its last record that may have one. Going backwards
+        // keeps the positions of the remaining records valid.
         let mut booked: SmallVec<[ShardIndex; 2]> = SmallVec::new();
         for position in (0..records.len()).rev() {
             let (shard_index, record) = &records[position];
@@ -86,10 +91,12 @@ impl ShardSet<'_> {
                 continue;
             }
             booked.push(shard_index);
+
             let is_here =
                 |amount: &&Amount| self.shard_index_of(&amount.promotion_id) == shard_index;
             let own = list_of(amounts.iter().filter(is_here).cloned());
             let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
+
             let shard = self.shard(shard_index);
             if let Some(booking) =
                 booking(&shard.orders, &order.order_id, own, confirmed_at, context.now)
@@ -118,6 +125,7 @@ fn changed(order: &Order, records: &Records) -> Order {
     if let Some(first) = replaced.next() {
         return Order::join(first, replaced);
     }
+
     let mut lines = OrderLines::from(order.lines());
     for (_, record) in records {
         if let FlowRecord::OrderChanged(changed) = record {
@@ -126,6 +134,7 @@ fn changed(order: &Order, records: &Records) -> Order {
             }
         }
     }
+
     let mut order = order.clone();
     order.set_lines(lines);
     order
@@ -148,6 +157,7 @@ fn booking(
         }
         refund
     });
+
     (refund.is_some() || !amounts.is_empty()).then(|| Booking {
         order_id: order_id.clone(),
         amounts,

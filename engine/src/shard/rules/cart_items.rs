@@ -47,6 +47,7 @@ impl ShardSet<'_> {
         let order = self.whole_order(first);
         let item = &grab.items[0];
         let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
+
         match (line_of(&order.items, &item.promotion_id), order.state) {
             (Some(line), _) if is_retry(&order, line, grab) => self.replay(&order, line),
             (None, OrderState::Held) if owner == Some(&grab.pin) => {
@@ -63,6 +64,7 @@ impl ShardSet<'_> {
         if !order.state.live() || line.quantity == 0 {
             return reject(Code::OrderReturned, None);
         }
+
         let granted = Granted {
             order_id: order.order_id.clone(),
             replayed: true,
@@ -89,10 +91,12 @@ impl ShardSet<'_> {
         let item = &grab.items[0];
         let shard = self.shard_of(&item.promotion_id);
         let number = check_open(&shard.promotions, item, grab, context)?;
+
         let mut purchase = purchase_of(grab, item, context.now);
         // All items of an order count towards the address of its first grab.
         purchase.ip = self.order_at(first).ip();
         LimitRules::of(shard).check_limits(number, &purchase, &mut Vec::new())?;
+
         let exchange = Exchange { take: grab.items.clone(), keys: Vec::new() };
         let change =
             OrderChange { exchange: Since(Some(exchange)), ..OrderChange::of(&grab.order_id) };
@@ -114,10 +118,12 @@ impl ShardSet<'_> {
         let [id] = cancel.promotion_ids else {
             return Err(self.mismatch(first));
         };
+
         let is_other = |item: &OrderLine| item.promotion_id != *id && item.quantity > 0;
         if !order.items.iter().any(is_other) || order.state.is_waiting() {
             return self.decide_cancel(first, cancel, context);
         }
+
         let change = OrderChange {
             items: smallvec![empty_item(id)],
             reason: cancel.reason,
@@ -142,11 +148,13 @@ impl ShardSet<'_> {
         let Some(promotion) = self.shard_of(id).promotion(id) else {
             return Ok(self.answer(first));
         };
+
         let view = self.order_at(first);
         let mut items = view.requested_items();
         items.push(empty_item(id));
         let mut pools = view.pool_links().to_vec();
         pools.extend(links_of(promotion));
+
         let target =
             TargetLines { lines: &with_pools(&items, &pools), pools, withdrawn: &[], grown: &[] };
         let records = self.exchange_records(first, change, &target, context)?;

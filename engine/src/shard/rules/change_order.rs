@@ -52,6 +52,8 @@ impl ShardSet<'_> {
         if !state.holds_units() {
             return self.decide_change_waiting(first, change, context);
         }
+
+        // Work out the items that the order keeps, gives back and gains.
         let mut kept = view.requested_items();
         let mut pools = view.pool_links().to_vec();
         let mut back = reduce_items(&mut kept, &change.items)?;
@@ -60,6 +62,7 @@ impl ShardSet<'_> {
         if grows {
             check_room(context)?;
         }
+
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {
             return reject(Code::OrderConfirmed, None);
@@ -68,6 +71,8 @@ impl ShardSet<'_> {
         if is_swap && (grows != releases || grows && !is_paid) {
             return reject(Code::UnevenSwap, None);
         }
+
+        // From here on, the lines include those of the pools.
         let (kept, mut back) = (with_pools(&kept, &pools), with_pools(&back, &pools));
         back.retain(|line| line.quantity > 0);
         let is_emptied = !back.is_empty() && kept.iter().all(|item| item.quantity == 0);
@@ -78,6 +83,7 @@ impl ShardSet<'_> {
         if is_emptied && change.restock {
             return Ok(self.with_bookings(first, returned(), context));
         }
+
         let mut changed = OrderChanged {
             order_id: change.order_id.clone(),
             lines: Items::new(),
@@ -102,6 +108,9 @@ impl ShardSet<'_> {
                 return Ok(self.answer(first));
             }
         }
+
+        // A change that adds units, or that releases units after an earlier exchange, replaces the
+        // sub-orders.
         let withdrawn = if change.restock { &[] } else { &back[..] };
         let extras = view.rare_extras();
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
@@ -117,6 +126,7 @@ impl ShardSet<'_> {
             }
             records
         };
+
         let withdraw = |item: &Item| self.withdrawal_record(item, context.now);
         records.extend(withdrawn.iter().map(withdraw));
         Ok(self.with_bookings(first, records, context))
@@ -150,6 +160,7 @@ impl ShardSet<'_> {
                 }
             }
         }
+
         // As in a grab, `ITEMS_MAX` limits the number of items plus the number of their pools.
         let is_pool = |item: &Item| pools.iter().any(|link| link.pool == item.promotion_id);
         let items = kept.iter().filter(|item| item.quantity > 0 && !is_pool(item));
@@ -166,12 +177,14 @@ impl ShardSet<'_> {
     fn change_sub_orders(&self, first: SubOrderRef, whole: &OrderChanged) -> Records {
         let sub_orders = self.sub_orders_of(first);
         let is_cart = self.order_at(first).cart().is_some();
+
         let back = |item: Item| {
             let mut back = whole.order_lines.iter();
             let back = back.find(|back| back.promotion_id == item.promotion_id);
             let quantity = back.map_or(0, |back| back.quantity);
             Item { quantity, ..item }
         };
+
         let record = |sub_order: &SubOrderRef| {
             let view = self.order_at(*sub_order);
             let (order, lines) = (view.stored(), view.local_items());
@@ -231,6 +244,7 @@ pub(super) fn reduce_items(items: &mut Items, remaining: &[Item]) -> Result<Item
         let Some(item) = item.filter(|_| *quantity <= ordered) else {
             return reject(Code::MoreThanOrdered { ordered }, Some(promotion_id));
         };
+
         item.quantity = *quantity;
         if *quantity < ordered {
             back.push(Item { promotion_id: promotion_id.clone(), quantity: ordered - quantity });
@@ -258,10 +272,12 @@ fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
         let mut named = targets.clone();
         named.any(|named| named.promotion_id == item.promotion_id)
     };
+
     // A change that removes all units ignores any new pin, deadline or list position.
     let mut had_units = items.iter().filter(|item| item.quantity > 0);
     let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
     let wants_more = change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
+
     // A returned order still lists the units that were restocked, and lists 0 for the others.
     // The items of a tombstone are unknown.
     let is_tombstone = order.stored().tombstone();
@@ -273,5 +289,6 @@ fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
             && (is_tombstone || item.is_some())
             && (change.restock || is_not_sold_again())
     };
+
     targets.clone().all(is_returned) && (keeps_nothing || !wants_more)
 }

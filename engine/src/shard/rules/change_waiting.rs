@@ -31,6 +31,7 @@ impl ShardSet<'_> {
         if !is_for_list || needs_units {
             return reject(Code::OrderWaiting, None);
         }
+
         let mut items = self.order_at(first).requested_items();
         let shrinks = !reduce_items(&mut items, &change.items)?.is_empty();
         let quantity = items[0].quantity;
@@ -38,12 +39,14 @@ impl ShardSet<'_> {
             let (sub_orders, left) = (self.sub_orders_of(first), Closing::Returned(change.reason));
             return Ok(Decision::Records(self.close_sub_orders(&sub_orders, left, now)));
         }
+
         let mut order = self.whole_order(first);
         if to_front && let Some(ticket) = self.front_ticket(first, now)? {
             order.state = OrderState::Waiting { ticket };
         } else if !shrinks {
             return Ok(self.answer(first));
         }
+
         let shrunk = |line: &OrderLine| OrderLine { quantity, ..line.clone() };
         order.set_lines(order.lines().iter().map(shrunk).collect());
         self.replacement_records(first, &order, now).map(Decision::Records)
@@ -57,6 +60,7 @@ impl ShardSet<'_> {
         if own.terms.pending_draw().is_some() {
             return reject(Code::DrawPending, Some(&own.id));
         }
+
         let first = WaitingRules::of(self).first_competing_order(own);
         let other =
             first.filter(|(index, key)| (*index, key.slot) != (moved.shard_index, moved.slot));

@@ -24,6 +24,7 @@ pub(crate) fn check_room(context: &DecisionContext) -> Result<(), Rejection> {
     } else {
         return Ok(());
     };
+
     // The rejection may be forwarded to an older node, which cannot decode a newer code.
     let is_known = context.protocol_version >= since;
     reject(if is_known { code } else { Code::ShardFull }, None)

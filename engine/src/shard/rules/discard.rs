@@ -26,6 +26,7 @@ pub(super) fn decide(
     if shard.promotions.has_had_order(number) || PoolRules::of(shards).is_pool(promotion_id) {
         return reject(Code::PromotionInUse, Some(promotion_id));
     }
+
     let promotion = &shard.promotions[number];
     let delete = FlowRecord::PromotionClosed {
         promotion_id: promotion_id.clone(),
@@ -41,6 +42,7 @@ pub(super) fn decide(
         }),
         at: now,
     };
+
     let records = smallvec![(shard_index, delete), (shard_index, purge)];
     Ok(Decision::Records(records))
 }

@@ -67,6 +67,7 @@ impl ShardSet<'_> {
         while let Some(chunk) = count.changed.pop_first() {
             self.count_chunk(shard_index, chunk, count);
         }
+
         while count.chunks * CHUNK_SLOTS < shard.orders.end() {
             if *budget == 0 {
                 return false;
@@ -90,6 +91,8 @@ impl ShardSet<'_> {
                 self.count_line(SubOrderRef { shard_index, slot }, line, is_pool, subtotal);
             }
         }
+
+        // Add the chunk's new subtotals to the totals, and subtract its old ones.
         for (number, subtotal) in &new {
             count.totals.entry(*number).or_default().add(subtotal, true);
         }
@@ -111,6 +114,7 @@ impl ShardSet<'_> {
         if order.listing().is_some_and(|listing| !listing.served) {
             return;
         }
+
         let mut bought = 0;
         self.for_each_lot(sub_order, line, is_pool, |price, quantity| {
             bought += u64::from(quantity);
@@ -121,6 +125,7 @@ impl ShardSet<'_> {
                 count.revenue.add(payment, true);
             }
         });
+
         match state {
             OrderState::Confirmed { .. } => count.confirmed += units,
             OrderState::Returned { reason: ReturnReason::Expired, .. } => {
@@ -148,6 +153,7 @@ impl ShardSet<'_> {
         if !(has_additions || is_pool && price.is_some()) {
             return visit(price, line.quantity);
         }
+
         let id = &shard.promotions[line.promotion].id;
         let order = self.whole_order(self.first_sub_order(sub_order).unwrap_or(sub_order));
         for lot in order.lots().filter(|lot| lot.promotion_id == id) {
@@ -186,6 +192,7 @@ impl RevenueCount {
                 at: now,
             }))
         };
+
         let numbers = shard.promotions.uncounted().take(promotions_max);
         numbers.map(record).collect()
     }
@@ -197,6 +204,7 @@ impl OrderCount {
         for total in other.revenue.totals() {
             self.revenue.add(*total, forward);
         }
+
         for (sum, part) in [
             (&mut self.confirmed, other.confirmed),
             (&mut self.returned_unpaid, other.returned_unpaid),
@@ -214,6 +222,7 @@ impl OrderCount {
             let paid = total.refunded;
             self.revenue.add(Total { paid, ..*total }, true);
         }
+
         let counters = &promotion.counters;
         let is_explained = self.confirmed == counters.confirmed
             && (all_refunds.is_some() || self.returned_unpaid == counters.returned);

@@ -42,6 +42,7 @@ impl<'a> ShardSet<'a> {
             let open = |shard: &'a Shard| shard.buyers.possibly_open_of(pin, &shard.orders);
             self.check_closed(pin, self.sub_orders_at(open))?;
         }
+
         let Some(&first) = orders.first() else {
             return Ok(if may_complete {
                 self.complete_erasure(pin, context)
@@ -49,11 +50,13 @@ impl<'a> ShardSet<'a> {
                 Decision::Answer(Answer::Erased(ErasureStep::Orders(0)))
             });
         };
+
         // Erasing stores placeholder strings before it frees the old strings, so it needs space.
         let has_capacity = |index: &ShardIndex| self.shard(*index).buyers.has_capacity();
         if !step.keys().all(has_capacity) {
             return reject(Code::ShardFull, None);
         }
+
         let first_order = self.order_at(first).id();
         let order_count = u32::try_from(orders.len()).expect("a step is bounded");
         let records = step.into_iter().map(|(shard_index, orders)| {
@@ -81,13 +84,16 @@ impl<'a> ShardSet<'a> {
             let current = shard.buyers.all_orders_of(pin, &shard.orders);
             current.chain(shard.orders.with_traces_of(pin))
         };
+
         for found in self.sub_orders_at(referring) {
             if seen.contains(&(found.shard_index, found.slot)) {
                 continue;
             }
+
             let first = self.first_sub_order(found).unwrap_or(found);
             let was_granted_to_pin = self.order_at(first).granted_pin() == *pin;
             orders.push(first);
+
             let mut is_full = false;
             for SubOrderRef { shard_index, slot } in self.sub_orders_of(first) {
                 if seen.insert((shard_index, slot)) {
@@ -105,6 +111,7 @@ impl<'a> ShardSet<'a> {
                 break;
             }
         }
+
         (orders, step)
     }
 
@@ -126,6 +133,7 @@ impl<'a> ShardSet<'a> {
                 }
             }
         }
+
         if open.is_empty() {
             return Ok(());
         }
@@ -141,6 +149,7 @@ impl<'a> ShardSet<'a> {
         if let Some(through) = before.filter(|before| *before >= context.log_index) {
             return Decision::Answer(Answer::Erased(ErasureStep::Complete { through }));
         }
+
         let erased = PinErased { hash, through: context.log_index, before, at: context.now };
         let record = FlowRecord::PinErased(Box::new(erased));
         Decision::Records(smallvec![(ERASED_PINS_SHARD, record)])

@@ -58,6 +58,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let before = self.stored_sub_orders(first);
+
         // After a forced recovery of legacy data, a sub-order may be missing or in another state.
         let state = before[0].1.state.as_str();
         let holding = before.iter().filter(|(_, order)| order.state.as_str() == state);
@@ -67,6 +68,7 @@ impl ShardSet<'_> {
             return Err(self.mismatch(first));
         }
         let order = self.exchange(original, change, target, context)?;
+
         for line in order.lines() {
             if line_of(original.lines(), &line.promotion_id).is_none() {
                 check_capacity(self.shard_of(&line.promotion_id))?;
@@ -93,6 +95,7 @@ impl ShardSet<'_> {
         let before = self.stored_sub_orders(first);
         let after = order.split(|id| self.shard_index_of(id), before[0].1.cart.as_deref());
         let sub_orders = after.len() as u8;
+
         let record = |(shard_index, after): (ShardIndex, SubOrder)| {
             let before = before.iter().find(|(known, _)| *known == shard_index);
             // Only legacy orders can share an id.
@@ -100,6 +103,7 @@ impl ShardSet<'_> {
             {
                 return reject(Code::AmbiguousOrder, None);
             }
+
             let replaced = OrderReplaced {
                 before: before.map(|(_, order)| order.clone()),
                 after,
@@ -127,20 +131,24 @@ impl ShardSet<'_> {
             let pooled = units_from(&target.pools, id, |member| units_in(target.lines, member));
             units_in(target.lines, id).saturating_sub(pooled)
         };
+
         extras.pools.clone_from(&target.pools);
         if let Some(listing) = &mut extras.listing {
             listing.is_offer &= target.grown.is_empty();
         }
+
         let is_swap = change.options().keep_price;
         let mut paid =
             if is_swap { original.released_prices(own_units) } else { PricedUnits::default() };
         for item in target.grown {
             self.apply_terms(&mut order, change, &item.promotion_id, now)?;
         }
+
         for (position, wanted) in target.lines.iter().enumerate() {
             let id = &wanted.promotion_id;
             let shard = self.shard_of(id);
             let number = known_promotion(&shard.promotions, id)?;
+
             let had = lines.get(position).map_or(0, |line| line.quantity);
             let added = wanted.quantity.saturating_sub(had);
             if added > 0 {
@@ -151,6 +159,7 @@ impl ShardSet<'_> {
             if needed > had {
                 self.check_stock(shard, number, needed - had, now)?;
             }
+
             let before = LineUnits {
                 all: had,
                 own: line_of(&original.items, id).map_or(0, |item| item.quantity),
@@ -160,6 +169,7 @@ impl ShardSet<'_> {
                 paid.take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
             let price = prices.first_price().or(shard.promotions.price_now(id));
             extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
+
             let promotion = &shard.promotions[number];
             if position == lines.len() {
                 lines.push(OrderLine {
@@ -174,6 +184,7 @@ impl ShardSet<'_> {
             if before.all == 0 && after.all > 0 || before.own == 0 && after.own > 0 {
                 lines[position].price = price;
             }
+
             if let (OrderState::Held, OrderState::Returned { reason, .. }) =
                 (original.state, order.state)
                 && promotion.is_abandoned_by(reason, 0)
@@ -181,13 +192,16 @@ impl ShardSet<'_> {
                 extras.abandoned.push(id.clone());
             }
         }
+
         let known_keys = original.extras().keys.len();
         note_key_owner(&order, &mut extras.keys, known_keys, context);
         order.extras = extras.boxed();
         order.set_lines(lines);
+
         if is_swap && order.units_by_price() != original.units_by_price() {
             return reject(Code::UnevenSwap, None);
         }
+
         let may_drop = |id: &PromotionId| self.may_drop_line(original, id);
         if order.trim_history(|id| self.shard_index_of(id), may_drop) {
             Ok(order)
@@ -222,6 +236,7 @@ impl ShardSet<'_> {
         let shard = self.shard_of(id);
         let number = known_promotion(&shard.promotions, id)?;
         let promotion = &shard.promotions[number];
+
         if !(change.options().keep_price && promotion.has_run_out(now)) {
             check_on_sale(&shard.promotions, id, &buyer.channel, false, now)
         } else if promotion.terms.channels.contains(buyer.channel) {
@@ -243,12 +258,14 @@ impl ShardSet<'_> {
     ) -> Result<(), Rejection> {
         let shard = self.shard_of(promotion_id);
         let terms = &shard.promotions[known_promotion(&shard.promotions, promotion_id)?].terms;
+
         for pool in &terms.pools {
             self.check_may_take(order, change, pool, now)?;
         }
         if order.extras().is_pool(promotion_id) {
             self.check_may_take(order, change, promotion_id, now)?;
         }
+
         if change.pay_by.is_none() && order.state.has_deadline() {
             let latest = now.max(order.granted_at).plus_ms(terms.payment_timeout_ms);
             order.pay_by = order.pay_by.min(latest);
@@ -269,6 +286,7 @@ impl ShardSet<'_> {
         let buyer = order.buyer.as_ref().expect("a live order has a buyer");
         let shard = self.shard_of(&line.promotion_id);
         let number = self.check_may_take(order, change, &line.promotion_id, now)?;
+
         let exchange = change.exchange.0.as_ref();
         let purchase = Purchase {
             pin: &buyer.pin,
@@ -310,11 +328,13 @@ fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: Unix
         order.state = OrderState::Returned { at: now, reason };
         return order;
     }
+
     if let Some((buyer, pin)) = order.buyer.as_mut().zip(change.pin.as_ref()) {
         let former = std::mem::replace(&mut buyer.pin, pin.clone());
         let granted_pin = order.granted_pin.take().unwrap_or(former);
         order.granted_pin = (granted_pin != *pin).then_some(granted_pin);
     }
+
     if let Some(pay_by) = change.pay_by.filter(|_| order.state.has_deadline()) {
         order.pay_by = pay_by;
     }

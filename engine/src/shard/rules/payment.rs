@@ -27,6 +27,7 @@ impl ShardSet<'_> {
         let check_prices = |order: &Order| {
             check_totals(&payment.items, &payment.totals, |item| order.total_of(&item.promotion_id))
         };
+
         match before.state {
             OrderState::Confirmed { .. }
                 if before.holds_exactly(&payment.items) && check_prices(&before).is_ok() =>
@@ -59,10 +60,12 @@ impl ShardSet<'_> {
         if changed_keys.is_empty() && before.holds_exactly(items) {
             return Ok(None);
         }
+
         let is_lacking = |item: &&Item| item.quantity > before.quantity_of(&item.promotion_id);
         if let Some(item) = items.iter().find(is_lacking) {
             return reject(Code::NotHeld, Some(&item.promotion_id));
         }
+
         let mut order = self.with_items(first, before, items, &[], changed_keys, context)?;
         if !order.state.live() {
             self.check_late_payment(&order, context.now)?;
@@ -82,11 +85,13 @@ impl ShardSet<'_> {
         if changed.is_some() || !before.extras().earlier_unpaid.is_empty() {
             return self.replace_and_pay(first, changed.unwrap_or(*before), context);
         }
+
         let (sub_orders, at) = (self.sub_orders_of(first), context.now);
         let mut records = self.close_sub_orders(&sub_orders, Closing::Confirmed, at);
         if self.may_move_money(first, &records[0].1) {
             self.book(first, &before, &mut records, context);
         }
+
         before.state = OrderState::Confirmed { at };
         before.prepare_response(|| None);
         Ok(Decision::Paid(records, before))
@@ -103,6 +108,7 @@ impl ShardSet<'_> {
         if extras.any(|extras| !extras.earlier_unpaid.is_empty()) {
             return self.replace_and_pay(first, self.whole_order(first), context);
         }
+
         let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
         Ok(self.with_bookings(first, confirmed, context))
     }
@@ -118,6 +124,7 @@ impl ShardSet<'_> {
         if let Some(extras) = &mut order.extras {
             extras.earlier_unpaid.clear();
         }
+
         let mut records = self.replacement_records(first, &order, context.now)?;
         for position in 0..records.len() {
             if let (shard_index, FlowRecord::OrderReplaced(replaced)) = &records[position] {
@@ -130,6 +137,7 @@ impl ShardSet<'_> {
                 records.push((*shard_index, confirmed));
             }
         }
+
         self.book(first, &order, &mut records, context);
         Ok(Decision::Records(records))
     }
@@ -142,6 +150,7 @@ impl ShardSet<'_> {
             let number = known_promotion(&shard.promotions, id)?;
             let is_open = shard.promotions[number].check_late_payment(now);
             is_open.or_else(|code| reject(code, Some(id)))?;
+
             let purchase = Purchase {
                 pin: &buyer.pin,
                 ip: buyer.ip,
@@ -162,11 +171,13 @@ impl ShardSet<'_> {
 /// now.
 fn hold_for_payment(order: &mut Order, now: UnixMs) {
     (order.state, order.granted_at, order.pay_by) = (OrderState::Held, now, now);
+
     let extras = order.extras.get_or_insert_default();
     extras.abandoned.clear();
     for added in &mut extras.additions {
         added.at = now;
     }
+
     let mut lines = OrderLines::from(order.lines());
     for line in &mut lines {
         line.granted_quantity = line.quantity;

@@ -172,12 +172,14 @@ impl ShardSet<'_> {
             let record = |(index, granted)| (index, FlowRecord::GrantedTogether(granted));
             return grants.map(record).collect();
         }
+
         let lines = placement.lines_with_pools.take();
         let lines = lines.unwrap_or_else(|| copy_of(&grab.items));
         let pay_within_ms = match ticket {
             Some(_) => 0,
             None => placement.pay_within_ms,
         };
+
         let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
             // A waiting order takes no units, so it records no remaining stock.
             if ticket.is_some()
@@ -186,6 +188,7 @@ impl ShardSet<'_> {
             {
                 items.iter_mut().for_each(|item| item.remaining = 0);
             }
+
             let is_here = |key: &mut OrderKey| units_in(&grant.items, &key.promotion_id) > 0;
             let placed = PlacedOrder {
                 keys: placement.keys.extract_if(.., is_here).collect(),
@@ -196,6 +199,7 @@ impl ShardSet<'_> {
             };
             (shard_index, FlowRecord::Placed(Box::new(placed)))
         };
+
         if placement.shards.is_single() {
             let grant = grant_record(grab, lines, None, pay_within_ms, context);
             return Records::from_buf([record((first_shard, grant))]);
@@ -223,11 +227,13 @@ impl ShardSet<'_> {
                 quantity: item.quantity,
                 remaining: remaining.saturating_sub(u64::from(item.quantity)),
             });
+
             match sub_orders.iter_mut().find(|(known, _)| *known == shard_index) {
                 Some((_, items)) => items.push(item.clone()),
                 None => sub_orders.push((shard_index, Items::from_buf([item.clone()]))),
             }
         }
+
         let mut whole = Some(whole);
         sub_orders.into_iter().map(move |(shard_index, items)| {
             // The first sub-order keeps the list of all items.

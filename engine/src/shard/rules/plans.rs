@@ -36,11 +36,13 @@ pub(super) fn decide(
                 let version = version.unwrap_or(0);
                 return reject(Code::VersionConflict { version }, Some(promotion_id));
             }
+
             let decided = command.as_ref().map(|own| shards.decide(shard_index, own, context));
             let mut records = match decided.transpose()? {
                 Some(Decision::Records(records) | Decision::Paid(records, _)) => records,
                 Some(Decision::Answer(_)) | None => Records::new(),
             };
+
             let changed = StatementChanged {
                 promotion_id: promotion_id.clone(),
                 before: before.cloned(),
@@ -81,6 +83,7 @@ fn page(
             bytes += terms.map(|terms| terms.bytes()).sum::<usize>();
             found.push(own);
         }
+
         if scanned == PROMOTIONS_SCAN_BUDGET || bytes >= PLAN_PAGE_BYTES {
             let next = Some(id.clone());
             return Answer::Planned { found, next };

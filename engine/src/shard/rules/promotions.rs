@@ -34,6 +34,7 @@ pub(super) fn decide(
     let shard = shards.shard(shard_index);
     let rules = PromotionRules::of(shard);
     let respond = |answer| Ok(Decision::Answer(shards.complete(answer)));
+
     let decided = match command {
         Command::CreatePromotion { promotion_id, quantity, terms } => {
             rules.decide_create(promotion_id, *quantity, terms, context)
@@ -87,6 +88,7 @@ pub(super) fn decide(
             unreachable!("this command is decided over several shards")
         }
     };
+
     match decided? {
         PromotionDecision::Record(record) => {
             if let Some((member, pools)) = new_pools(command) {
@@ -133,6 +135,7 @@ impl<'a> PromotionRules<'a> {
             if terms.draw.is_some_and(|draw| draw.drawn || terms.waiting_list.is_none()) {
                 return reject(Code::InvalidDraw, Some(promotion_id));
             }
+
             let terms = Arc::new(terms.clone());
             let promotion = Promotion {
                 id: promotion_id.clone(),
@@ -150,6 +153,8 @@ impl<'a> PromotionRules<'a> {
                 promotion: Box::new(promotion),
             }));
         };
+
+        // The promotion exists. The command succeeds only as a retry of its creation.
         let known = &self.promotions[number];
         if matches!(known.closed, Some((CloseReason::Deleted, _))) {
             return reject(Code::Deleted, Some(promotion_id));
@@ -168,16 +173,21 @@ impl<'a> PromotionRules<'a> {
     ) -> Result<PromotionDecision, Rejection> {
         let number = known_promotion(self.promotions, promotion_id)?;
         let promotion = &self.promotions[number];
+
         let terms = changed_terms(&promotion.terms, change);
         let has_had_order = self.promotions.has_had_order(number);
         check_change(promotion, change, &terms, has_had_order, context.now)
             .or_else(|code| reject(code, Some(promotion_id)))?;
         let add = units_to_add(promotion, change, &terms)
             .or_else(|code| reject(code, Some(promotion_id)))?;
+
         let same_terms = terms == *promotion.terms;
         if same_terms && add == 0 && promotion.closed.is_none() {
             return Ok(PromotionDecision::Unchanged(number));
         }
+
+        // Some changes of limits visit the promotion's existing usage, so they are refused once it
+        // has too many orders.
         let prefix = terms.limits.ipv6_prefix;
         let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
             && prefix.is_some()
@@ -190,6 +200,7 @@ impl<'a> PromotionRules<'a> {
         {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
+
         // Flow consumers recognise a reopening by the terms in the record.
         let includes_terms = !same_terms || promotion.closed.is_some();
         let changed = Box::new(PromotionChanged {
@@ -218,6 +229,7 @@ impl<'a> PromotionRules<'a> {
         if promotion.stopped == stopped {
             return Ok(PromotionDecision::Unchanged(number));
         }
+
         Ok(PromotionDecision::Record(FlowRecord::PromotionChanged(Box::new(PromotionChanged {
             promotion_id: promotion_id.clone(),
             terms_before: None,
@@ -241,6 +253,7 @@ impl<'a> PromotionRules<'a> {
         if before.is_some_and(|(before, _)| before == reason || before == CloseReason::Deleted) {
             return Ok(PromotionDecision::Unchanged(number));
         }
+
         let promotion_id = promotion_id.clone();
         Ok(PromotionDecision::Record(FlowRecord::PromotionClosed {
             promotion_id,
@@ -260,11 +273,13 @@ impl<'a> PromotionRules<'a> {
     ) -> Result<PromotionDecision, Rejection> {
         let number = known_promotion(self.promotions, promotion_id)?;
         let promotion = &self.promotions[number];
+
         let (ends, counters) = (promotion.closed.is_none(), &promotion.counters);
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
         let stops_late_payments = counters.granted > 0
             && promotion.has_only_run_out(context.now)
             && context.protocol_version >= protocol::CHECKOUT;
+
         let previous = promotion.called_off_at;
         Ok(if ends || has_units || stops_late_payments {
             PromotionDecision::Record(FlowRecord::PromotionCalledOff(CallOff {
@@ -334,6 +349,7 @@ pub(crate) fn list_promotions(
     };
     let id_of = |number: PromotionNumber| &shard.promotions[number].id;
     let stages = PromotionStage::of_state(state);
+
     // Only a scan that may skip promotions needs a limit. Only open ones may be in another state.
     let may_skip = |stage: &&PromotionStage| {
         let by_state = state.is_some() && **stage == PromotionStage::Open;
@@ -341,6 +357,7 @@ pub(crate) fn list_promotions(
     };
     let last_of = |stage: &_| shard.promotions.after(*stage, after).nth(PROMOTIONS_SCAN_BUDGET - 1);
     let last = stages.iter().filter(may_skip).filter_map(last_of).map(id_of).min();
+
     let first_of = |stage: &PromotionStage| {
         let numbers = shard.promotions.after(*stage, after);
         let numbers = numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
@@ -348,6 +365,7 @@ pub(crate) fn list_promotions(
     };
     let mut numbers: Vec<_> = stages.iter().flat_map(first_of).collect();
     numbers.sort_by_key(|number| id_of(*number));
+
     let first = numbers.into_iter().take(limit);
     let views: Vec<_> = first.map(|number| shard.view_with_kept(number, context)).collect();
     match last.filter(|_| views.len() < limit).cloned() {
@@ -370,6 +388,7 @@ pub(crate) fn find_holders(
         let next = None;
         return Answer::Holders { order_ids, next };
     }
+
     let mut slots = promotions.orders_from(number, from);
     for slot in slots.by_ref().take(HOLDERS_SCAN_BUDGET) {
         let holds = match orders.get(slot).state() {
@@ -383,6 +402,7 @@ pub(crate) fn find_holders(
             break;
         }
     }
+
     let next = slots.next().map(u32::from);
     Answer::Holders { order_ids, next }
 }
@@ -423,6 +443,7 @@ fn check_change(
     let is_drawn = promotion.terms.draw.is_some_and(|draw| draw.drawn);
     let is_start_fixed = has_started && (has_had_order || is_drawn);
     let draw_at = change.extras.0.as_ref().and_then(|extras| extras.draw_at);
+
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
     } else if change.expected_version.is_some_and(|expected| expected != version) {
@@ -456,6 +477,7 @@ fn units_to_add(
     let Counters { original, added, remaining, .. } = promotion.counters;
     let imported = terms.imported_quantity.unwrap_or(original);
     let difference = i128::from(imported) - i128::from(promotion.imported_quantity());
+
     let revision = change.revision.0.as_ref();
     let is_cap = revision.is_some_and(|revision| revision.caps_remaining.0.is_some());
     let correction = if is_cap && difference < 0 {
@@ -463,10 +485,12 @@ fn units_to_add(
     } else {
         difference
     };
+
     let add = i128::from(change.add_quantity.unwrap_or(0)) + correction;
     if i128::from(remaining) + add < 0 {
         return Err(Code::InsufficientRemaining { remaining });
     }
+
     let fits = i128::from(original) + i128::from(added) + add <= i128::from(QUANTITY_MAX);
     let add = i64::try_from(add).ok().filter(|_| fits);
     add.ok_or(Code::QuantityTooLarge)
@@ -498,11 +522,13 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     if let Some(price) = &change.price {
         terms.price.clone_from(price);
     }
+
     if let Some(revision) = change.revision.0.clone() {
         terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
         terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
         terms.kind = revision.kind.unwrap_or(terms.kind);
     }
+
     let Some(extras) = &change.extras.0 else {
         return terms;
     };

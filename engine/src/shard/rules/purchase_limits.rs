@@ -110,6 +110,7 @@ impl<'a> LimitRules<'a> {
         if limits.per_order.is_some_and(|limit| purchase.order_units > limit) {
             return reject(Code::OrderLimit, Some(id));
         }
+
         // An erased order has no usage, so it is checked alone, with all its units.
         let units =
             if purchase.pin.is_erased() { purchase.order_units } else { purchase.new_units };
@@ -120,11 +121,13 @@ impl<'a> LimitRules<'a> {
         {
             return Err(rejection);
         }
+
         if let Some(limit) = lower_of(limits.per_ip, caller_limits.per_ip)
             && let Some(basis) = self.ip_over_limit(number, limits, purchase, limit)
         {
             return reject_with(Code::IpLimit, id, basis);
         }
+
         if limits.per_key.is_empty() {
             return Ok(());
         }
@@ -145,12 +148,14 @@ impl<'a> LimitRules<'a> {
         if ip == ERASED_IP {
             return (purchase.order_units > limit).then_some(Basis::NoOrder);
         }
+
         let prefix = limits.ipv6_prefix;
         if let Some((period, start)) = self.period_of(number, limits, purchase.now) {
             let ip = network_of(ip, prefix).map_or(ip, IpAddr::V6);
             return is_over(period.ips.units_since(ip, start), new_units, limit)
                 .then(|| holders_at(self.orders, period.ips.slots_since(ip, start)));
         }
+
         let used = self.buyers.units_from(number, ip, prefix);
         is_over(used.into(), new_units, limit)
             .then(|| self.holders(number, self.buyers.orders_from(number, ip, prefix, self.orders)))
@@ -173,6 +178,7 @@ impl<'a> LimitRules<'a> {
         if !is_over(self.buyers.units_of(pin).into(), new_units, limit) {
             return None;
         }
+
         let limits = &self.promotions[number].terms.limits;
         let Some((period, start)) = self.period_of(number, limits, now) else {
             return Some(self.holders(number, self.buyers.orders_of(pin, self.orders)));
@@ -238,6 +244,7 @@ impl<'a> LimitRules<'a> {
         let Some(limit) = limits.of_key(&key.name) else {
             return Ok(());
         };
+
         let used = self.buyers.key_units_since(key.hash, limits.period_start(now));
         if is_over(used, new_units, limit) {
             return reject_with(Code::KeyLimit, &key.promotion_id, Basis::Key(key.name.clone()));
@@ -282,14 +289,17 @@ impl<'a> LimitRules<'a> {
         if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
             return Ok(());
         }
+
         let usage = self.buyers.of_pin(number, pin);
         // All erased orders share one placeholder, but they count towards no limit.
         let usage = usage.filter(|_| !pin.is_erased());
+
         if let Some(limit) = per_pin
             && let Some(basis) = self.pin_over_limit(number, usage, new_units, limit, now)
         {
             return reject_with(Code::PinLimit, id, basis);
         }
+
         if let Some(limit) = limits.unpaid_per_pin {
             let expired = usage.map_or(0, |usage| self.buyers.expired_orders(usage));
             let counted = usage.filter(|_| limits.unpaid_counts_cancels);
@@ -322,6 +332,7 @@ pub(crate) fn holders_at(orders: &Orders, slots: impl Iterator<Item = OrderSlot>
             distinct.push(slot);
         }
     }
+
     if distinct.is_empty() {
         return Basis::NoOrder;
     }

@@ -26,6 +26,7 @@ pub(super) fn check_rate_limit(
     let used_up = (promotions.callers(number, terms, grab))
         .and_then(|callers| callers.allowance(context.now)?.wait_ms())
         .or_else(|| attempts.used_up(terms, grab.caller_limits.attempts, context));
+
     if let Some(retry_after_ms) = used_up {
         return reject(Code::RateLimited { retry_after_ms }, Some(&promotion.id));
     }
@@ -73,6 +74,7 @@ impl ShardSet<'_> {
     ) {
         let granted = decided.as_ref();
         let granted = granted.map(|decided| matches!(decided, Decision::Records(_)));
+
         if let Some(held) = self.replaced_items(grab) {
             // Only the items that would grow are attempts.
             let counts = granted.unwrap_or_else(|rejection| !precedes_attempt(rejection.code));
@@ -83,6 +85,7 @@ impl ShardSet<'_> {
             }
             return;
         }
+
         for (shard_index, item) in
             self.items_with_shards(first_shard, grab).take(attempts_of(grab, granted))
         {
@@ -100,6 +103,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
         Ok(false) => return 0,
         Err(rejection) => rejection,
     };
+
     let mut items = grab.items.iter();
     let failing =
         items.position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
@@ -107,6 +111,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     if failing.is_none() && rejection.promotion_id.is_some() {
         return grab.items.len();
     }
+
     let failing = failing.unwrap_or(0);
     match rejection.code {
         code if precedes_attempt(code) => failing,

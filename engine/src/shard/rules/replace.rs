@@ -38,9 +38,11 @@ impl ShardSet<'_> {
             let decided = self.replace_order(first, grab, replace, context);
             return decided.map_err(|rejection| self.showing_order(rejection, first));
         }
+
         if grab.items.is_empty() {
             return Ok(grant_of_nothing(grab, context.now));
         }
+
         let decided = self.decide_new_order(first_shard, grab, Vec::new(), context);
         if decided.is_ok() {
             check_totals(&grab.items, &replace.totals, |item| {
@@ -80,6 +82,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let before = self.whole_order(first);
         check_replaceable(&before, grab, replace)?;
+
         let revision = replace.revision;
         if (before.extras().checkout).is_some_and(|known| revision <= known.revision) {
             if !before.holds_exactly(&grab.items) {
@@ -89,6 +92,7 @@ impl ShardSet<'_> {
             let answer = self.answer_to_replace(self.order_response(first), true);
             return Ok(Decision::Answer(answer));
         }
+
         let reuse = match before.reuse() {
             Reuse::Never => Reuse::Never,
             _ if grab.items.is_empty() => Reuse::Emptied,
@@ -101,8 +105,10 @@ impl ShardSet<'_> {
         } else {
             self.held_again(&before, grab, context)?
         };
+
         check_totals(&grab.items, &replace.totals, |item| order.total_of(&item.promotion_id))?;
         order.extras.get_or_insert_default().checkout = Some(Checkout { revision, reuse });
+
         let records = self.replacement_records(first, &order, context.now)?;
         check_size(&records, &order)?;
         Ok(Decision::Records(records))
@@ -142,16 +148,19 @@ impl ShardSet<'_> {
                     .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
             }
         }
+
         let buyer = before.buyer.clone();
         if let Some(buyer) = &mut before.buyer {
             buyer.channel = grab.channel;
         }
+
         // Older versions grant a cart with other keys, so an upgrade must not begin to refuse it.
         let changed_keys = if context.protocol_version >= protocol::KEY_CHANGES {
             self.changed_keys(&before, grab.keys())
         } else {
             Vec::new()
         };
+
         let (items, keys) = (&grab.items, grab.keys());
         let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;
         order.buyer = buyer;
@@ -173,26 +182,31 @@ impl ShardSet<'_> {
             exchange: Since(Some(Exchange { take: items.clone(), keys: keys.to_vec() })),
             ..OrderChange::of(&before.order_id)
         };
+
         let mut kept = self.order_at(first).requested_items();
         for item in &mut kept {
             item.quantity = item.quantity.min(units_in(items, &item.promotion_id));
         }
+
         let mut pools = before.extras().pools.clone();
         let grown = self.take_items(&change, &mut kept, &mut Items::new(), &mut pools)?;
         if !grown.is_empty() {
             check_room(context)?;
         }
+
         let target =
             TargetLines { lines: &with_pools(&kept, &pools), pools, withdrawn: &[], grown: &grown };
         if changed_keys.is_empty() {
             return self.exchanged_order(first, before, &change, &target, context);
         }
+
         // A late payment checks all its limits afterwards.
         if before.state.live() {
             // The units keep the time of their grant, so a limit's period is counted back from it.
             let granted_at = before.granted_at.min(context.now);
             self.check_changed_keys(changed_keys, target.lines, granted_at)?;
         }
+
         let before = before.with_keys(changed_keys);
         self.exchanged_order(first, &before, &change, &target, context)
     }
@@ -210,6 +224,7 @@ impl ShardSet<'_> {
         let Decision::Records(records) = decided else {
             unreachable!("a new order always has records")
         };
+
         let mut extras = OrderExtras {
             pools: before.extras().pools.clone(),
             earlier_unpaid: before.unpaid_holds(),
@@ -224,6 +239,8 @@ impl ShardSet<'_> {
             extras.keys.extend_from_slice(grant.keys);
             pay_by = grant.pay_by();
         }
+
+        // Empty the earlier lines, and then set those of the new grab.
         let mut lines = OrderLines::from(before.lines());
         for line in &mut lines {
             (line.quantity, line.granted_quantity) = (0, 0);
@@ -234,10 +251,12 @@ impl ShardSet<'_> {
                 None => lines.push(self.granted_line(item)),
             }
         }
+
         let (order_id, extras) = (before.order_id.clone(), extras.boxed());
         let mut order = Order::new(order_id, OrderState::Held, context.now, lines, extras);
         order.buyer = Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel });
         order.pay_by = pay_by;
+
         // Readers must have seen a line empty before it is dropped.
         let was_empty = |id: &PromotionId| {
             line_of(before.lines(), id)
@@ -287,6 +306,7 @@ fn check_replaceable(order: &Order, grab: &Grab, replace: &Replace) -> Result<()
     // Emptying makes the order of a plain grab final, but a retry must still succeed.
     let is_emptying_retry = grab.items.is_empty()
         && (order.extras().checkout).is_some_and(|known| known.revision == replace.revision);
+
     let code = match order.state {
         _ if (order.buyer.as_ref()).is_some_and(|buyer| buyer.pin != grab.pin) => {
             Code::OrderMismatch

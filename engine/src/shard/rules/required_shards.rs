@@ -92,6 +92,7 @@ impl<'a> ShardSet<'a> {
             }
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
+
         (sent_to.unwrap_or_default(), named)
     }
 
@@ -132,6 +133,7 @@ impl<'a> ShardSet<'a> {
         {
             return self.shards_of_sub_order(order.shard_index, order.slot);
         }
+
         let sub_orders = self.shard_indexes().filter_map(|shard| {
             let slot = self.shard(shard).orders.slot_of(order_id)?;
             Some(self.shards_of_sub_order(shard, slot))

@@ -51,6 +51,7 @@ impl ShardSet<'_> {
         let mut purged: SmallVec<[(ShardIndex, Vec<SubOrder>); 1]> =
             smallvec![(shard_index, Vec::new())];
         let mut orders = 0;
+
         for _ in 0..PURGE_SCAN_BUDGET {
             if slot >= end || orders >= orders_max {
                 break;
@@ -59,6 +60,7 @@ impl ShardSet<'_> {
                 slot = next.min(end);
                 continue;
             }
+
             let sub_order = SubOrderRef { shard_index, slot: OrderSlot(slot) };
             if shard.orders.get(sub_order.slot).taken()
                 && self.is_past_retention(sub_order, now, retention)
@@ -78,6 +80,7 @@ impl ShardSet<'_> {
             }
             slot += 1;
         }
+
         purged.retain(|(_, orders)| !orders.is_empty());
         let purge = |(shard_index, orders)| {
             let (tries, at) = (Vec::new(), now);
@@ -98,10 +101,12 @@ impl ShardSet<'_> {
         if !is_past(state.closed_at(), retention.closed_ms) {
             return false;
         }
+
         let retry_window_passed = is_past(state.closed_at(), retention.while_open_ms);
         if !state.live() && retry_window_passed {
             return true;
         }
+
         let kept_ms = if state.live() { retention.closed_ms } else { 0 };
         view.items().iter().all(|item| {
             let id = &item.promotion_id;

@@ -39,6 +39,7 @@ impl<'a> ScheduleRules<'a> {
         let promotion = self.promotions.due_draw(now)?;
         let mut terms = Terms::clone(&promotion.terms);
         terms.draw.as_mut()?.drawn = true;
+
         Some(FlowRecord::PromotionChanged(Box::new(PromotionChanged {
             promotion_id: promotion.id.clone(),
             terms_before: Some(promotion.terms.clone()),
@@ -57,6 +58,7 @@ impl<'a> ScheduleRules<'a> {
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<FlowRecord> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
         let promotion = self.promotions.timed_out_after(by_any_clock).next()?;
+
         let changed = PromotionChanged {
             promotion_id: promotion.id.clone(),
             // Flow consumers recognise a reopening by the terms in the record.

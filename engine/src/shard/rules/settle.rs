@@ -65,10 +65,12 @@ impl ShardSet<'_> {
         let likely = settle.payment.items.first();
         let found = likely.and_then(|item| self.order_with(&settle.order_id, &item.promotion_id));
         let first = found.map_or_else(|| self.find(&settle.order_id, None), Ok)?;
+
         if let OrderState::Confirmed { .. } = self.order_at(first).state() {
             let settlement = settle.settlement(Box::new(self.order_response(first)));
             return Ok(Decision::Answer(Answer::Settled(settlement)));
         }
+
         Ok(match self.pay_or_cancel(first, settle, refused, context)? {
             Decision::Answer(Answer::Order(order)) => {
                 Decision::Answer(refused.answer(settle, order, context))
@@ -88,6 +90,8 @@ impl ShardSet<'_> {
         if before.state.has_deadline() || before.accepts_late_payment(context.now) {
             let keys = self.changed_keys(&before, &settle.keys);
             let mut items = copy_of(&settle.payment.items);
+
+            // Each failed try lowers or removes one item, so the loop ends.
             while !items.is_empty() {
                 let (reason, rejection) =
                     match self.order_to_pay(first, &before, &items, &keys, context) {
@@ -101,6 +105,7 @@ impl ShardSet<'_> {
                         }
                         Err(rejection) => (reason_of_refusal(rejection.code), rejection),
                     };
+
                 let id = reduce(&mut items, &before, rejection)?;
                 refused.0.extend(reason.map(|reason| (id, reason)));
             }
@@ -108,6 +113,7 @@ impl ShardSet<'_> {
             let items = settle.payment.items.iter();
             refused.0 = (items.map(|item| (item.promotion_id.clone(), reason))).collect();
         }
+
         self.decide_cancel(first, CANCEL_UNSOLD, context)
     }
 }
@@ -123,6 +129,7 @@ fn underpaid_line<'a>(
         if order.quantity_of(id) == 0 {
             return None;
         }
+
         let lacks_price =
             || (order.lots()).any(|lot| lot.promotion_id == id && lot.price.is_none());
         match order.total_of(id) {
@@ -164,6 +171,7 @@ fn reason_of_unpayable(order: &Order) -> Option<UnsoldReason> {
         let is_closed = is_final && extras.listing.is_none();
         return (!is_closed).then_some(UnsoldReason::PaymentTooLate);
     }
+
     // A settle never cancels a paid order, and never leaves a tombstone.
     let may_be_own_cancel =
         reason == CANCEL_UNSOLD.reason && order.confirmed_at().is_none() && order.buyer.is_some();
@@ -183,9 +191,11 @@ fn reduce(
         let mut ids = items.iter().map(|item| &item.promotion_id);
         (ids.clone().position(|item| item == id)).or_else(|| ids.rposition(is_member))
     };
+
     let Some(position) = rejection.promotion_id.as_ref().and_then(position_of) else {
         return Err(rejection);
     };
+
     let item = &mut items[position];
     let possible = match rejection.code {
         Code::NotHeld => order.quantity_of(&item.promotion_id),

@@ -215,6 +215,7 @@ impl<'a> ShardSet<'a> {
                 });
             }
         };
+
         shard.orders.slot_of(order_id).map_or(Answer::Done, |slot| {
             Answer::Order(Box::new(self.order_response(SubOrderRef { shard_index, slot })))
         })
@@ -229,6 +230,7 @@ impl<'a> ShardSet<'a> {
             };
             listed_prices(items.iter().map(price))
         };
+
         match &mut answer {
             Answer::Granted(granted) => {
                 granted.prices = prices(&granted.order_id, &granted.items);

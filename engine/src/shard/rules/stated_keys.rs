@@ -21,6 +21,7 @@ impl ShardSet<'_> {
         let Some(owner) = owner.filter(|_| !stated.is_empty()) else {
             return changed;
         };
+
         for id in order.lines().iter().map(|line| &line.promotion_id) {
             let Some(promotion) = self.shard_of(id).promotion(id) else {
                 continue;

@@ -33,6 +33,7 @@ impl ShardSet<'_> {
             let found = self.find_with(order_id, promotion_hint);
             return found.map_or_else(|| reject(Code::OrderNotFound, None), Ok);
         }
+
         let mut found: Option<SubOrderRef> = None;
         for sub_order in self.orders(order_id) {
             // Prefer a real order to a tombstone.
@@ -47,6 +48,7 @@ impl ShardSet<'_> {
                 _ => found = Some(sub_order),
             }
         }
+
         match found {
             Some(sub_order) => Ok(sub_order),
             None => reject(Code::OrderNotFound, None),
@@ -94,6 +96,7 @@ impl ShardSet<'_> {
         let CartRole::Other { first_promotion } = &link.role else {
             return None;
         };
+
         let shard_index = self.shard_index_of(first_promotion);
         let order_id = view.id();
         let slot = self.shard(shard_index).orders.linked_slot(&order_id, link)?;
@@ -107,6 +110,7 @@ impl ShardSet<'_> {
         let Some(link) = view.cart() else {
             return sub_orders;
         };
+
         if let CartRole::First { items } = &link.role {
             let order_id = view.id();
             for shard_index in items.iter().map(|item| self.shard_index_of(&item.promotion_id)) {

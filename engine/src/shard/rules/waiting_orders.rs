@@ -44,6 +44,7 @@ impl ShardSet<'_> {
             let rejection = Rejection::new(Code::PinLimit, Some(id.clone()));
             return Err(Rejection { basis, ..rejection });
         }
+
         WaitingRules::of(self).next_ticket(ShardStock::of(shard), number, now)
     }
 
@@ -54,15 +55,18 @@ impl ShardSet<'_> {
         let shard_index = order.list.shard_index;
         let slot = order.slot;
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
+
         let is_over = |part: &SubOrderRef| {
             LimitRules::of(self.shard(part.shard_index)).is_waiting_over_limit(part.slot, now)
         };
         if sub_orders.iter().any(is_over) {
             return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
         }
+
         let terms = &self.shard(shard_index).promotions[order.list.number].terms;
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
+
         let units = order.units;
         let is_shrunk = self.shard(shard_index).orders.original_grant(slot).is_some();
         let grant = |item: &mut GrantedItem| {
@@ -70,12 +74,14 @@ impl ShardSet<'_> {
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
             item.remaining = remaining.saturating_sub(u64::from(units));
         };
+
         let record = |sub_order: &SubOrderRef| {
             let shard = self.shard(sub_order.shard_index);
             let before = shard.order_at(sub_order.slot).to_sub_order();
             let mut after = before.clone();
             after.state = OrderState::Held;
             (after.granted_at, after.pay_by) = (now, pay_by);
+
             after.items.iter_mut().for_each(grant);
             if let Some(requested) = &mut after.as_granted {
                 requested.items.iter_mut().for_each(grant);
@@ -85,9 +91,11 @@ impl ShardSet<'_> {
             {
                 items.iter_mut().for_each(grant);
             }
+
             let prices =
                 after.all_items().iter().map(|item| shard.promotions.price_now(&item.promotion_id));
             after.prices = listed_prices(prices);
+
             if let Some(listing) = after.extras.as_mut().and_then(|extras| extras.listing.as_mut())
             {
                 (listing.served, listing.is_offer) = (true, offer_ms.is_some());
@@ -95,6 +103,7 @@ impl ShardSet<'_> {
                 let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
                 listing.served_units = (is_shrunk && may_store).then_some(units);
             }
+
             let replaced = OrderReplaced {
                 before: Some(before),
                 after,

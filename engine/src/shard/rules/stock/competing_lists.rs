@@ -67,6 +67,7 @@ impl<'a> WaitingRules<'a> {
         if free == 0 && !pools.iter().any(has_units) {
             return None;
         }
+
         let (key, _) = queue.candidates.next_fit(after, free)?;
         Some(self.candidate_at(shard_index, key))
     }
@@ -166,6 +167,7 @@ impl<'a> WaitingRules<'a> {
         if self.stock.included_shards().all(|(_, shard)| shard.waiting.is_empty()) {
             return Default::default();
         }
+
         // Only the next list of each queue was saved. Its pools lead to the others, so no pool may
         // be skipped.
         let margin = if unfinished.is_empty() {
@@ -173,6 +175,7 @@ impl<'a> WaitingRules<'a> {
         } else {
             u64::MAX
         };
+
         unfinished.extend(self.changed_lists(margin, now));
         self.connected_lists(unfinished, margin, now)
     }
@@ -191,6 +194,7 @@ impl<'a> WaitingRules<'a> {
         self.stock.changed().filter_map(move |(list, dirty)| {
             let shard = self.stock.shard(list.shard_index);
             let remaining = shard.promotions.get(list.number)?.counters.remaining;
+
             let may_unblock = || {
                 let before = dirty.remaining_before(shard.promotions);
                 before.is_none_or(|old| old < remaining && !self.is_ample(list, old, margin))
@@ -214,6 +218,7 @@ impl<'a> WaitingRules<'a> {
     ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
         let mut lists = BTreeSet::new();
         let mut candidates = BTreeSet::new();
+
         // The caller needs the pools that have not started, to plan a scan for their start.
         let may_block = |pool: &ListRef| {
             let promotion = self.stock.shard(pool.shard_index).promotion_at(pool.number);
@@ -224,6 +229,7 @@ impl<'a> WaitingRules<'a> {
             let pools = pools.iter().filter_map(|id| self.list_of(id));
             pools.filter(may_block)
         };
+
         let strict = self.stock.changed().filter(|(_, dirty)| dirty.kept_max > 0);
         let kept_before: BTreeSet<ListRef> = strict.map(|(list, _)| list).collect();
         let mut to_visit = changed;
@@ -231,11 +237,13 @@ impl<'a> WaitingRules<'a> {
             let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
                 continue;
             };
+
             // A list that has changed from strict to normal frees the units that it kept.
             let may_keep = promotion.has_strict_list() || kept_before.contains(&list);
             if may_keep || !self.stays_sold_out(&promotion.terms.pools) {
                 to_visit.extend(blocking_among(&promotion.terms.pools));
             }
+
             for found @ (_, pools, queue) in self.queues_of(&promotion.id) {
                 if queue.has_strict_list() || !self.stays_sold_out(pools) {
                     to_visit.extend(blocking_among(pools));

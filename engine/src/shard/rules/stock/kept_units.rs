@@ -59,15 +59,18 @@ impl<'a> KeptRules<'a> {
     fn add_affected(self, list: ListRef, before: Option<u64>, affected: &mut BTreeSet<ListRef>) {
         let shard = self.stock.shard(list.shard_index);
         affected.extend(Some(list).filter(|list| self.may_keep(*list)));
+
         let Some(promotion) = shard.promotions.get(list.number) else {
             return;
         };
         let pools = promotion.terms.pools.iter();
         let pools = pools.filter_map(|id| self.waiting.list_of(id));
         affected.extend(pools.filter(|pool| self.may_keep(*pool)));
+
         if !shard.waiting.depends_on(list.number) {
             return;
         }
+
         // A pool's stock limits what its members claim from their other pools.
         let least = before.map_or(0, |before| before.min(promotion.counters.remaining));
         if least <= self.waiting.claimed_by_members_max(&promotion.id) {
@@ -75,6 +78,7 @@ impl<'a> KeptRules<'a> {
             let others = queues.flat_map(|(_, pools, _)| pools);
             affected.extend(others.filter_map(|id| self.waiting.list_of(id)));
         }
+
         // Its state and its total quantity decide which order is the head of a strict list.
         if before.is_none() {
             affected.extend(self.waiting.strict_members(&promotion.id));
@@ -103,6 +107,7 @@ impl<'a> KeptRules<'a> {
         if remaining == 0 {
             return None;
         }
+
         let own = self.waiting.next_order_at(list, &KeptUnits::new(), None);
         let (units, order) = if promotion.terms.pools.is_empty() {
             let units = self.waiting.claimed_by(shard, list.number, None);
@@ -114,6 +119,7 @@ impl<'a> KeptRules<'a> {
             let head = own.filter(|_| promotion.has_strict_list())?;
             (head.units.into(), head)
         };
+
         let index = order.list.shard_index;
         let owner = self.stock.shard(index);
         (units > 0).then(|| Kept {

@@ -65,6 +65,7 @@ impl<'a> PoolRules<'a> {
                 return reject(Code::NestedPool, Some(pool));
             }
         }
+
         if self.is_pool(member) {
             return reject(Code::NestedPool, Some(member));
         }
@@ -96,6 +97,7 @@ impl<'a> PoolRules<'a> {
         let shard = self.stock.shard(shard);
         let pools = shard.pools_of(id);
         let mut related = self.stock.shards_of(pools);
+
         let pools = pools.iter().map(|pool| (self.stock.shard_of(pool), pool));
         for (shard, id) in pools.chain([(shard, id)]) {
             let number = shard.promotions.number_of(id).into_iter();

@@ -181,6 +181,7 @@ impl<'a> WaitingRules<'a> {
         if shard.waiting.len_of(number) >= terms.waiting_list.map_or(0, |list| list.max) {
             return reject(Code::WaitingListFull, Some(id));
         }
+
         if terms.pending_draw().is_some_and(|draw| now < draw.at) {
             return Ok(Ticket::DRAW);
         }
@@ -233,6 +234,7 @@ impl<'a> WaitingRules<'a> {
     ) -> Option<NextOrder> {
         let orders = self.orders_on(list)?;
         let promotion = self.promotion_of(list)?;
+
         let free = self.free_for(promotion, orders, kept, now)?;
         let units_max = self.next_units_max(promotion, free);
         let (key, units) = orders.tree.next_fit(None, units_max)?;
@@ -253,6 +255,7 @@ impl<'a> WaitingRules<'a> {
             let source = self.stock.promotion(id);
             source.and_then(|it| it.free_units(kept, None)).unwrap_or(0)
         };
+
         let promotion = (self.stock.shard(order.list.shard_index)).promotion_at(order.list.number);
         let wanted = order.units.min(free(&promotion.id, kept));
         for id in promotion.sources() {
@@ -273,6 +276,7 @@ impl<'a> WaitingRules<'a> {
         {
             return self.order_to_dismiss(self.list_of(member)?);
         }
+
         let is_closed = |id: &PromotionId| {
             let source = self.stock.promotion(id);
             source.is_none_or(|source| source.closed.is_some())
