@@ -83,23 +83,24 @@ impl ShardSet<'_> {
 
         // Each shard gets one booking, after its last record that may have one. Going backwards
         // keeps the positions of the remaining records valid.
-        let mut booked: SmallVec<[ShardIndex; 2]> = SmallVec::new();
+        let mut booked_shards: SmallVec<[ShardIndex; 2]> = SmallVec::new();
         for position in (0..records.len()).rev() {
             let (shard_index, record) = &records[position];
             let shard_index = *shard_index;
-            if !record.may_have_booking() || booked.contains(&shard_index) {
+            if !record.may_have_booking() || booked_shards.contains(&shard_index) {
                 continue;
             }
-            booked.push(shard_index);
+            booked_shards.push(shard_index);
 
             let is_here =
                 |amount: &&Amount| self.shard_index_of(&amount.promotion_id) == shard_index;
-            let own = list_of(amounts.iter().filter(is_here).cloned());
-            let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
+            let shard_amounts = list_of(amounts.iter().filter(is_here).cloned());
+            let is_first_shard = shard_index == first.shard_index;
+            let confirmed_at = if is_returned && is_first_shard { paid_at } else { None };
 
             let shard = self.shard(shard_index);
             if let Some(booking) =
-                booking(&shard.orders, &order.order_id, own, confirmed_at, context.now)
+                booking(&shard.orders, &order.order_id, shard_amounts, confirmed_at, context.now)
             {
                 let record = FlowRecord::Booked(Box::new(booking));
                 records.insert(position + 1, (shard_index, record));
@@ -148,20 +149,22 @@ fn booking(
     confirmed_at: Option<UnixMs>,
     at: UnixMs,
 ) -> Option<Booking> {
-    let refunds = |amount: &Amount| !amount.total.refunded.is_zero();
-    let refund = (confirmed_at.is_some() || amounts.iter().any(refunds)).then(|| {
-        let known = (orders.slot_of(order_id)).and_then(|slot| orders.refund(slot));
-        let mut refund = Box::new(Refund { confirmed_at, ..known.cloned().unwrap_or_default() });
+    let is_refund = |amount: &Amount| !amount.total.refunded.is_zero();
+    let has_refund = confirmed_at.is_some() || amounts.iter().any(is_refund);
+    if !has_refund && amounts.is_empty() {
+        return None;
+    }
+
+    let refund = if has_refund {
+        let earlier = orders.slot_of(order_id).and_then(|slot| orders.refund(slot));
+        let mut refund = Box::new(Refund { confirmed_at, ..earlier.cloned().unwrap_or_default() });
         for amount in &amounts {
             refund.add(amount, true);
         }
-        refund
-    });
+        Some(refund)
+    } else {
+        None
+    };
 
-    (refund.is_some() || !amounts.is_empty()).then(|| Booking {
-        order_id: order_id.clone(),
-        amounts,
-        refund,
-        at,
-    })
+    Some(Booking { order_id: order_id.clone(), amounts, refund, at })
 }

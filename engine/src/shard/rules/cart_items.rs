@@ -176,9 +176,9 @@ pub(super) fn check_size(records: &Records, order: &Order) -> Result<(), Rejecti
 /// longer shows its quantity, so any quantity matches it.
 fn is_retry(order: &Order, line: &OrderLine, grab: &Grab) -> bool {
     let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
-    let mut known = [line.granted_quantity, line.quantity].into_iter();
+    let units = [line.granted_quantity, line.quantity].into_iter().find(|units| *units > 0);
     order.granted_pin.as_ref().or(owner) == Some(&grab.pin)
-        && (known.find(|units| *units > 0)).is_none_or(|units| units == grab.items[0].quantity)
+        && units.is_none_or(|units| units == grab.items[0].quantity)
 }
 
 fn empty_item(id: &PromotionId) -> Item {

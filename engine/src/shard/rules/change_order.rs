@@ -56,26 +56,28 @@ impl ShardSet<'_> {
         // Work out the items that the order keeps, gives back and gains.
         let mut kept = view.requested_items();
         let mut pools = view.pool_links().to_vec();
-        let mut back = reduce_items(&mut kept, &change.items)?;
-        let grown = self.take_items(change, &mut kept, &mut back, &mut pools)?;
+        let mut released = reduce_items(&mut kept, &change.items)?;
+        let grown = self.take_items(change, &mut kept, &mut released, &mut pools)?;
         let grows = !grown.is_empty();
         if grows {
             check_room(context)?;
         }
 
         let is_paid = matches!(state, OrderState::Confirmed { .. });
-        if is_paid && !back.is_empty() && !change.refund {
+        if is_paid && !released.is_empty() && !change.refund {
             return reject(Code::OrderConfirmed, None);
         }
-        let (releases, is_swap) = (!back.is_empty(), change.options().keep_price);
+        let releases = !released.is_empty();
+        let is_swap = change.options().keep_price;
         if is_swap && (grows != releases || grows && !is_paid) {
             return reject(Code::UnevenSwap, None);
         }
 
         // From here on, the lines include those of the pools.
-        let (kept, mut back) = (with_pools(&kept, &pools), with_pools(&back, &pools));
-        back.retain(|line| line.quantity > 0);
-        let is_emptied = !back.is_empty() && kept.iter().all(|item| item.quantity == 0);
+        let kept = with_pools(&kept, &pools);
+        let mut released = with_pools(&released, &pools);
+        released.retain(|line| line.quantity > 0);
+        let is_emptied = !released.is_empty() && kept.iter().all(|item| item.quantity == 0);
         let returned = || {
             let returned = Closing::Returned(change.reason);
             self.close_sub_orders(&self.sub_orders_of(first), returned, context.now)
@@ -87,34 +89,25 @@ impl ShardSet<'_> {
         let mut changed = OrderChanged {
             order_id: change.order_id.clone(),
             lines: Items::new(),
-            order_lines: back.clone(),
+            order_lines: released.clone(),
             state,
             pay_by: None,
             pin: None,
             at: context.now,
         };
         if !is_emptied {
-            let pay_by = change.pay_by.filter(|_| !is_paid);
-            if let Some(pay_by) = pay_by.filter(|pay_by| *pay_by != order.pay_by()) {
-                check_pay_by(pay_by, order.granted_at(), context.now)?;
-                changed.pay_by = Some((order.pay_by(), pay_by));
-            }
-            let before = view.pin();
-            if let Some(pin) = change.pin.as_ref().filter(|pin| **pin != before) {
-                self.check_new_pin(&kept, pin, context.now)?;
-                changed.pin = Some((before, pin.clone()));
-            }
-            if !grows && back.is_empty() && changed.pay_by.is_none() && changed.pin.is_none() {
+            self.add_new_terms(view, change, &kept, &mut changed)?;
+            if !grows && released.is_empty() && changed.pay_by.is_none() && changed.pin.is_none() {
                 return Ok(self.answer(first));
             }
         }
 
         // A change that adds units, or that releases units after an earlier exchange, replaces the
         // sub-orders.
-        let withdrawn = if change.restock { &[] } else { &back[..] };
+        let withdrawn = if change.restock { &[] } else { &released[..] };
         let extras = view.rare_extras();
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
-        let mut records = if grows || has_additions && !back.is_empty() {
+        let mut records = if grows || has_additions && !released.is_empty() {
             let target = TargetLines { lines: &kept, pools, withdrawn, grown: &grown };
             self.exchange_records(first, change, &target, context)?
         } else {
@@ -132,22 +125,49 @@ impl ShardSet<'_> {
         Ok(self.with_bookings(first, records, context))
     }
 
-    /// Sets the target quantities of an exchange in `kept`. Adds released units to `back`, and the
-    /// pools of new items to `pools`. Returns the items that grow.
+    /// Checks the change's deadline and pin, and adds them to `changed` if they are new. A paid
+    /// order ignores a deadline. `kept` has the lines that the order will have.
+    fn add_new_terms(
+        &self,
+        view: OrderView<'_>,
+        change: &OrderChange,
+        kept: &Items,
+        changed: &mut OrderChanged,
+    ) -> Result<(), Rejection> {
+        let order = view.stored();
+        let is_paid = matches!(changed.state, OrderState::Confirmed { .. });
+        if !is_paid
+            && let Some(pay_by) = change.pay_by
+            && pay_by != order.pay_by()
+        {
+            check_pay_by(pay_by, order.granted_at(), changed.at)?;
+            changed.pay_by = Some((order.pay_by(), pay_by));
+        }
+
+        let old_pin = view.pin();
+        if let Some(pin) = change.pin.as_ref().filter(|pin| **pin != old_pin) {
+            self.check_new_pin(kept, pin, changed.at)?;
+            changed.pin = Some((old_pin, pin.clone()));
+        }
+        Ok(())
+    }
+
+    /// Sets the target quantities of an exchange in `kept`. Adds the units that it gives back to
+    /// `released`, and the pools of new items to `pools`. Returns the items that grow.
     pub(super) fn take_items(
         &self,
         change: &OrderChange,
         kept: &mut Items,
-        back: &mut Items,
+        released: &mut Items,
         pools: &mut Vec<PoolLink>,
     ) -> Result<Items, Rejection> {
         let mut grown = Items::new();
         for target in change.exchange.0.iter().flat_map(|exchange| &exchange.take) {
             let id = &target.promotion_id;
-            let had = units_in(kept, id);
-            if target.quantity < had {
-                back.extend(reduce_items(kept, std::slice::from_ref(target))?);
-            } else if target.quantity > had {
+            let old_quantity = units_in(kept, id);
+            if target.quantity < old_quantity {
+                released.extend(reduce_items(kept, std::slice::from_ref(target))?);
+            } else if target.quantity > old_quantity {
                 grown.push(target.clone());
                 if let Some(item) = kept.iter_mut().find(|item| item.promotion_id == *id) {
                     item.quantity = target.quantity;
@@ -178,19 +198,18 @@ impl ShardSet<'_> {
         let sub_orders = self.sub_orders_of(first);
         let is_cart = self.order_at(first).cart().is_some();
 
-        let back = |item: Item| {
-            let mut back = whole.order_lines.iter();
-            let back = back.find(|back| back.promotion_id == item.promotion_id);
-            let quantity = back.map_or(0, |back| back.quantity);
-            Item { quantity, ..item }
+        let released = |item: Item| Item {
+            quantity: units_in(&whole.order_lines, &item.promotion_id),
+            ..item
         };
 
         let record = |sub_order: &SubOrderRef| {
             let view = self.order_at(*sub_order);
-            let (order, lines) = (view.stored(), view.local_items());
+            let order = view.stored();
+            let lines = view.local_items();
             let state = order.state();
             let changed = OrderChanged {
-                lines: lines.into_iter().map(back).collect(),
+                lines: lines.into_iter().map(released).collect(),
                 order_lines: if is_cart && *sub_order == first {
                     whole.order_lines.clone()
                 } else {
@@ -237,20 +256,21 @@ fn without_units((shard_index, mut record): (ShardIndex, FlowRecord)) -> (ShardI
 
 /// Reduces `items` to the quantities in `remaining`, and returns the removed units.
 pub(super) fn reduce_items(items: &mut Items, remaining: &[Item]) -> Result<Items, Rejection> {
-    let mut back = Items::new();
+    let mut removed = Items::new();
     for Item { promotion_id, quantity } in remaining {
         let item = items.iter_mut().find(|item| item.promotion_id == *promotion_id);
         let ordered = item.as_ref().map_or(0, |item| item.quantity);
-        let Some(item) = item.filter(|_| *quantity <= ordered) else {
-            return reject(Code::MoreThanOrdered { ordered }, Some(promotion_id));
+        let item = match item {
+            Some(item) if *quantity <= ordered => item,
+            _ => return reject(Code::MoreThanOrdered { ordered }, Some(promotion_id)),
         };
 
         item.quantity = *quantity;
         if *quantity < ordered {
-            back.push(Item { promotion_id: promotion_id.clone(), quantity: ordered - quantity });
+            removed.push(Item { promotion_id: promotion_id.clone(), quantity: ordered - quantity });
         }
     }
-    Ok(back)
+    Ok(removed)
 }
 
 /// Checks that the deadline is in the future, and at most `PAYMENT_TIMEOUT_MS_MAX` after the grant.
@@ -268,22 +288,19 @@ fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
     let items = order.requested_items();
     let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
     let targets = change.items.iter().chain(take);
-    let is_named = |item: &Item| {
-        let mut named = targets.clone();
-        named.any(|named| named.promotion_id == item.promotion_id)
-    };
+    let is_named =
+        |item: &Item| targets.clone().any(|target| target.promotion_id == item.promotion_id);
 
     // A change that removes all units ignores any new pin, deadline or list position.
-    let mut had_units = items.iter().filter(|item| item.quantity > 0);
-    let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
+    let mut items_with_units = items.iter().filter(|item| item.quantity > 0);
+    let keeps_nothing = targets.clone().next().is_some() && items_with_units.all(is_named);
     let wants_more = change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
 
     // A returned order still lists the units that were restocked, and lists 0 for the others.
     // The items of a tombstone are unknown.
     let is_tombstone = order.stored().tombstone();
     let is_returned = |named: &Item| {
-        let mut items = items.iter();
-        let item = items.find(|item| item.promotion_id == named.promotion_id);
+        let item = items.iter().find(|item| item.promotion_id == named.promotion_id);
         let is_not_sold_again = || !is_tombstone && item.is_some_and(|item| item.quantity == 0);
         named.quantity == 0
             && (is_tombstone || item.is_some())

@@ -23,7 +23,8 @@ impl ShardSet<'_> {
         change: &OrderChange,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let (to_front, now) = (change.options().to_front, context.now);
+        let to_front = change.options().to_front;
+        let now = context.now;
         let may_shrink = context.protocol_version >= protocol::LIST_OPTIONS;
         let is_for_list = to_front || may_shrink && !change.items.is_empty();
         let needs_units =
@@ -36,8 +37,9 @@ impl ShardSet<'_> {
         let shrinks = !reduce_items(&mut items, &change.items)?.is_empty();
         let quantity = items[0].quantity;
         if quantity == 0 {
-            let (sub_orders, left) = (self.sub_orders_of(first), Closing::Returned(change.reason));
-            return Ok(Decision::Records(self.close_sub_orders(&sub_orders, left, now)));
+            let sub_orders = self.sub_orders_of(first);
+            let closing = Closing::Returned(change.reason);
+            return Ok(Decision::Records(self.close_sub_orders(&sub_orders, closing, now)));
         }
 
         let mut order = self.whole_order(first);
@@ -56,14 +58,14 @@ impl ShardSet<'_> {
     /// `None` if the order is already first.
     fn front_ticket(&self, moved: SubOrderRef, now: UnixMs) -> Result<Option<Ticket>, Rejection> {
         let shard = self.shard(moved.shard_index);
-        let own = &shard.promotions[shard.orders.get(moved.slot).line.promotion];
-        if own.terms.pending_draw().is_some() {
-            return reject(Code::DrawPending, Some(&own.id));
+        let promotion = &shard.promotions[shard.orders.get(moved.slot).line.promotion];
+        if promotion.terms.pending_draw().is_some() {
+            return reject(Code::DrawPending, Some(&promotion.id));
         }
 
-        let first = WaitingRules::of(self).first_competing_order(own);
-        let other =
-            first.filter(|(index, key)| (*index, key.slot) != (moved.shard_index, moved.slot));
-        Ok(other.map(|(_, key)| Ticket::ahead_of(key.ticket(), now)))
+        let first_other = WaitingRules::of(self)
+            .first_competing_order(promotion)
+            .filter(|(index, key)| (*index, key.slot) != (moved.shard_index, moved.slot));
+        Ok(first_other.map(|(_, key)| Ticket::ahead_of(key.ticket(), now)))
     }
 }

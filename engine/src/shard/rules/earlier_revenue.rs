@@ -110,7 +110,8 @@ impl ShardSet<'_> {
         count: &mut OrderCount,
     ) {
         let order = self.order_at(sub_order).stored();
-        let (state, units) = (order.state(), u64::from(line.quantity));
+        let state = order.state();
+        let units = u64::from(line.quantity);
         if order.listing().is_some_and(|listing| !listing.served) {
             return;
         }
@@ -182,8 +183,10 @@ impl RevenueCount {
         let shard = shards.shard(shard_index);
         let record = |number: PromotionNumber| {
             let promotion = &shard.promotions[number];
-            let refunds = shard.earlier_refunds.get(&number);
-            let refunds = refunds.filter(|_| !PoolRules::of(shards).is_pool(&promotion.id));
+            let refunds = match shard.earlier_refunds.get(&number) {
+                Some(_) if PoolRules::of(shards).is_pool(&promotion.id) => None,
+                refunds => refunds,
+            };
             let total = self.totals.get(&number).cloned().unwrap_or_default();
             FlowRecord::RevenueCounted(Box::new(RevenueCounted {
                 promotion_id: promotion.id.clone(),
@@ -193,8 +196,7 @@ impl RevenueCount {
             }))
         };
 
-        let numbers = shard.promotions.uncounted().take(promotions_max);
-        numbers.map(record).collect()
+        shard.promotions.uncounted().take(promotions_max).map(record).collect()
     }
 }
 

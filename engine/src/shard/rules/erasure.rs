@@ -78,14 +78,16 @@ impl<'a> ShardSet<'a> {
         &self,
         pin: &Pin,
     ) -> (Vec<SubOrderRef>, BTreeMap<ShardIndex, Vec<ErasedOrder>>) {
-        let (mut orders, mut step) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        let (mut seen, mut items) = (BTreeSet::new(), 0);
-        let referring = |shard: &'a Shard| {
+        let mut orders = Vec::new();
+        let mut step = BTreeMap::<_, Vec<_>>::new();
+        let mut seen = BTreeSet::new();
+        let mut items = 0;
+        let slots_of_pin = |shard: &'a Shard| {
             let current = shard.buyers.all_orders_of(pin, &shard.orders);
             current.chain(shard.orders.with_traces_of(pin))
         };
 
-        for found in self.sub_orders_at(referring) {
+        for found in self.sub_orders_at(slots_of_pin) {
             if seen.contains(&(found.shard_index, found.slot)) {
                 continue;
             }
@@ -161,8 +163,7 @@ impl<'a> ShardSet<'a> {
         slots_of: impl Fn(&'a Shard) -> I,
     ) -> impl Iterator<Item = SubOrderRef> {
         self.included_shards().flat_map(move |(shard_index, shard)| {
-            let slots = slots_of(shard);
-            slots.map(move |slot| SubOrderRef { shard_index, slot })
+            slots_of(shard).map(move |slot| SubOrderRef { shard_index, slot })
         })
     }
 }

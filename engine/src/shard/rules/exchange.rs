@@ -61,10 +61,9 @@ impl ShardSet<'_> {
 
         // After a forced recovery of legacy data, a sub-order may be missing or in another state.
         let state = before[0].1.state.as_str();
-        let holding = before.iter().filter(|(_, order)| order.state.as_str() == state);
-        if holding.map(|(_, order)| order.items.len()).sum::<usize>()
-            != before[0].1.all_items().len()
-        {
+        let in_same_state = before.iter().filter(|(_, order)| order.state.as_str() == state);
+        let stored_items: usize = in_same_state.map(|(_, order)| order.items.len()).sum();
+        if stored_items != before[0].1.all_items().len() {
             return Err(self.mismatch(first));
         }
         let order = self.exchange(original, change, target, context)?;
@@ -97,7 +96,7 @@ impl ShardSet<'_> {
         let sub_orders = after.len() as u8;
 
         let record = |(shard_index, after): (ShardIndex, SubOrder)| {
-            let before = before.iter().find(|(known, _)| *known == shard_index);
+            let before = before.iter().find(|(index, _)| *index == shard_index);
             // Only legacy orders can share an id.
             if before.is_none() && self.shard(shard_index).orders.slot_of(&after.order_id).is_some()
             {
@@ -127,7 +126,7 @@ impl ShardSet<'_> {
         let mut order = with_new_terms(original, change, target.lines, now);
         let mut lines = OrderLines::from(original.lines());
         let mut extras = original.extras().clone();
-        let own_units = |id: &PromotionId| {
+        let units_of_item = |id: &PromotionId| {
             let pooled = units_from(&target.pools, id, |member| units_in(target.lines, member));
             units_in(target.lines, id).saturating_sub(pooled)
         };
@@ -138,8 +137,8 @@ impl ShardSet<'_> {
         }
 
         let is_swap = change.options().keep_price;
-        let mut paid =
-            if is_swap { original.released_prices(own_units) } else { PricedUnits::default() };
+        let mut released_prices =
+            if is_swap { original.released_prices(units_of_item) } else { PricedUnits::default() };
         for item in target.grown {
             self.apply_terms(&mut order, change, &item.promotion_id, now)?;
         }
@@ -149,24 +148,24 @@ impl ShardSet<'_> {
             let shard = self.shard_of(id);
             let number = known_promotion(&shard.promotions, id)?;
 
-            let had = lines.get(position).map_or(0, |line| line.quantity);
-            let added = wanted.quantity.saturating_sub(had);
+            let old_quantity = lines.get(position).map_or(0, |line| line.quantity);
+            let added = wanted.quantity.saturating_sub(old_quantity);
             if added > 0 {
                 self.check_growth(&order, change, wanted, added, &mut extras.keys, now)?;
             }
             // Units that are withdrawn from sale cannot be reused for another member of the pool.
-            let needed = (wanted.quantity).saturating_add(units_in(target.withdrawn, id));
-            if needed > had {
-                self.check_stock(shard, number, needed - had, now)?;
+            let needed = wanted.quantity.saturating_add(units_in(target.withdrawn, id));
+            if needed > old_quantity {
+                self.check_stock(shard, number, needed - old_quantity, now)?;
             }
 
             let before = LineUnits {
-                all: had,
+                all: old_quantity,
                 own: line_of(&original.items, id).map_or(0, |item| item.quantity),
             };
-            let after = LineUnits { all: wanted.quantity, own: own_units(id) };
-            let prices =
-                paid.take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
+            let after = LineUnits { all: wanted.quantity, own: units_of_item(id) };
+            let prices = released_prices
+                .take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
             let price = prices.first_price().or(shard.promotions.price_now(id));
             extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
 
@@ -301,19 +300,19 @@ impl ShardSet<'_> {
     }
 }
 
-/// Makes sure that an erasure of the order's owner will find the keys after `known`. If that owner
-/// was erased already, no erasure could, so they are not stored.
+/// Makes sure that an erasure of the order's owner will find the keys after `known_keys`. If that
+/// owner was erased already, no erasure could, so they are not stored.
 fn note_key_owner(
     order: &Order,
     keys: &mut Vec<OrderKey>,
-    known: usize,
+    known_keys: usize,
     context: &DecisionContext,
 ) {
     let owner = &order.buyer.as_ref().expect("a live order has a buyer").pin;
     if owner.is_erased() {
-        keys.truncate(known);
+        keys.truncate(known_keys);
     } else if order.granted_pin.is_some() && context.protocol_version >= protocol::KEY_OWNERS {
-        for key in &mut keys[known..] {
+        for key in &mut keys[known_keys..] {
             key.added_by = Some(Box::new(owner.clone()));
         }
     }
@@ -335,7 +334,9 @@ fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: Unix
         order.granted_pin = (granted_pin != *pin).then_some(granted_pin);
     }
 
-    if let Some(pay_by) = change.pay_by.filter(|_| order.state.has_deadline()) {
+    if order.state.has_deadline()
+        && let Some(pay_by) = change.pay_by
+    {
         order.pay_by = pay_by;
     }
     order

@@ -86,7 +86,8 @@ impl ShardSet<'_> {
             return self.replace_and_pay(first, changed.unwrap_or(*before), context);
         }
 
-        let (sub_orders, at) = (self.sub_orders_of(first), context.now);
+        let sub_orders = self.sub_orders_of(first);
+        let at = context.now;
         let mut records = self.close_sub_orders(&sub_orders, Closing::Confirmed, at);
         if self.may_move_money(first, &records[0].1) {
             self.book(first, &before, &mut records, context);
@@ -104,8 +105,11 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let sub_orders = self.sub_orders_of(first);
-        let mut extras = sub_orders.iter().filter_map(|it| self.order_at(*it).rare_extras());
-        if extras.any(|extras| !extras.earlier_unpaid.is_empty()) {
+        let has_earlier_holds = sub_orders
+            .iter()
+            .filter_map(|sub_order| self.order_at(*sub_order).rare_extras())
+            .any(|extras| !extras.earlier_unpaid.is_empty());
+        if has_earlier_holds {
             return self.replace_and_pay(first, self.whole_order(first), context);
         }
 
@@ -146,10 +150,12 @@ impl ShardSet<'_> {
     fn check_late_payment(&self, order: &Order, now: UnixMs) -> Result<(), Rejection> {
         let buyer = order.buyer.as_ref().expect("a reusable order has a buyer");
         for line in order.lines().iter().filter(|line| line.quantity > 0) {
-            let (id, shard) = (&line.promotion_id, self.shard_of(&line.promotion_id));
+            let id = &line.promotion_id;
+            let shard = self.shard_of(id);
             let number = known_promotion(&shard.promotions, id)?;
-            let is_open = shard.promotions[number].check_late_payment(now);
-            is_open.or_else(|code| reject(code, Some(id)))?;
+            shard.promotions[number]
+                .check_late_payment(now)
+                .or_else(|code| reject(code, Some(id)))?;
 
             let purchase = Purchase {
                 pin: &buyer.pin,
@@ -170,7 +176,9 @@ impl ShardSet<'_> {
 /// Grants an expired order its units again, at their old prices. Limits per period count them from
 /// now.
 fn hold_for_payment(order: &mut Order, now: UnixMs) {
-    (order.state, order.granted_at, order.pay_by) = (OrderState::Held, now, now);
+    order.state = OrderState::Held;
+    order.granted_at = now;
+    order.pay_by = now;
 
     let extras = order.extras.get_or_insert_default();
     extras.abandoned.clear();

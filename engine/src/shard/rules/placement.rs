@@ -173,8 +173,7 @@ impl ShardSet<'_> {
             return grants.map(record).collect();
         }
 
-        let lines = placement.lines_with_pools.take();
-        let lines = lines.unwrap_or_else(|| copy_of(&grab.items));
+        let lines = placement.lines_with_pools.take().unwrap_or_else(|| copy_of(&grab.items));
         let pay_within_ms = match ticket {
             Some(_) => 0,
             None => placement.pay_within_ms,
@@ -204,8 +203,7 @@ impl ShardSet<'_> {
             let grant = grant_record(grab, lines, None, pay_within_ms, context);
             return Records::from_buf([record((first_shard, grant))]);
         }
-        let grants = self.divide(first_shard, grab, &lines, pay_within_ms, context);
-        grants.map(record).collect()
+        self.divide(first_shard, grab, &lines, pay_within_ms, context).map(record).collect()
     }
 
     /// Groups the lines of an order by shard. The shards are listed in order of first appearance.
@@ -217,27 +215,27 @@ impl ShardSet<'_> {
         pay_within_ms: u64,
         context: &DecisionContext,
     ) -> impl Iterator<Item = (ShardIndex, GrantRecord)> {
-        let mut whole = GrantedItems::with_capacity(lines.len());
+        let mut all_items = GrantedItems::with_capacity(lines.len());
         let mut sub_orders: Vec<(ShardIndex, Items)> = Vec::with_capacity(lines.len());
         for (shard_index, item) in self.lines_with_shards(first_shard, lines) {
             let promotion = self.shard(shard_index).promotion(&item.promotion_id);
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
-            whole.push(GrantedItem {
+            all_items.push(GrantedItem {
                 promotion_id: item.promotion_id.clone(),
                 quantity: item.quantity,
                 remaining: remaining.saturating_sub(u64::from(item.quantity)),
             });
 
-            match sub_orders.iter_mut().find(|(known, _)| *known == shard_index) {
+            match sub_orders.iter_mut().find(|(index, _)| *index == shard_index) {
                 Some((_, items)) => items.push(item.clone()),
                 None => sub_orders.push((shard_index, Items::from_buf([item.clone()]))),
             }
         }
 
-        let mut whole = Some(whole);
+        let mut all_items = Some(all_items);
         sub_orders.into_iter().map(move |(shard_index, items)| {
             // The first sub-order keeps the list of all items.
-            let role = match whole.take() {
+            let role = match all_items.take() {
                 Some(items) => CartRole::First { items },
                 None => CartRole::Other { first_promotion: grab.items[0].promotion_id.clone() },
             };

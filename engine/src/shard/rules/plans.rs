@@ -31,13 +31,14 @@ pub(super) fn decide(
         }
         PlanCommand::Write { promotion_id, expected_version, statement, command } => {
             let before = plans.get(promotion_id);
-            let version = before.map(|own| own.version);
+            let version = before.map(|statement| statement.version);
             if version != *expected_version {
                 let version = version.unwrap_or(0);
                 return reject(Code::VersionConflict { version }, Some(promotion_id));
             }
 
-            let decided = command.as_ref().map(|own| shards.decide(shard_index, own, context));
+            let decided =
+                command.as_ref().map(|command| shards.decide(shard_index, command, context));
             let mut records = match decided.transpose()? {
                 Some(Decision::Records(records) | Decision::Paid(records, _)) => records,
                 Some(Decision::Answer(_)) | None => Records::new(),
@@ -72,16 +73,22 @@ fn page(
     after: Option<PromotionId>,
     now: UnixMs,
 ) -> Answer {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (scanned, id) in (1..).zip(plans.ids_after(plan, after)) {
-        let own = find(plans, promotions, id);
-        let is_over = own.statement.as_ref().is_some_and(|it| it.is_over(now));
+        let planned = find(plans, promotions, id);
+        let is_over = planned.statement.as_ref().is_some_and(|statement| statement.is_over(now));
+
         // No purge removes the statement of a discarded promotion, so the importer must see it.
-        if !is_over || own.is_open(now) || own.promotion.is_none() {
-            let terms = own.promotion.iter().flat_map(|it| [&it.terms, &it.created_terms]);
-            let terms = terms.chain(own.statement.iter().map(|it| &it.terms));
-            bytes += terms.map(|terms| terms.bytes()).sum::<usize>();
-            found.push(own);
+        if !is_over || planned.is_open(now) || planned.promotion.is_none() {
+            bytes += planned
+                .promotion
+                .iter()
+                .flat_map(|promotion| [&promotion.terms, &promotion.created_terms])
+                .chain(planned.statement.iter().map(|statement| &statement.terms))
+                .map(|terms| terms.bytes())
+                .sum::<usize>();
+            found.push(planned);
         }
 
         if scanned == PROMOTIONS_SCAN_BUDGET || bytes >= PLAN_PAGE_BYTES {
@@ -98,7 +105,7 @@ pub(crate) fn statement_purge(shard: &Shard, purge: &FlowRecord) -> Option<FlowR
     let FlowRecord::PromotionForgotten { promotion, at } = purge else {
         return None;
     };
-    let statement = shard.plans.get(&promotion.id).filter(|own| own.is_over(*at))?;
+    let statement = shard.plans.get(&promotion.id).filter(|statement| statement.is_over(*at))?;
     Some(FlowRecord::PromotionPlanned(Box::new(StatementChanged {
         promotion_id: promotion.id.clone(),
         before: Some(statement.clone()),

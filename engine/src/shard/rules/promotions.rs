@@ -155,11 +155,11 @@ impl<'a> PromotionRules<'a> {
         };
 
         // The promotion exists. The command succeeds only as a retry of its creation.
-        let known = &self.promotions[number];
-        if matches!(known.closed, Some((CloseReason::Deleted, _))) {
+        let existing = &self.promotions[number];
+        if matches!(existing.closed, Some((CloseReason::Deleted, _))) {
             return reject(Code::Deleted, Some(promotion_id));
         }
-        if !known.was_created_with(quantity, terms) {
+        if !existing.was_created_with(quantity, terms) {
             return reject(Code::PromotionExists, Some(promotion_id));
         }
         Ok(PromotionDecision::Unchanged(number))
@@ -274,7 +274,8 @@ impl<'a> PromotionRules<'a> {
         let number = known_promotion(self.promotions, promotion_id)?;
         let promotion = &self.promotions[number];
 
-        let (ends, counters) = (promotion.closed.is_none(), &promotion.counters);
+        let ends = promotion.closed.is_none();
+        let counters = &promotion.counters;
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
         let stops_late_payments = counters.granted > 0
             && promotion.has_only_run_out(context.now)
@@ -359,18 +360,26 @@ pub(crate) fn list_promotions(
     let last = stages.iter().filter(may_skip).filter_map(last_of).map(id_of).min();
 
     let first_of = |stage: &PromotionStage| {
-        let numbers = shard.promotions.after(*stage, after);
-        let numbers = numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
-        numbers.filter(matches).take(limit)
+        shard
+            .promotions
+            .after(*stage, after)
+            .take_while(|number| last.is_none_or(|last| id_of(*number) <= last))
+            .filter(matches)
+            .take(limit)
     };
     let mut numbers: Vec<_> = stages.iter().flat_map(first_of).collect();
     numbers.sort_by_key(|number| id_of(*number));
 
-    let first = numbers.into_iter().take(limit);
-    let views: Vec<_> = first.map(|number| shard.view_with_kept(number, context)).collect();
-    match last.filter(|_| views.len() < limit).cloned() {
-        Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
-        None => Answer::Promotions(views),
+    let views: Vec<_> = numbers
+        .into_iter()
+        .take(limit)
+        .map(|number| shard.view_with_kept(number, context))
+        .collect();
+    match last {
+        Some(last) if views.len() < limit => {
+            Answer::PromotionsUpTo { views, scanned_to: last.clone() }
+        }
+        _ => Answer::Promotions(views),
     }
 }
 
@@ -385,8 +394,7 @@ pub(crate) fn find_holders(
     let mut order_ids = Vec::new();
     // The promotion may have been reopened. Orders placed since then must not be cancelled.
     if promotions[number].closed.is_none() {
-        let next = None;
-        return Answer::Holders { order_ids, next };
+        return Answer::Holders { order_ids, next: None };
     }
 
     let mut slots = promotions.orders_from(number, from);
@@ -456,7 +464,7 @@ fn check_change(
         || terms.pending_draw().is_some() && terms.waiting_list.is_none()
     {
         Err(Code::InvalidDraw)
-    } else if (terms.starts_at.zip(terms.ends_at)).is_some_and(|(start, end)| end <= start) {
+    } else if terms.starts_at.zip(terms.ends_at).is_some_and(|(start, end)| end <= start) {
         Err(Code::EndBeforeStart)
     } else if terms.has_draw_outside_sale() && !promotion.terms.has_draw_outside_sale() {
         Err(Code::InvalidDraw)
@@ -491,9 +499,10 @@ fn units_to_add(
         return Err(Code::InsufficientRemaining { remaining });
     }
 
-    let fits = i128::from(original) + i128::from(added) + add <= i128::from(QUANTITY_MAX);
-    let add = i64::try_from(add).ok().filter(|_| fits);
-    add.ok_or(Code::QuantityTooLarge)
+    if i128::from(original) + i128::from(added) + add > i128::from(QUANTITY_MAX) {
+        return Err(Code::QuantityTooLarge);
+    }
+    i64::try_from(add).map_err(|_| Code::QuantityTooLarge)
 }
 
 fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {

@@ -78,9 +78,7 @@ impl<'a> LimitRules<'a> {
     pub(crate) fn is_waiting_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.orders.keys().get(slot);
-        let mut uncounted =
-            self.orders.lines(slot).filter(|line| !line.counts(state, self.promotions));
-        uncounted.any(|line| {
+        self.orders.lines(slot).filter(|line| !line.counts(state, self.promotions)).any(|line| {
             let purchase = Purchase {
                 pin: &Pin::from_stored(self.buyers.pin_of(&line)),
                 ip: self.buyers.ip_of(&line),
@@ -90,8 +88,7 @@ impl<'a> LimitRules<'a> {
                 new_units: line.quantity,
                 now,
             };
-            let checked = self.check_usage::<true>(line.promotion, &purchase, &keys, keys.len());
-            checked.is_err()
+            self.check_usage::<true>(line.promotion, &purchase, &keys, keys.len()).is_err()
         })
     }
 
@@ -106,7 +103,8 @@ impl<'a> LimitRules<'a> {
         known_keys: usize,
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
-        let (id, limits) = (&promotion.id, &promotion.terms.limits);
+        let id = &promotion.id;
+        let limits = &promotion.terms.limits;
         if limits.per_order.is_some_and(|limit| purchase.order_units > limit) {
             return reject(Code::OrderLimit, Some(id));
         }
@@ -144,7 +142,8 @@ impl<'a> LimitRules<'a> {
         purchase: &Purchase<'_>,
         limit: u32,
     ) -> Option<Basis> {
-        let (ip, new_units) = (purchase.ip, purchase.new_units);
+        let ip = purchase.ip;
+        let new_units = purchase.new_units;
         if ip == ERASED_IP {
             return (purchase.order_units > limit).then_some(Basis::NoOrder);
         }
@@ -223,11 +222,12 @@ impl<'a> LimitRules<'a> {
         for limit in &promotion.terms.limits.per_key {
             let is_limited = |key: &OrderKey| key.is_of(&promotion.id, &limit.name);
             // A waiting order lacks the key if the limit was added after the order joined.
-            let Some(at) = keys.iter().position(is_limited) else {
+            let Some(position) = keys.iter().position(is_limited) else {
                 continue;
             };
-            let new_units = if at < known_keys { purchase.new_units } else { purchase.order_units };
-            self.check_key(number, &keys[at], new_units, purchase.now)?;
+            let new_units =
+                if position < known_keys { purchase.new_units } else { purchase.order_units };
+            self.check_key(number, &keys[position], new_units, purchase.now)?;
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl<'a> LimitRules<'a> {
     fn add_keys(
         &self,
         number: PromotionNumber,
-        given: &[RequestKey],
+        request_keys: &[RequestKey],
         keys: &mut Vec<OrderKey>,
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
@@ -264,7 +264,7 @@ impl<'a> LimitRules<'a> {
             if keys.iter().any(|key| key.is_of(&promotion.id, &limit.name)) {
                 continue;
             }
-            let Some(key) = given.iter().find(|key| key.name == limit.name) else {
+            let Some(key) = request_keys.iter().find(|key| key.name == limit.name) else {
                 let basis = Basis::Key(limit.name.clone());
                 return reject_with(Code::MissingKey, &promotion.id, basis);
             };
@@ -284,15 +284,15 @@ impl<'a> LimitRules<'a> {
         now: UnixMs,
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
-        let (id, limits) = (&promotion.id, &promotion.terms.limits);
+        let id = &promotion.id;
+        let limits = &promotion.terms.limits;
         let per_pin = lower_of(limits.per_pin, caller_limit);
         if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
             return Ok(());
         }
 
-        let usage = self.buyers.of_pin(number, pin);
         // All erased orders share one placeholder, but they count towards no limit.
-        let usage = usage.filter(|_| !pin.is_erased());
+        let usage = if pin.is_erased() { None } else { self.buyers.of_pin(number, pin) };
 
         if let Some(limit) = per_pin
             && let Some(basis) = self.pin_over_limit(number, usage, new_units, limit, now)
@@ -302,8 +302,10 @@ impl<'a> LimitRules<'a> {
 
         if let Some(limit) = limits.unpaid_per_pin {
             let expired = usage.map_or(0, |usage| self.buyers.expired_orders(usage));
-            let counted = usage.filter(|_| limits.unpaid_counts_cancels);
-            let abandoned = counted.map_or(0, |usage| self.buyers.abandoned_orders(usage));
+            let abandoned = match usage {
+                Some(usage) if limits.unpaid_counts_cancels => self.buyers.abandoned_orders(usage),
+                _ => 0,
+            };
             let earlier = usage.map_or(0, |usage| self.buyers.earlier_unpaid(usage));
             if u64::from(expired + abandoned) + earlier >= u64::from(limit) {
                 return reject(Code::UnpaidLimit, Some(id));

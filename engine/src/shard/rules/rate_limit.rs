@@ -22,12 +22,14 @@ pub(super) fn check_rate_limit(
     context: &DecisionContext,
 ) -> Result<(), Rejection> {
     let promotion = &promotions[number];
-    let (terms, attempts) = (&promotion.terms, promotions.attempts(number));
-    let used_up = (promotions.callers(number, terms, grab))
+    let terms = &promotion.terms;
+    let attempts = promotions.attempts(number);
+    let wait_ms = promotions
+        .callers(number, terms, grab)
         .and_then(|callers| callers.allowance(context.now)?.wait_ms())
         .or_else(|| attempts.used_up(terms, grab.caller_limits.attempts, context));
 
-    if let Some(retry_after_ms) = used_up {
+    if let Some(retry_after_ms) = wait_ms {
         return reject(Code::RateLimited { retry_after_ms }, Some(&promotion.id));
     }
     Ok(())
@@ -72,8 +74,7 @@ impl ShardSet<'_> {
         decided: &Result<Decision, Rejection>,
         context: &DecisionContext,
     ) {
-        let granted = decided.as_ref();
-        let granted = granted.map(|decided| matches!(decided, Decision::Records(_)));
+        let granted = decided.as_ref().map(|decided| matches!(decided, Decision::Records(_)));
 
         if let Some(held) = self.replaced_items(grab) {
             // Only the items that would grow are attempts.
@@ -104,9 +105,10 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
         Err(rejection) => rejection,
     };
 
-    let mut items = grab.items.iter();
-    let failing =
-        items.position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
+    let failing = grab
+        .items
+        .iter()
+        .position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
     // The rejection names a pool. Pools are checked after all items, so every item counts.
     if failing.is_none() && rejection.promotion_id.is_some() {
         return grab.items.len();

@@ -84,7 +84,7 @@ impl ShardSet<'_> {
         check_replaceable(&before, grab, replace)?;
 
         let revision = replace.revision;
-        if (before.extras().checkout).is_some_and(|known| revision <= known.revision) {
+        if before.extras().checkout.is_some_and(|checkout| revision <= checkout.revision) {
             if !before.holds_exactly(&grab.items) {
                 return reject(Code::StaleRevision, None);
             }
@@ -121,10 +121,15 @@ impl ShardSet<'_> {
             let is_abandoned = |line: &&OrderLine| {
                 let promotion = self.shard_of(&line.promotion_id).promotion(&line.promotion_id);
                 !order.extras().is_offer()
-                    && promotion.is_some_and(|it| it.is_abandoned_by(reason, line.quantity))
+                    && promotion
+                        .is_some_and(|promotion| promotion.is_abandoned_by(reason, line.quantity))
             };
-            let abandoned = order.lines().iter().filter(is_abandoned);
-            let abandoned = abandoned.map(|line| line.promotion_id.clone()).collect();
+            let abandoned = order
+                .lines()
+                .iter()
+                .filter(is_abandoned)
+                .map(|line| line.promotion_id.clone())
+                .collect();
             order.extras.get_or_insert_default().abandoned = abandoned;
             order.state = OrderState::Returned { at, reason };
         }
@@ -161,7 +166,8 @@ impl ShardSet<'_> {
             Vec::new()
         };
 
-        let (items, keys) = (&grab.items, grab.keys());
+        let items = &grab.items;
+        let keys = grab.keys();
         let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;
         order.buyer = buyer;
         Ok(order)
@@ -232,10 +238,8 @@ impl ShardSet<'_> {
         };
         let mut pay_by = context.now;
         for grant in records.iter().filter_map(|(_, record)| record.grant()) {
-            let links = grant.pools.iter();
-            extras
-                .pools
-                .extend(links.filter(|link| !before.extras().pools.contains(link)).cloned());
+            let new_links = grant.pools.iter().filter(|link| !before.extras().pools.contains(link));
+            extras.pools.extend(new_links.cloned());
             extras.keys.extend_from_slice(grant.keys);
             pay_by = grant.pay_by();
         }
@@ -243,7 +247,8 @@ impl ShardSet<'_> {
         // Empty the earlier lines, and then set those of the new grab.
         let mut lines = OrderLines::from(before.lines());
         for line in &mut lines {
-            (line.quantity, line.granted_quantity) = (0, 0);
+            line.quantity = 0;
+            line.granted_quantity = 0;
         }
         for item in with_pools(&grab.items, &extras.pools).iter().filter(|item| item.quantity > 0) {
             match lines.iter_mut().find(|line| line.promotion_id == item.promotion_id) {
@@ -252,7 +257,8 @@ impl ShardSet<'_> {
             }
         }
 
-        let (order_id, extras) = (before.order_id.clone(), extras.boxed());
+        let order_id = before.order_id.clone();
+        let extras = extras.boxed();
         let mut order = Order::new(order_id, OrderState::Held, context.now, lines, extras);
         order.buyer = Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel });
         order.pay_by = pay_by;
@@ -260,7 +266,7 @@ impl ShardSet<'_> {
         // Readers must have seen a line empty before it is dropped.
         let was_empty = |id: &PromotionId| {
             line_of(before.lines(), id)
-                .is_some_and(|it| (it.quantity, it.granted_quantity) == (0, 0))
+                .is_some_and(|line| (line.quantity, line.granted_quantity) == (0, 0))
         };
         if !order.trim_history(|id| self.shard_index_of(id), was_empty) {
             return reject(Code::TooManyItems, None);
@@ -269,7 +275,8 @@ impl ShardSet<'_> {
     }
 
     fn granted_line(&self, item: &Item) -> OrderLine {
-        let (id, shard) = (&item.promotion_id, self.shard_of(&item.promotion_id));
+        let id = &item.promotion_id;
+        let shard = self.shard_of(id);
         let promotion = shard.promotion(id).expect("the grab has checked it");
         OrderLine {
             promotion_id: id.clone(),
@@ -287,7 +294,11 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Option<Result<Records, Rejection>> {
         let checkout = self.shard(first.shard_index).orders.checkout(first.slot)?;
-        let mut order = Some(self.whole_order(first)).filter(Order::is_reusable)?;
+        let mut order = self.whole_order(first);
+        if !order.is_reusable() {
+            return None;
+        }
+
         let reuse = Reuse::Never;
         order.extras.get_or_insert_default().checkout = Some(Checkout { reuse, ..checkout });
         Some(self.replacement_records(first, &order, now))
@@ -305,12 +316,10 @@ impl ShardSet<'_> {
 fn check_replaceable(order: &Order, grab: &Grab, replace: &Replace) -> Result<(), Rejection> {
     // Emptying makes the order of a plain grab final, but a retry must still succeed.
     let is_emptying_retry = grab.items.is_empty()
-        && (order.extras().checkout).is_some_and(|known| known.revision == replace.revision);
+        && order.extras().checkout.is_some_and(|checkout| checkout.revision == replace.revision);
 
     let code = match order.state {
-        _ if (order.buyer.as_ref()).is_some_and(|buyer| buyer.pin != grab.pin) => {
-            Code::OrderMismatch
-        }
+        _ if order.buyer.as_ref().is_some_and(|buyer| buyer.pin != grab.pin) => Code::OrderMismatch,
         OrderState::Held => return Ok(()),
         OrderState::Returned { .. } if order.is_reusable() || is_emptying_retry => return Ok(()),
         OrderState::Returned { .. } => Code::OrderReturned,

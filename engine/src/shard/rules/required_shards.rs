@@ -51,8 +51,10 @@ impl<'a> ShardSet<'a> {
                 promotion_ids, scope: Since(Some(CancelScope::CartItem)), ..
             } => {
                 let pools = |id| PoolRules::of(self).shards_of_pools(self.shard_index_of(id), id);
-                let pools = promotion_ids.iter().map(pools);
-                pools.fold(self.shards_of(promotion_ids), |all, pools| all | pools)
+                promotion_ids
+                    .iter()
+                    .map(pools)
+                    .fold(self.shards_of(promotion_ids), |all, pools| all | pools)
             }
             Command::Cancel { promotion_ids, promotion_hint, .. } => {
                 self.shards_of(promotion_ids.iter().chain(promotion_hint))

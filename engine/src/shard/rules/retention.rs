@@ -50,10 +50,10 @@ impl ShardSet<'_> {
         let mut slot = if cursor >= end { 0 } else { cursor };
         let mut purged: SmallVec<[(ShardIndex, Vec<SubOrder>); 1]> =
             smallvec![(shard_index, Vec::new())];
-        let mut orders = 0;
+        let mut weight = 0;
 
         for _ in 0..PURGE_SCAN_BUDGET {
-            if slot >= end || orders >= orders_max {
+            if slot >= end || weight >= orders_max {
                 break;
             }
             if let Some(next) = shard.orders.skip_retained(slot, retention.closed_ms, now) {
@@ -68,11 +68,10 @@ impl ShardSet<'_> {
             {
                 for sub_order in self.sub_orders_of(sub_order) {
                     let order = self.order_at(sub_order).to_sub_order();
-                    orders += order.purge_weight();
-                    match purged
-                        .iter_mut()
-                        .find(|(shard_index, _)| *shard_index == sub_order.shard_index)
-                    {
+                    weight += order.purge_weight();
+                    let on_shard =
+                        purged.iter_mut().find(|(index, _)| *index == sub_order.shard_index);
+                    match on_shard {
                         Some((_, orders)) => orders.push(order),
                         None => purged.push((sub_order.shard_index, vec![order])),
                     }
@@ -83,8 +82,7 @@ impl ShardSet<'_> {
 
         purged.retain(|(_, orders)| !orders.is_empty());
         let purge = |(shard_index, orders)| {
-            let (tries, at) = (Vec::new(), now);
-            (shard_index, FlowRecord::Forgotten { orders, tries, at })
+            (shard_index, FlowRecord::Forgotten { orders, tries: Vec::new(), at: now })
         };
         (purged.into_iter().map(purge).collect(), slot)
     }

@@ -23,14 +23,17 @@ impl<'a> ScheduleRules<'a> {
 
     /// At most `limit` records that close promotions whose end time has passed.
     pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<FlowRecord> {
-        let over = self.promotions.due(PromotionStage::Open, now);
         let close = |promotion_id: &PromotionId| FlowRecord::PromotionClosed {
             promotion_id: promotion_id.clone(),
             reason: CloseReason::Ended,
             before: None,
             at: now,
         };
-        over.take(limit).map(|promotion| close(&promotion.id)).collect()
+        self.promotions
+            .due(PromotionStage::Open, now)
+            .take(limit)
+            .map(|promotion| close(&promotion.id))
+            .collect()
     }
 
     /// The record that performs one draw whose time has come. After the record is applied, the next

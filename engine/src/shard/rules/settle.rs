@@ -45,7 +45,7 @@ impl RefusedLines {
     fn reasons_of(&self, unsold: &[SettledLine]) -> Option<UnsoldReasons> {
         let reason_of = |line: &SettledLine| match line.quantity {
             0 => Some((line.promotion_id.clone(), UnsoldReason::PaymentTooHigh)),
-            _ => (self.0.iter().rfind(|(id, _)| *id == line.promotion_id)).cloned(),
+            _ => self.0.iter().rfind(|(id, _)| *id == line.promotion_id).cloned(),
         };
         let reasons: UnsoldReasons = unsold.iter().filter_map(reason_of).collect();
         (!reasons.is_empty()).then_some(reasons)
@@ -110,8 +110,12 @@ impl ShardSet<'_> {
                 refused.0.extend(reason.map(|reason| (id, reason)));
             }
         } else if let Some(reason) = reason_of_unpayable(&before) {
-            let items = settle.payment.items.iter();
-            refused.0 = (items.map(|item| (item.promotion_id.clone(), reason))).collect();
+            refused.0 = settle
+                .payment
+                .items
+                .iter()
+                .map(|item| (item.promotion_id.clone(), reason))
+                .collect();
         }
 
         self.decide_cancel(first, CANCEL_UNSOLD, context)
@@ -125,13 +129,13 @@ fn underpaid_line<'a>(
     payment: &'a Payment,
 ) -> Option<(&'a PromotionId, UnsoldReason)> {
     payment.lines().find_map(|(item, paid)| {
-        let (id, paid) = (&item.promotion_id, paid?);
+        let id = &item.promotion_id;
+        let paid = paid?;
         if order.quantity_of(id) == 0 {
             return None;
         }
 
-        let lacks_price =
-            || (order.lots()).any(|lot| lot.promotion_id == id && lot.price.is_none());
+        let lacks_price = || order.lots().any(|lot| lot.promotion_id == id && lot.price.is_none());
         match order.total_of(id) {
             Some(cost) if cost.currency == paid.currency => {
                 (cost.cents > paid.cents).then_some((id, UnsoldReason::PaymentTooLow))
@@ -167,7 +171,7 @@ fn reason_of_unpayable(order: &Order) -> Option<UnsoldReason> {
     if reason == ReturnReason::Expired {
         // The cancel of an expired order only ends its reuse. An order that has waited had none.
         let extras = order.extras();
-        let is_final = extras.checkout.is_some_and(|it| it.reuse == Reuse::Never);
+        let is_final = extras.checkout.is_some_and(|checkout| checkout.reuse == Reuse::Never);
         let is_closed = is_final && extras.listing.is_none();
         return (!is_closed).then_some(UnsoldReason::PaymentTooLate);
     }
@@ -189,7 +193,7 @@ fn reduce(
         let links = order.extras().pools.iter().filter(|link| link.pool == *id);
         let is_member = |item: &PromotionId| links.clone().any(|link| link.member == *item);
         let mut ids = items.iter().map(|item| &item.promotion_id);
-        (ids.clone().position(|item| item == id)).or_else(|| ids.rposition(is_member))
+        ids.clone().position(|item| item == id).or_else(|| ids.rposition(is_member))
     };
 
     let Some(position) = rejection.promotion_id.as_ref().and_then(position_of) else {

@@ -128,8 +128,7 @@ impl<'a> ShardSet<'a> {
                 self.decide_erasure(pin, *is_resumed, *may_complete, context)
             }
             Command::GetOrder { order_id, promotion_hint } => {
-                let sub_order = self.find(order_id, promotion_hint.as_ref());
-                sub_order.map(|sub_order| self.answer(sub_order))
+                self.find(order_id, promotion_hint.as_ref()).map(|sub_order| self.answer(sub_order))
             }
             _ => promotions::decide(self, shard_index, command, context),
         }
@@ -164,8 +163,7 @@ impl<'a> ShardSet<'a> {
 
     /// The shards that are in this set.
     pub(crate) fn included_shards(&self) -> impl Iterator<Item = (ShardIndex, &'a Shard)> {
-        let shards = self.shard_indexes().zip(&self.shards);
-        shards.filter_map(|(index, shard)| Some((index, (*shard)?)))
+        self.shard_indexes().zip(&self.shards).filter_map(|(index, shard)| Some((index, (*shard)?)))
     }
 
     pub(crate) fn shard_indexes(&self) -> impl Iterator<Item = ShardIndex> + use<> {

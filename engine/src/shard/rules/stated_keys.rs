@@ -17,9 +17,9 @@ impl ShardSet<'_> {
     /// so it also gets the keys that its promotions have begun to limit since its grant.
     pub(super) fn changed_keys(&self, order: &Order, stated: &[RequestKey]) -> Vec<OrderKey> {
         let mut changed = Vec::new();
-        let owner = order.buyer.as_ref().filter(|buyer| buyer.ip != ERASED_IP);
-        let Some(owner) = owner.filter(|_| !stated.is_empty()) else {
-            return changed;
+        let owner = match &order.buyer {
+            Some(buyer) if buyer.ip != ERASED_IP && !stated.is_empty() => buyer,
+            _ => return changed,
         };
 
         for id in order.lines().iter().map(|line| &line.promotion_id) {
@@ -28,7 +28,7 @@ impl ShardSet<'_> {
             };
             for key in stated {
                 let is_changed = match order.key(id, &key.name) {
-                    Some(known) => known.hash != key.hash_for(promotion),
+                    Some(stored_key) => stored_key.hash != key.hash_for(promotion),
                     None => {
                         !order.state.live() && promotion.terms.limits.of_key(&key.name).is_some()
                     }
@@ -53,7 +53,8 @@ impl ShardSet<'_> {
         granted_at: UnixMs,
     ) -> Result<(), Rejection> {
         for key in changed {
-            let (id, shard) = (&key.promotion_id, self.shard_of(&key.promotion_id));
+            let id = &key.promotion_id;
+            let shard = self.shard_of(id);
             let units = units_in(lines, id);
             if units > 0 {
                 let number = known_promotion(&shard.promotions, id)?;
@@ -66,11 +67,13 @@ impl ShardSet<'_> {
     /// The keys that a returned order keeps when it is held again: those that are still limited,
     /// and that the grab omits. A key that a former owner added is not the buyer's, and is dropped.
     pub(super) fn omitted_keys(&self, order: &Order, stated: &[RequestKey]) -> Vec<OrderKey> {
-        let is_kept = |known: &&OrderKey| {
-            let promotion = self.shard_of(&known.promotion_id).promotion(&known.promotion_id);
-            promotion.is_some_and(|it| it.terms.limits.of_key(&known.name).is_some())
-                && known.added_by.is_none()
-                && stated.iter().all(|key| key.name != known.name)
+        let is_kept = |stored_key: &&OrderKey| {
+            let promotion =
+                self.shard_of(&stored_key.promotion_id).promotion(&stored_key.promotion_id);
+            promotion
+                .is_some_and(|promotion| promotion.terms.limits.of_key(&stored_key.name).is_some())
+                && stored_key.added_by.is_none()
+                && stated.iter().all(|key| key.name != stored_key.name)
         };
         order.extras().keys.iter().filter(is_kept).cloned().collect()
     }

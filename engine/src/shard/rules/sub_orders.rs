@@ -30,16 +30,17 @@ impl ShardSet<'_> {
         promotion_hint: Option<&PromotionId>,
     ) -> Result<SubOrderRef, Rejection> {
         if let Some(promotion_hint) = promotion_hint {
-            let found = self.find_with(order_id, promotion_hint);
-            return found.map_or_else(|| reject(Code::OrderNotFound, None), Ok);
+            return self
+                .find_with(order_id, promotion_hint)
+                .map_or_else(|| reject(Code::OrderNotFound, None), Ok);
         }
 
         let mut found: Option<SubOrderRef> = None;
         for sub_order in self.orders(order_id) {
             // Prefer a real order to a tombstone.
             match found {
-                Some(known)
-                    if !self.order_at(known).stored().tombstone()
+                Some(earlier)
+                    if !self.order_at(earlier).stored().tombstone()
                         && !self.order_at(sub_order).stored().tombstone() =>
                 {
                     return reject(Code::AmbiguousOrder, None);
@@ -84,8 +85,10 @@ impl ShardSet<'_> {
             let slot = self.shard(shard_index).orders.slot_of(order_id)?;
             Some(SubOrderRef { shard_index, slot })
         };
-        let sub_orders = self.order_shards.iter().filter_map(sub_order);
-        sub_orders.filter(move |sub_order| self.first_sub_order(*sub_order).is_none())
+        self.order_shards
+            .iter()
+            .filter_map(sub_order)
+            .filter(move |sub_order| self.first_sub_order(*sub_order).is_none())
     }
 
     /// The first sub-order of the order that `sub_order` belongs to. `None` if `sub_order` is

@@ -33,8 +33,7 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Result<Ticket, Rejection> {
         let promotion @ Promotion { id, terms, .. } = &shard.promotions[number];
-        let pools = terms.pools.iter();
-        let pools = pools.filter_map(|pool| self.shard_of(pool).promotion(pool));
+        let pools = terms.pools.iter().filter_map(|pool| self.shard_of(pool).promotion(pool));
         let mut sources = [promotion].into_iter().chain(pools);
         if sources.any(|source| source.terms.limits.ignores_waiting)
             && let Some(usage) = shard.buyers.of_pin(number, &grab.pin)
@@ -56,8 +55,9 @@ impl ShardSet<'_> {
         let slot = order.slot;
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
 
-        let is_over = |part: &SubOrderRef| {
-            LimitRules::of(self.shard(part.shard_index)).is_waiting_over_limit(part.slot, now)
+        let is_over = |sub_order: &SubOrderRef| {
+            LimitRules::of(self.shard(sub_order.shard_index))
+                .is_waiting_over_limit(sub_order.slot, now)
         };
         if sub_orders.iter().any(is_over) {
             return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
@@ -80,7 +80,8 @@ impl ShardSet<'_> {
             let before = shard.order_at(sub_order.slot).to_sub_order();
             let mut after = before.clone();
             after.state = OrderState::Held;
-            (after.granted_at, after.pay_by) = (now, pay_by);
+            after.granted_at = now;
+            after.pay_by = pay_by;
 
             after.items.iter_mut().for_each(grant);
             if let Some(requested) = &mut after.as_granted {
@@ -98,7 +99,8 @@ impl ShardSet<'_> {
 
             if let Some(listing) = after.extras.as_mut().and_then(|extras| extras.listing.as_mut())
             {
-                (listing.served, listing.is_offer) = (true, offer_ms.is_some());
+                listing.served = true;
+                listing.is_offer = offer_ms.is_some();
                 listing.is_shrunk = is_shrunk;
                 let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
                 listing.served_units = (is_shrunk && may_store).then_some(units);

@@ -39,8 +39,9 @@ impl<'a> WaitingRules<'a> {
         self,
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a PoolLists)> {
-        let shards = self.stock.included_shards();
-        shards.filter_map(|(index, shard)| Some((index, shard.waiting.lists_of_pool(pool)?)))
+        self.stock
+            .included_shards()
+            .filter_map(|(index, shard)| Some((index, shard.waiting.lists_of_pool(pool)?)))
     }
 
     /// The queues of a pool, each with its shard and all its pools.
@@ -49,8 +50,7 @@ impl<'a> WaitingRules<'a> {
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a [PromotionId], &'a Queue)> {
         self.member_lists(pool).flat_map(|(shard_index, lists)| {
-            let queues = lists.queues.iter();
-            queues.map(move |(pools, queue)| (shard_index, &pools[..], queue))
+            lists.queues.iter().map(move |(pools, queue)| (shard_index, &pools[..], queue))
         })
     }
 
@@ -129,10 +129,11 @@ impl<'a> WaitingRules<'a> {
     /// The last ticket on the lists that compete for the units of a promotion or its pools.
     pub(super) fn last_competing_ticket(self, promotion: &Promotion) -> Ticket {
         let tickets = promotion.sources().flat_map(|source| {
-            let own =
+            let own_ticket =
                 self.list_of(source).and_then(|list| Some(self.orders_on(list)?.last_ticket()));
-            let members = self.member_lists(source);
-            members.filter_map(|(_, lists)| Some(lists.last_tickets.last()?.0)).chain(own)
+            self.member_lists(source)
+                .filter_map(|(_, lists)| Some(lists.last_tickets.last()?.0))
+                .chain(own_ticket)
         });
         tickets.max().unwrap_or(Ticket::DRAW)
     }
@@ -148,10 +149,9 @@ impl<'a> WaitingRules<'a> {
             Some((list.shard_index, first))
         };
         let orders = promotion.sources().flat_map(|source| {
-            let members = self.member_lists(source);
-            let members =
-                members.filter_map(|(index, lists)| Some((index, *lists.first_orders.first()?)));
-            members.chain(self.list_of(source).and_then(first_of))
+            self.member_lists(source)
+                .filter_map(|(index, lists)| Some((index, *lists.first_orders.first()?)))
+                .chain(self.list_of(source).and_then(first_of))
         });
         let (shard_index, (_, key)) = orders.min_by_key(|(_, (age, _))| *age)?;
         Some((shard_index, key))
@@ -183,9 +183,9 @@ impl<'a> WaitingRules<'a> {
     /// Whether a promotion with `remaining` units has enough for every order that waits for it. It
     /// then blocks no order. `margin` covers the units that strict lists kept before this batch.
     fn is_ample(self, list: ListRef, remaining: u64, margin: u64) -> bool {
-        let own = self.orders_on(list).map_or(0, |orders| orders.units);
+        let own_units = self.orders_on(list).map_or(0, |orders| orders.units);
         let id = &self.stock.shard(list.shard_index).promotion_at(list.number).id;
-        remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
+        remaining >= margin.saturating_add(own_units + self.claimed_by_members_max(id))
     }
 
     /// The promotions whose changes in this batch may require serving or dismissing an order. Any
@@ -226,17 +226,23 @@ impl<'a> WaitingRules<'a> {
                 || self.future_start(*pool, now).is_some()
         };
         let blocking_among = |pools: &'a [PromotionId]| {
-            let pools = pools.iter().filter_map(|id| self.list_of(id));
-            pools.filter(may_block)
+            pools.iter().filter_map(|id| self.list_of(id)).filter(may_block)
         };
 
-        let strict = self.stock.changed().filter(|(_, dirty)| dirty.kept_max > 0);
-        let kept_before: BTreeSet<ListRef> = strict.map(|(list, _)| list).collect();
+        let kept_before: BTreeSet<ListRef> = self
+            .stock
+            .changed()
+            .filter(|(_, dirty)| dirty.kept_max > 0)
+            .map(|(list, _)| list)
+            .collect();
         let mut to_visit = changed;
         while let Some(list) = to_visit.pop() {
-            let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
+            let Some(promotion) = self.promotion_of(list) else {
                 continue;
             };
+            if !lists.insert(list) {
+                continue;
+            }
 
             // A list that has changed from strict to normal frees the units that it kept.
             let may_keep = promotion.has_strict_list() || kept_before.contains(&list);

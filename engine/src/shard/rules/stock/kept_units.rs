@@ -49,8 +49,8 @@ impl<'a> KeptRules<'a> {
 
     /// Like [`KeptRules::kept_changes`], for a state of which nothing is published yet.
     pub(crate) fn all_kept(self) -> Vec<KeptChange> {
-        let lists = self.waiting.lists(ListRef::default());
-        let sources = lists.flat_map(|list| self.waiting.sources_of(list));
+        let sources =
+            self.waiting.lists(ListRef::default()).flat_map(|list| self.waiting.sources_of(list));
         self.changes_among(sources.filter_map(|id| self.waiting.list_of(id)).collect())
     }
 
@@ -58,13 +58,14 @@ impl<'a> KeptRules<'a> {
     /// stock, or `None` if more than its counters have changed.
     fn add_affected(self, list: ListRef, before: Option<u64>, affected: &mut BTreeSet<ListRef>) {
         let shard = self.stock.shard(list.shard_index);
-        affected.extend(Some(list).filter(|list| self.may_keep(*list)));
+        if self.may_keep(list) {
+            affected.insert(list);
+        }
 
         let Some(promotion) = shard.promotions.get(list.number) else {
             return;
         };
-        let pools = promotion.terms.pools.iter();
-        let pools = pools.filter_map(|id| self.waiting.list_of(id));
+        let pools = promotion.terms.pools.iter().filter_map(|id| self.waiting.list_of(id));
         affected.extend(pools.filter(|pool| self.may_keep(*pool)));
 
         if !shard.waiting.depends_on(list.number) {
@@ -74,8 +75,7 @@ impl<'a> KeptRules<'a> {
         // A pool's stock limits what its members claim from their other pools.
         let least = before.map_or(0, |before| before.min(promotion.counters.remaining));
         if least <= self.waiting.claimed_by_members_max(&promotion.id) {
-            let queues = self.waiting.queues_of(&promotion.id);
-            let others = queues.flat_map(|(_, pools, _)| pools);
+            let others = self.waiting.queues_of(&promotion.id).flat_map(|(_, pools, _)| pools);
             affected.extend(others.filter_map(|id| self.waiting.list_of(id)));
         }
 
@@ -108,15 +108,19 @@ impl<'a> KeptRules<'a> {
             return None;
         }
 
-        let own = self.waiting.next_order_at(list, &KeptUnits::new(), None);
+        let next_order = self.waiting.next_order_at(list, &KeptUnits::new(), None);
         let (units, order) = if promotion.terms.pools.is_empty() {
             let units = self.waiting.claimed_by(shard, list.number, None);
             let by_members = self.kept_by_members(promotion, units);
-            let member = (by_members > 0).then(|| self.oldest_member_order(promotion));
-            (units + by_members, own.into_iter().chain(member.flatten()).min()?)
+            let member_order =
+                if by_members > 0 { self.oldest_member_order(promotion) } else { None };
+            (units + by_members, next_order.into_iter().chain(member_order).min()?)
         } else {
             // The pools show what a normal list claims.
-            let head = own.filter(|_| promotion.has_strict_list())?;
+            if !promotion.has_strict_list() {
+                return None;
+            }
+            let head = next_order?;
             (head.units.into(), head)
         };
 
@@ -145,13 +149,15 @@ impl<'a> KeptRules<'a> {
 
     /// The oldest waiting order for which the members of a pool claim units.
     fn oldest_member_order(self, pool: &Promotion) -> Option<NextOrder> {
-        let none = KeptUnits::new();
+        let no_kept_units = KeptUnits::new();
         let oldest_in = |queue| {
-            let first = self.waiting.candidate_in(queue, None, &none, None);
-            let next =
-                |after: &Candidate| self.waiting.candidate_in(queue, Some(after.key), &none, None);
-            let mut candidates = std::iter::successors(first, next);
-            candidates.find_map(|candidate| self.waiting.next_order_at(candidate.list, &none, None))
+            let first = self.waiting.candidate_in(queue, None, &no_kept_units, None);
+            let next = |after: &Candidate| {
+                self.waiting.candidate_in(queue, Some(after.key), &no_kept_units, None)
+            };
+            std::iter::successors(first, next).find_map(|candidate| {
+                self.waiting.next_order_at(candidate.list, &no_kept_units, None)
+            })
         };
         self.waiting.queues_of(&pool.id).filter_map(oldest_in).min()
     }

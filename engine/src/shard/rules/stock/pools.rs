@@ -74,16 +74,16 @@ impl<'a> PoolRules<'a> {
 
     /// Whether a promotion has members. It needs all shards.
     pub(crate) fn is_pool(self, id: &PromotionId) -> bool {
-        let mut shards = self.stock.shard_indexes().map(|index| self.stock.shard(index));
-        shards.any(|shard| shard.promotions.has_member_of(id))
+        self.stock
+            .shard_indexes()
+            .map(|index| self.stock.shard(index))
+            .any(|shard| shard.promotions.has_member_of(id))
     }
 
     /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.
     pub(crate) fn pool_remaining(self, member: &Promotion) -> Option<u64> {
-        let remaining = |id: &PromotionId| {
-            let pool = self.stock.promotion(id);
-            pool.map_or(0, |pool| pool.counters.remaining)
-        };
+        let remaining =
+            |id: &PromotionId| self.stock.promotion(id).map_or(0, |pool| pool.counters.remaining);
         member.terms.pools.iter().map(remaining).min()
     }
 
@@ -100,8 +100,11 @@ impl<'a> PoolRules<'a> {
 
         let pools = pools.iter().map(|pool| (self.stock.shard_of(pool), pool));
         for (shard, id) in pools.chain([(shard, id)]) {
-            let number = shard.promotions.number_of(id).into_iter();
-            let members = number.flat_map(|number| shard.waiting.members_of(number));
+            let members = shard
+                .promotions
+                .number_of(id)
+                .into_iter()
+                .flat_map(|number| shard.waiting.members_of(number));
             for (position, member) in members.enumerate() {
                 if position == MEMBERS_ROUTED_MAX {
                     return self.stock.shard_indexes().collect();
@@ -122,7 +125,9 @@ impl<'a> ShardStock<'a> {
     }
 
     fn pools_of(self, id: &PromotionId) -> &'a [PromotionId] {
-        let member = self.promotions.has_members().then(|| self.promotion(id));
-        member.flatten().map_or(&[], |member| &member.terms.pools)
+        if !self.promotions.has_members() {
+            return &[];
+        }
+        self.promotion(id).map_or(&[], |member| &member.terms.pools)
     }
 }

@@ -64,8 +64,7 @@ impl<'a> Stock<'a> {
 
     /// The shards that are in the set.
     pub(super) fn included_shards(self) -> impl Iterator<Item = (ShardIndex, ShardStock<'a>)> {
-        let shards = self.0.included_shards();
-        shards.map(|(index, shard)| (index, ShardStock::of(shard)))
+        self.0.included_shards().map(|(index, shard)| (index, ShardStock::of(shard)))
     }
 
     /// All shards, including those that are not in the set.

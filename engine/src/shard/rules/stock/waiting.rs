@@ -136,8 +136,8 @@ impl<'a> WaitingRules<'a> {
         now: Option<UnixMs>,
     ) -> Option<u32> {
         promotion.terms.waiting_list?;
-        let own = promotion.free_units(kept, now)?;
-        let free = own.min(self.free_in_pools(&promotion.terms.pools, kept, now)?);
+        let own_free = promotion.free_units(kept, now)?;
+        let free = own_free.min(self.free_in_pools(&promotion.terms.pools, kept, now)?);
         let units_max = self.next_units_max(promotion, free);
         orders.tree.has_fit(units_max).then_some(free)
     }
@@ -194,8 +194,7 @@ impl<'a> WaitingRules<'a> {
         shards.flat_map(move |(shard_index, shard)| {
             let first =
                 if shard_index == from.shard_index { from.number } else { PromotionNumber::MIN };
-            let numbers = shard.waiting.promotions(first);
-            numbers.map(move |number| ListRef { shard_index, number })
+            shard.waiting.promotions(first).map(move |number| ListRef { shard_index, number })
         })
     }
 
@@ -252,11 +251,10 @@ impl<'a> WaitingRules<'a> {
     /// returns such a unit also returns a unit of every pool.
     pub(crate) fn keep_units(self, order: NextOrder, kept: &mut KeptUnits) {
         let free = |id: &PromotionId, kept: &KeptUnits| {
-            let source = self.stock.promotion(id);
-            source.and_then(|it| it.free_units(kept, None)).unwrap_or(0)
+            self.stock.promotion(id).and_then(|source| source.free_units(kept, None)).unwrap_or(0)
         };
 
-        let promotion = (self.stock.shard(order.list.shard_index)).promotion_at(order.list.number);
+        let promotion = self.stock.shard(order.list.shard_index).promotion_at(order.list.number);
         let wanted = order.units.min(free(&promotion.id, kept));
         for id in promotion.sources() {
             let units = wanted.min(free(id, kept));
@@ -278,13 +276,16 @@ impl<'a> WaitingRules<'a> {
         }
 
         let is_closed = |id: &PromotionId| {
-            let source = self.stock.promotion(id);
-            source.is_none_or(|source| source.closed.is_some())
+            self.stock.promotion(id).is_none_or(|source| source.closed.is_some())
         };
         let is_over = promotion.closed.is_some()
             || promotion.terms.pools.iter().any(is_closed)
             || promotion.terms.waiting_list.is_none();
-        let orders = shard.waiting.get(list.number).filter(|_| is_over)?;
+        if !is_over {
+            return None;
+        }
+
+        let orders = shard.waiting.get(list.number)?;
         let slot = orders.tree.first_fit(u32::MAX)?.slot;
         Some(SubOrderRef { shard_index, slot })
     }
