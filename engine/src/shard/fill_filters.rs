@@ -20,6 +20,7 @@ impl Filters {
             buyers.push(shard.buyer_key_count());
             hash_seed = shard.orders.hasher().hash(b"filters");
         }
+
         Filters::new(orders, &buyers, hash_seed)
     }
 }
@@ -55,6 +56,7 @@ impl Shard {
         let Some(((shard, orders), buyers)) = next else {
             return;
         };
+
         let (mut order_keys, mut buyer_keys) = (Vec::new(), Vec::new());
         for first in slots.clone().step_by(FILL_SLOTS as usize) {
             let slots = first..slots.end.min(first + FILL_SLOTS);
@@ -71,6 +73,7 @@ impl Shard {
                     );
                 }
             }
+
             prefetch_keys([(orders, &order_keys), (buyers, &buyer_keys)]);
             for key in order_keys.drain(..) {
                 orders.insert_concurrently(key, *shard);

@@ -224,6 +224,7 @@ impl KeyFilter {
         if key.is_in(before) {
             return;
         }
+
         word.store(before | key.bits(), Ordering::Release);
         let keys = self.keys.load(Ordering::Relaxed) + 1;
         self.keys.store(keys, Ordering::Relaxed);
@@ -241,6 +242,7 @@ impl KeyFilter {
         if key.is_in(word.fetch_or(key.bits(), Ordering::Release)) {
             return;
         }
+
         let uncounted = &self.uncounted[inserter.index()];
         let keys = (uncounted.load(Ordering::Relaxed) + 1) % COUNT_EVERY;
         uncounted.store(keys, Ordering::Relaxed);
@@ -261,6 +263,7 @@ impl KeyFilter {
         if number > self.newest() {
             self.newest.fetch_max(number, Ordering::AcqRel);
         }
+
         if number + 1 < LEVELS_MAX {
             let keys_left = first_keys * ((2 << number) - 1) - keys;
             let keys_per_chunk = CHUNK_KEYS / (2 * ALLOCATING_SHARE);

@@ -31,8 +31,11 @@ impl Shard {
         let slot = self.slot_in(order_id, state)?;
         let as_granted = self.orders.take_original_grant(slot);
         let as_granted = as_granted.unwrap_or_else(|| self.order_at(slot).current_grant());
+
+        // The usage for limits is subtracted before the order changes, and added again afterwards.
         self.note_change_for_revenue(slot);
         self.buyers.count_for_limits(slot, false, &self.orders, &self.promotions);
+
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
             self.return_units(slot, item, Units::of(state), direction)?;
         }
@@ -45,15 +48,20 @@ impl Shard {
                     .ok_or_else(|| ApplyError::WrongState(order_id.clone()))?;
             }
         }
+
         if let Some((before, after)) = &changed.pin {
             let pin = direction.target(before, after);
             self.buyers.transfer(slot, pin, &mut self.orders, &self.promotions);
         }
         self.buyers.count_for_limits(slot, true, &self.orders, &self.promotions);
+
         if let Some((before, after)) = changed.pay_by {
             let pay_by = direction.target(before, after);
             self.orders.set_pay_by(slot, pay_by);
         }
+
+        // Only the first sub-order keeps the original grant, and only while the order differs from
+        // it.
         let is_other_shard =
             matches!(self.orders.cart(slot).map(|cart| &cart.role), Some(CartRole::Other { .. }));
         if !is_other_shard && as_granted != self.order_at(slot).current_grant() {
@@ -73,9 +81,11 @@ impl Shard {
         let number = self.number(&item.promotion_id)?;
         let (from, to) = direction.orient(held, Units::Returned);
         self.move_units(number, item.quantity, from, to)?;
+
         let quantity = self.orders.line_mut(slot, number).map(|line| &mut line.quantity);
         adjust_quantity(quantity, item.quantity, direction)
             .ok_or_else(|| ApplyError::WrongState(self.orders.id(slot)))?;
+
         let line = self.orders.line(slot, number);
         self.buyers.count_units(line, item.quantity, direction == Revert, &self.promotions);
         Ok(())

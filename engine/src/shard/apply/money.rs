@@ -18,6 +18,7 @@ impl Shard {
             let add = |revenue: &mut Revenue| revenue.add(amount.revenue(), direction == Apply);
             self.change_revenue(&amount.promotion_id, add)?;
         }
+
         let refund = match direction {
             Apply => booking.refund.as_deref().cloned(),
             Revert => booking.refund_before(),
@@ -38,9 +39,11 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let to = direction.target(&counted.before, &counted.after);
         let number = self.number(&counted.promotion_id)?;
+
         self.promotions.unlist(number);
         let changed = self.change_revenue(&counted.promotion_id, |revenue| revenue.clone_from(to));
         self.promotions.list(number);
+
         if !self.has_uncounted_revenue() {
             let count = self.revenue_count.take();
             self.discards.push(count);
@@ -61,8 +64,10 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let number = self.number(promotion_id)?;
         self.mark_dirty(number);
+
         let promotion = &mut self.promotions[number];
         change(&mut promotion.revenue);
+
         let after = digest::revenue_term(promotion);
         let derived = self.promotions.derived_mut(number);
         let before = std::mem::replace(&mut derived.revenue_digest, after);
@@ -81,6 +86,7 @@ impl Shard {
             let term = digest::refund_term(order_id, &refund);
             self.digest = self.digest.wrapping_add(term);
         }
+
         self.orders.set_refund(slot, refund);
     }
 }

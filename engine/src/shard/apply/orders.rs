@@ -16,6 +16,7 @@ impl Shard {
     /// Inserts a saved order without changing the counters of its promotions.
     pub(crate) fn restore_order(&mut self, order: &SubOrder) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&order.order_id)?;
+
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &order.items {
             let mut priced = order.all_items().iter().zip(&order.prices);
@@ -33,6 +34,7 @@ impl Shard {
                 ..Line::default()
             });
         }
+
         let new = NewOrder {
             order_id: &order.order_id,
             vacancy,
@@ -47,6 +49,7 @@ impl Shard {
         };
         let slot = self.put_order(new, &mut lines)?;
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
+
         if let Some(as_granted) = &order.as_granted {
             self.orders.keep_original_grant(slot, (**as_granted).clone());
         }
@@ -74,6 +77,7 @@ impl Shard {
         if lines.is_empty() {
             return Err(ApplyError::NoItems(new.order_id.clone()));
         }
+
         let (slot, state) = (self.orders.next_slot(), new.state);
         for line in lines.iter_mut() {
             self.promotions.index_order(line.promotion, slot, true);
@@ -86,6 +90,7 @@ impl Shard {
                 self.buyers.count_units(*line, line.quantity, true, &self.promotions);
             }
         }
+
         self.orders.insert(new, lines);
         self.count_state(slot, state, true);
         self.buyers.index_open_order(slot, &self.orders);
@@ -96,9 +101,11 @@ impl Shard {
     pub(crate) fn take_order(&mut self, slot: OrderSlot) {
         self.digest = self.digest.wrapping_sub(self.erasure_term(slot));
         self.set_refund(slot, Refund::default());
+
         let state = self.orders.get(slot).state();
         self.count_state(slot, state, false);
         self.buyers.count_usage(slot, state, false, &self.orders, &self.promotions);
+
         let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
         let has_buyer = !self.orders.get(slot).tombstone();
         for line in lines {
@@ -107,6 +114,7 @@ impl Shard {
                 self.buyers.remove_line(slot, line, &mut self.orders);
             }
         }
+
         self.orders.remove(slot);
     }
 
@@ -139,6 +147,7 @@ impl Shard {
         let term = digest::order_term(self.orders.id_bytes(slot), state);
         let term = if add { term } else { term.wrapping_neg() };
         self.digest = self.digest.wrapping_add(term);
+
         match state {
             OrderState::Waiting { ticket } => self.index_waiting(slot, ticket, add),
             OrderState::Returned { reason: ReturnReason::Expired, .. } => {
@@ -146,6 +155,7 @@ impl Shard {
             }
             _ => {}
         }
+
         self.buyers.count_for_limits(slot, add, &self.orders, &self.promotions);
         self.note_change_for_revenue(slot);
     }
@@ -159,6 +169,7 @@ impl Shard {
             _ => None,
         };
         let is_first = other_shard_of.is_none();
+
         if is_first {
             self.mark_dirty(order.line.promotion);
             let waiting = WaitingOrder {
@@ -170,6 +181,7 @@ impl Shard {
             };
             self.waiting.index_order(&waiting, add);
         }
+
         if !is_first || order.has_more_lines() {
             let own = || self.promotions[order.line.promotion].id.clone();
             let member = other_shard_of.unwrap_or_else(own);

@@ -16,8 +16,10 @@ impl Shard {
         if self.plans.get(id) != from {
             return Err(ApplyError::WrongStatement(id.clone()));
         }
+
         let term = |own: Option<&Statement>| own.map_or(0, |own| statement_term(id, own));
         self.digest = self.digest.wrapping_sub(term(from)).wrapping_add(term(to));
+
         let mut to = to.cloned();
         // Equal terms share their memory.
         if let Some((new, promotion)) = to.as_mut().zip(self.promotion(id))
@@ -25,6 +27,7 @@ impl Shard {
         {
             new.terms = promotion.terms.clone();
         }
+
         self.plans.set(id, to);
         Ok(())
     }

@@ -19,12 +19,14 @@ impl Shard {
         if self.promotions.number_of(&promotion.id).is_some() {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
+
         let number = self.promotions.insert(promotion.clone());
         let derived = self.promotions.derived_mut(number);
         derived.digest = digest::promotion_term(promotion);
         derived.revenue_digest = digest::revenue_term(promotion);
         let both = derived.digest.wrapping_add(derived.revenue_digest);
         self.digest = self.digest.wrapping_add(both);
+
         self.promotions.update_price(number);
         self.promotions.attempts(number).reset();
         self.watch_refunds(number);
@@ -35,6 +37,7 @@ impl Shard {
             &self.promotions,
             &mut self.discards,
         );
+
         self.mark_dirty(number);
         Ok(())
     }
@@ -44,10 +47,12 @@ impl Shard {
         if self.promotions.has_orders(number) {
             return Err(ApplyError::HasOrders(promotion_id.clone()));
         }
+
         self.mark_dirty(number);
         let derived = self.promotions.derived(number);
         let both = derived.digest.wrapping_add(derived.revenue_digest);
         self.digest = self.digest.wrapping_sub(both);
+
         self.promotions.remove(number);
         self.buyers.remove_promotion(number, &mut self.discards);
         Ok(())
@@ -82,13 +87,16 @@ impl Shard {
         self.mark_dirty(number);
         let promotion = &mut self.promotions[number];
         let changed = change(promotion) && promotion.counters.balanced();
+
         let term = digest::promotion_term(promotion);
         let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
+
         if self.waiting.get(number).is_some() {
             let promotion = &self.promotions[number];
             self.waiting.index_member(number, promotion);
         }
+
         if changed {
             Ok(())
         } else {
@@ -118,6 +126,7 @@ impl Shard {
             if let Some(after_end) = call_off.after_end {
                 promotion.called_off_at = direction.target(after_end.previous, Some(call_off.at));
             }
+
             if !call_off.ends {
                 return true;
             }
@@ -149,12 +158,14 @@ impl Shard {
         if let Some((old, new)) = changed.terms_before.as_ref().zip(changed.terms_after.as_ref()) {
             self.recount_waiting(number, direction.target(&old.limits, &new.limits));
         }
+
         self.change_promotion(&changed.promotion_id, |promotion| {
             if let Some(terms) = direction.target(&changed.terms_before, &changed.terms_after) {
                 promotion.terms = terms.clone();
             }
             promotion.stopped = direction.target(changed.stopped_before, changed.stopped_after);
             promotion.version = promotion.version.wrapping_add_signed(direction.signed(1));
+
             let add = direction.signed(changed.add_quantity);
             let counters = &mut promotion.counters;
             counters.added += add;
@@ -162,6 +173,7 @@ impl Shard {
             counters.remaining = remaining.unwrap_or_default();
             remaining.is_some()
         })?;
+
         self.promotions.update_price(number);
         self.buyers.index_limits(
             number,
@@ -193,6 +205,7 @@ impl Shard {
                 shard.buyers.count_for_limits(slot, add, &shard.orders, &shard.promotions);
             }
         };
+
         count(self, false);
         let terms = Arc::make_mut(&mut self.promotions[number].terms);
         terms.limits.ignores_waiting = limits.ignores_waiting;

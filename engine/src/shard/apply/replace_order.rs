@@ -28,10 +28,12 @@ impl Shard {
             let slot = self.slot_in(&old.order_id, old.state)?;
             self.take_order(slot);
         }
+
         let holding = after.into_iter().chain(before).map(|order| order.state);
         let held = holding.filter(|state| state.holds_units()).map(Units::of).next();
         // If neither version of the order holds units, no units move and this default is unused.
         let held = held.unwrap_or(Units::Held);
+
         for (promotion_id, before, after) in replaced.units() {
             let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));
             // New units always pass through `Held`, even in a paid order, so they count as granted.
@@ -41,10 +43,12 @@ impl Shard {
                 (false, Apply) => [(held, held), (held, Units::Returned)],
                 (false, Revert) => [(Units::Returned, held), (held, held)],
             };
+
             for (from, to) in steps.into_iter().filter(|(from, to)| from != to) {
                 self.move_units(number, units, from, to)?;
             }
         }
+
         new.map_or(Ok(()), |new| self.restore_order(new))
     }
 }

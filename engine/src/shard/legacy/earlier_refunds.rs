@@ -43,11 +43,14 @@ impl Shard {
         if !self.has_uncounted_revenue() {
             return change(self);
         }
+
         let first = self.paid_lines(order_id);
         change(self)?;
         let second = self.paid_lines(order_id);
+
         let (before, after) = direction.orient(first, second);
         let Some(before) = before else { return Ok(()) };
+
         for lot in before.lots().filter(|lot| lot.price.is_none()) {
             self.forget_refunds(lot.promotion_id);
         }

@@ -33,6 +33,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let (from, to) = direction.orient(OrderState::Tentative, OrderState::Held);
         let slot = self.slot_in(order_id, from)?;
+
         self.orders.set_pay_by(slot, pay_by);
         if let Some(whole) = self.orders.cart_items_mut(slot) {
             for (item, sealed) in whole.iter_mut().zip(items) {
@@ -42,6 +43,7 @@ impl Shard {
                 whole.iter_mut().for_each(|item| item.remaining = 0);
             }
         }
+
         self.change_state(slot, from, to);
         Ok(())
     }
@@ -98,6 +100,7 @@ impl ShardSet<'_> {
             let slot = self.shard(shard_index).orders.next_two_phase_in_doubt(OrderSlot(from))?;
             Some(SubOrderRef { shard_index, slot })
         })?;
+
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
         let order = self.order_at(first).stored();
         let record = |sub_order: &SubOrderRef| {
@@ -113,6 +116,7 @@ impl ShardSet<'_> {
             };
             Some((sub_order.shard_index, record?))
         };
+
         let sub_orders = self.sub_orders_of(first);
         let mut records: Records = sub_orders.iter().filter_map(record).collect();
         records.extend(self.two_phase_ack(first, Told::expected_in(order.state()), now));

@@ -71,6 +71,7 @@ impl Shard {
             };
             (item, self.promotions.price(self.promotions.derived(number).price))
         };
+
         let (items, prices) = if let [one] = granted.items.as_slice() {
             let (item, price) = granted_item(one);
             let prices = price.map_or_else(Prices::new, |_| Prices::from_buf([price]));
@@ -79,6 +80,7 @@ impl Shard {
             let (items, prices): (_, Prices) = granted.items.iter().map(granted_item).unzip();
             (items, listed_prices(prices.into_iter()))
         };
+
         Granted {
             order_id: granted.order_id.clone(),
             replayed: false,
@@ -121,6 +123,7 @@ impl OrderView<'_> {
                 position: self.position(),
             });
         }
+
         let (order, mut items) = (self.stored(), self.items_as_granted());
         // If the order was reduced while it waited, report the reduced quantity as granted.
         if let Some(units) = self.rare_extras().and_then(OrderExtras::served_units) {
@@ -130,6 +133,7 @@ impl OrderView<'_> {
         {
             items[0].quantity = items[0].quantity.min(order.line.quantity);
         }
+
         Answer::Granted(Granted {
             order_id: self.id(),
             replayed,

@@ -30,6 +30,7 @@ impl Shard {
             orders.sort_unstable_by(|a, b| a.order_id.cmp(&b.order_id));
             orders.into_iter()
         };
+
         self.digest == other.digest
             && self.has_same_promotions(other)
             && self.plans == other.plans

@@ -17,6 +17,7 @@ pub(crate) fn promotion_term(promotion: &Promotion) -> u64 {
         Some((CloseReason::Ended, at)) => at.0 << 2 | 1,
         Some((CloseReason::Deleted, at)) => at.0 << 2 | 2,
     };
+
     let id = murmur_hash_64a(promotion.id.as_bytes(), 0);
     [
         counters.original,

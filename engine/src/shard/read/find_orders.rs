@@ -28,6 +28,7 @@ impl ShardSet<'_> {
             }
             _ => self.scan(search, context),
         };
+
         let response = |found| self.order_response(self.first_sub_order(found).unwrap_or(found));
         let state = self.shard(ShardIndex(0)).orders.hasher().hash(b"state");
         Answer::FoundOrders {
@@ -61,6 +62,7 @@ impl ShardSet<'_> {
                 slot: None,
             },
         };
+
         let can_continue = |position: &Position| self.can_continue(*position, &search.filter);
         let mut next = Some(search.from.unwrap_or_else(start)).filter(can_continue);
         for _ in 0..SEARCH_SCAN_BUDGET {
@@ -72,8 +74,10 @@ impl ShardSet<'_> {
             if orders.len() >= found_max {
                 break;
             }
+
             let (sub_order, then) = self.visit(position, &search.filter);
             next = then.filter(can_continue);
+
             let is_match = |sub_order: &SubOrderRef| self.is_match(*sub_order, search, position);
             orders.extend(sub_order.filter(is_match));
         }
@@ -146,6 +150,7 @@ impl ShardSet<'_> {
                     let shard_index = self.next_shard_index(shard_index, filter);
                     shard_index.map(|shard_index| Position::Slot { shard_index, slot: 0 })
                 };
+
                 let taken = found.filter(|slot| shard.orders.get(*slot).taken());
                 (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
             }
@@ -174,6 +179,7 @@ impl ShardSet<'_> {
         if let Some(shard_index) = self.next_shard_index(shard_index, filter) {
             return Position::Due { bucket, shard_index, slot: None };
         }
+
         let shard_index = self.first_shard_index(filter);
         let mut shard_indexes = Some(shard_index);
         let next = std::iter::from_fn(|| {
@@ -212,6 +218,7 @@ impl ShardSet<'_> {
             let found = (order.pay_by(), Some(orders.id_bytes(sub_order.slot)));
             found > (*pay_by, order_id.as_ref().map(OrderId::as_bytes))
         };
+
         // Held orders are found in the buckets, and all others in the slots.
         (search.filter.state.is_some() || is_held == matches!(position, Position::Due { .. }))
             && (!is_held || search.after.as_ref().is_none_or(is_later))
@@ -226,6 +233,7 @@ impl ShardSet<'_> {
         let is_in = |stage: OrderStage| order.state().as_str() == stage.as_str();
         let is_due_before = |time| order.state().has_deadline() && order.pay_by() < time;
         let has_pin = |pin: &Pin| shard.buyers.pin_of(&order.line) == pin.as_bytes();
+
         filter.state.is_none_or(is_in)
             && !order.tombstone()
             && order.state() != OrderState::Tentative

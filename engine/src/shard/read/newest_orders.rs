@@ -27,6 +27,7 @@ impl ShardSet<'_> {
             Some(all) => (all, None),
             None => self.scan_runs(search, from, now),
         };
+
         let key = |sub_order: &SubOrderRef| {
             let orders = &self.shard(sub_order.shard_index).orders;
             let granted_at = orders.get(sub_order.slot).granted_at();
@@ -37,6 +38,7 @@ impl ShardSet<'_> {
         found.retain(|own| {
             listed.is_none_or(|listed| key(own) < listed) && self.is_selected(*own, &search.filter)
         });
+
         found.sort_by_cached_key(|own| Reverse(key(own)));
         found.truncate(search.wanted.min(ORDERS_FOUND_MAX));
         (found, next)
@@ -48,6 +50,7 @@ impl ShardSet<'_> {
         let id = filter.promotion_id.as_ref()?;
         let shard_index = self.shard_index_of(id);
         let promotions = &self.shard(shard_index).promotions;
+
         let number = promotions.number_of(id).into_iter();
         let slots = number.flat_map(|number| promotions.orders_from(number, OrderSlot(0)));
         let all = slots.map(|slot| SubOrderRef { shard_index, slot });
@@ -66,9 +69,12 @@ impl ShardSet<'_> {
         let latest = search.after.as_ref().map_or(from.last, |(time, _)| *time);
         let start = (from.last, from.shard_index, from.group);
         let start = start.min((end_of_span(latest), ShardIndex(u8::MAX), u32::MAX));
+
+        // Find the runs of each shard that are left to read, from the start position down.
         let (mut found, mut remaining) = (Vec::new(), Vec::new());
         for shard_index in self.shards_to_search(filter) {
             let times = self.shard(shard_index).orders.grant_times();
+
             // A new order lifts its run above the position, perhaps before any step has read it.
             if let Some(since) = from.scanned_at {
                 let since = since.max(UnixMs(from.last.0.saturating_add(1)));
@@ -76,6 +82,7 @@ impl ShardSet<'_> {
                     self.scan_run(shard_index, run, filter, &mut found);
                 }
             }
+
             let end = match shard_index.cmp(&start.1) {
                 Ordering::Less => Bound::Included((start.0, u32::MAX)),
                 Ordering::Equal => Bound::Included((start.0, start.2)),
@@ -84,6 +91,8 @@ impl ShardSet<'_> {
             let mut runs = times.runs((Bound::Unbounded, end));
             remaining.push((shard_index, runs.next(), runs));
         }
+
+        // Merge the shards' runs, latest first, until the budget is used up.
         let mut work = 0;
         loop {
             let heads = remaining.iter().enumerate();
@@ -91,6 +100,7 @@ impl ShardSet<'_> {
             let Some((at, run)) = heads.max_by_key(|(at, run)| (run.last, *at)) else {
                 return (found, None);
             };
+
             let (shard_index, head, runs) = &mut remaining[at];
             if work >= SEARCH_SCAN_BUDGET {
                 let next = NewestPosition {
@@ -101,6 +111,7 @@ impl ShardSet<'_> {
                 };
                 return (found, Some(next));
             }
+
             *head = runs.next();
             work += 1;
             if run.first <= latest {
@@ -130,6 +141,7 @@ impl ShardSet<'_> {
     ) -> usize {
         let shard = self.shard(shard_index);
         let slots = run.slots();
+
         let promotion = filter.promotion_id.as_ref();
         if let Some(number) = promotion.and_then(|id| shard.promotions.number_of(id)) {
             let mut own = shard.promotions.orders_from(number, OrderSlot(slots.start));
@@ -137,6 +149,7 @@ impl ShardSet<'_> {
                 return 0;
             }
         }
+
         let taken = shard.orders.slots_in(slots.clone());
         let own = taken.filter(|slot| run.has(shard.orders.get(*slot).granted_at()));
         found.extend(own.map(|slot| SubOrderRef { shard_index, slot }));

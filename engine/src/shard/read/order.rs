@@ -105,6 +105,7 @@ impl<'a> OrderView<'a> {
         if links.is_empty() {
             return lines;
         }
+
         let requested = |line: &Item| {
             let pooled = units_from(links, &line.promotion_id, |id| units_in(&lines, id));
             Item {
@@ -179,6 +180,7 @@ impl<'a> OrderView<'a> {
             ip: self.ip(),
             channel: self.shard.orders.channel(self.slot),
         });
+
         let mut order = SubOrder {
             order_id: self.id(),
             buyer,
@@ -192,6 +194,7 @@ impl<'a> OrderView<'a> {
             extras: self.shard.orders.extras(self.slot),
             refund: self.shard.orders.refund(self.slot).cloned().map(Box::new),
         };
+
         order.prices = if order.cart.is_none() {
             listed_prices(self.lines().map(|line| self.shard.promotions.price(line.price)))
         } else {

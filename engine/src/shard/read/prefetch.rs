@@ -59,6 +59,7 @@ impl<'a> Prefetcher<'a> {
             let promotions = granted.items.iter().map(|item| &item.promotion_id);
             return self.grab(shard, &granted.order_id, &granted.pin, granted.ip, promotions);
         }
+
         match record {
             FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
                 self.order(shard, order_id);
@@ -84,6 +85,7 @@ impl<'a> Prefetcher<'a> {
         let filters = self.filters.iter();
         let filters = filters.map(|word| word.load(Ordering::Relaxed));
         load_all(searches().map(Search::prefetch_partition).chain(filters));
+
         let promotions = || {
             let promotions = self.promotions.iter();
             promotions.map(|(shard, number)| &shard.promotions[*number])
@@ -112,21 +114,25 @@ impl<'a> Prefetcher<'a> {
         self.order(shard, order_id);
         let (ip, bytes) = ip_bytes(ip);
         let ip = &ip[..bytes];
+
         // Comparing the promotion ids would cost a cache miss. A wrong match is harmless.
         for id in promotions {
             let Some(number) = shard.promotions.likely_number_of(id) else {
                 continue;
             };
+
             let pin = pin.as_bytes();
             let [of_pin, of_ip] = shard.buyers.searches(number, pin, ip);
             self.searches.push(of_pin);
             self.searches.push(of_ip);
             self.promotion(shard, number);
+
             for buyers in shard.buyers.filters().iter() {
                 self.filter_key(buyers, buyers.pin(id, pin));
                 self.filter_key(buyers, buyers.ip(id, ip));
             }
         }
+
         for (_, orders) in shard.orders.filters().iter() {
             self.filter_key(orders, orders.order(order_id));
         }

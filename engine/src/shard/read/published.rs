@@ -182,6 +182,7 @@ impl ViewUpdate {
             UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
             UpdateKind::Kept { after, .. } => self.published.shared.set_kept(after),
         }
+
         // Readers must see the new values before the count of uncommitted changes drops.
         if self.ends_change {
             self.published.shared.end_change();
@@ -301,6 +302,7 @@ impl Shard {
                 let strict = self.promotions.get(number).filter(|one| one.has_strict_list())?;
                 Some(orders.units.min(strict.counters.remaining))
             });
+
             self.dirty.push(Dirty {
                 number,
                 before: RefusalBasis::of(&self.promotions, number),
@@ -332,6 +334,7 @@ impl Shard {
         if update.ends_change {
             update.published.shared.end_change();
         }
+
         let newest = self.promotions.derived_mut(update.number);
         match update.kind {
             UpdateKind::Counters(..) => {}
@@ -362,6 +365,7 @@ impl Shard {
     ) -> Option<ViewUpdate> {
         let newest = self.promotions.derived_mut(number);
         let published = newest.published.clone()?;
+
         let after = kept.map(Arc::new);
         let before = std::mem::replace(&mut newest.kept, after.clone());
         Some(ViewUpdate {
@@ -382,6 +386,7 @@ impl Shard {
     /// The updates that publish all promotions. The whole state must be committed.
     pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
         self.clear_dirty();
+
         let mut updates = Vec::with_capacity(self.promotions.len());
         for number in self.promotions.numbers() {
             let newest = self.promotions.derived_mut(number);
@@ -390,6 +395,7 @@ impl Shard {
             newest.shared.set_kept(None);
             self.update_view(number, false, &mut updates);
         }
+
         updates
     }
 
@@ -414,6 +420,7 @@ impl Shard {
         let shared = &self.promotions.derived(number).shared;
         let generation = self.promotions.generation(number);
         let waiting = self.waiting.len_of(number);
+
         let (published, kind) = match (self.promotions.get(number), &newest) {
             (Some(promotion), Some(old))
                 if old.generation == generation
@@ -426,6 +433,7 @@ impl Shard {
                 // The number may have belonged to another promotion, which was purged.
                 let other = newest.take_if(|old| *old.id() != promotion.id);
                 updates.extend(other.map(|other| ViewUpdate::remove(number, other, false)));
+
                 let new = Arc::new(PublishedPromotion {
                     counters: AtomicCell::new(promotion.counters),
                     waiting: AtomicU32::new(waiting),
@@ -443,6 +451,7 @@ impl Shard {
                 None => return,
             },
         };
+
         if affects_refusals {
             shared.begin_change();
         }

@@ -123,12 +123,14 @@ impl BlockReader {
         else {
             return Ok(self.digest.take().map(SavedBlock::End));
         };
+
         let bytes = read_block(input)?;
         // A block is an encoded vector, which starts with its length.
         let (items, _) = codec::decode_front::<{ size_of::<u64>() }, u64>(&bytes)?;
         if items == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+
         *left = left.saturating_sub(items);
         Ok(Some(kind(bytes)))
     }
@@ -151,6 +153,7 @@ impl Shard {
             let first: FirstBlock =
                 (counts, self.digest, Since(erased_count), Since(statement_count));
             write_block(out, &codec::encode(&first))?;
+
             let promotions: Vec<&Promotion> = self.promotions().collect();
             for block in promotions.chunks(BLOCK_PROMOTIONS) {
                 write_block(out, &codec::encode(&block))?;
@@ -161,8 +164,10 @@ impl Shard {
             for block in statements.chunks(BLOCK_PROMOTIONS) {
                 write_block(out, &codec::encode(&block))?;
             }
+
             *cursor = SaveCursor::Orders(0);
         }
+
         while let SaveCursor::Orders(from) = *cursor
             && out.len() < bytes_max
         {
@@ -173,6 +178,7 @@ impl Shard {
                 .take(BLOCK_ORDERS)
                 .map(|slot| self.order_at(slot).to_sub_order().into())
                 .collect();
+
             if block.is_empty() {
                 *cursor = SaveCursor::Done;
             } else {
@@ -209,6 +215,7 @@ impl Shard {
                     }
                     prefetcher.fetch();
                     drop(prefetcher);
+
                     for order in orders {
                         self.restore_order(order)?;
                     }
@@ -241,6 +248,7 @@ pub(crate) fn read_block(input: &mut impl Read) -> io::Result<Vec<u8>> {
             format!("a block of {length} bytes is longer than any that is written"),
         ));
     }
+
     let mut block = vec![0; length as usize];
     input.read_exact(&mut block)?;
     Ok(block)

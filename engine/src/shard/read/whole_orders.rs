@@ -23,6 +23,7 @@ impl ShardSet<'_> {
         if self.order_at(first).cart().is_none() {
             return Order::join(stored(first), []);
         }
+
         let others = self.sub_orders_of(first).into_iter().skip(1);
         Order::join(stored(first), others.map(stored))
     }
