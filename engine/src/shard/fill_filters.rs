@@ -14,7 +14,9 @@ const FILL_SLOTS: u32 = 32;
 impl Filters {
     /// Empty filters of the right size for the orders of these shards.
     pub(crate) fn sized_for<'a>(shards: impl Iterator<Item = &'a Shard>) -> Self {
-        let (mut orders, mut buyers, mut hash_seed) = (0, Vec::new(), 0);
+        let mut orders = 0;
+        let mut buyers = Vec::new();
+        let mut hash_seed = 0;
         for shard in shards {
             orders += shard.order_count();
             buyers.push(shard.buyer_key_count());
@@ -57,7 +59,8 @@ impl Shard {
             return;
         };
 
-        let (mut order_keys, mut buyer_keys) = (Vec::new(), Vec::new());
+        let mut order_keys = Vec::new();
+        let mut buyer_keys = Vec::new();
         for first in slots.clone().step_by(FILL_SLOTS as usize) {
             let slots = first..slots.end.min(first + FILL_SLOTS);
             for slot in self.orders.slots_in(slots) {

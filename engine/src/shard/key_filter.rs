@@ -127,14 +127,13 @@ impl Filters {
 
     /// The highest number of levels in any filter.
     pub fn levels(&self) -> usize {
-        let levels = self.all().map(|filter| filter.newest() + 1);
-        levels.max().unwrap_or(1)
+        self.all().map(|filter| filter.newest() + 1).max().unwrap_or(1)
     }
 
     /// Allocates up to `chunks_max` chunks of the first levels. Returns true when it is done.
     pub(crate) fn allocate(&self, chunks_max: usize) -> bool {
-        let chunks = self.all().flat_map(|filter| &filter.level(0).0);
-        let mut missing = chunks.filter(|chunk| chunk.get().is_none());
+        let mut missing =
+            self.all().flat_map(|filter| &filter.level(0).0).filter(|chunk| chunk.get().is_none());
         for chunk in missing.by_ref().take(chunks_max) {
             chunk.get_or_init(empty_chunk);
         }
@@ -252,8 +251,12 @@ impl KeyFilter {
     }
 
     fn len(&self) -> u64 {
-        let counters = self.uncounted.iter().map(|counter| &**counter).chain([&self.keys]);
-        counters.map(|counter| counter.load(Ordering::Relaxed)).sum()
+        self.uncounted
+            .iter()
+            .map(|counter| &**counter)
+            .chain([&self.keys])
+            .map(|counter| counter.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Prepares the next level, or switches to it, after `keys` insertions.
@@ -343,8 +346,7 @@ impl Level {
     }
 
     fn has(&self, key: Key) -> bool {
-        let word = self.word(key);
-        word.is_some_and(|word| key.is_in(word.load(Ordering::Acquire)))
+        self.word(key).is_some_and(|word| key.is_in(word.load(Ordering::Acquire)))
     }
 }
 

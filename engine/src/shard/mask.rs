@@ -42,7 +42,11 @@ impl ShardMask {
     /// The shards in ascending order.
     pub(crate) fn iter(mut self) -> impl Iterator<Item = ShardIndex> {
         std::iter::from_fn(move || {
-            let lowest = (self != Self::NONE).then(|| self.lowest())?;
+            if self == Self::NONE {
+                return None;
+            }
+
+            let lowest = self.lowest();
             self.0 &= self.0 - 1;
             Some(lowest)
         })

@@ -29,8 +29,10 @@ impl Shard {
         let order_id = &changed.order_id;
         let state = changed.state;
         let slot = self.slot_in(order_id, state)?;
-        let as_granted = self.orders.take_original_grant(slot);
-        let as_granted = as_granted.unwrap_or_else(|| self.order_at(slot).current_grant());
+        let as_granted = self
+            .orders
+            .take_original_grant(slot)
+            .unwrap_or_else(|| self.order_at(slot).current_grant());
 
         // The usage for limits is subtracted before the order changes, and added again afterwards.
         self.note_change_for_revenue(slot);
@@ -40,11 +42,12 @@ impl Shard {
             self.return_units(slot, item, Units::of(state), direction)?;
         }
         if let Some(items) = self.orders.cart_items_mut(slot) {
-            for back in &changed.order_lines {
-                let item = items.iter_mut();
-                let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
-                let quantity = item.next().map(|item| &mut item.quantity);
-                adjust_quantity(quantity, back.quantity, direction)
+            for released in &changed.order_lines {
+                let quantity = items
+                    .iter_mut()
+                    .find(|item| item.promotion_id == released.promotion_id)
+                    .map(|item| &mut item.quantity);
+                adjust_quantity(quantity, released.quantity, direction)
                     .ok_or_else(|| ApplyError::WrongState(order_id.clone()))?;
             }
         }

@@ -15,13 +15,14 @@ impl Shard {
     }
 
     pub(crate) fn erase_orders(&mut self, erased: &OrdersErased) -> Result<(), ApplyError> {
-        let mut orders = erased.orders.iter();
-        orders.try_for_each(|order| self.reinsert_order(&order.before.without(&erased.pin)))
+        erased
+            .orders
+            .iter()
+            .try_for_each(|order| self.reinsert_order(&order.before.without(&erased.pin)))
     }
 
     pub(crate) fn unerase_orders(&mut self, erased: &OrdersErased) -> Result<(), ApplyError> {
-        let mut orders = erased.orders.iter().rev();
-        orders.try_for_each(|order| self.reinsert_order(&order.before))
+        erased.orders.iter().rev().try_for_each(|order| self.reinsert_order(&order.before))
     }
 
     fn reinsert_order(&mut self, order: &SubOrder) -> Result<(), ApplyError> {

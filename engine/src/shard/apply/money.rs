@@ -24,8 +24,10 @@ impl Shard {
             Revert => booking.refund_before(),
         };
         if let Some(refund) = refund {
-            let slot = self.orders.slot_of(&booking.order_id);
-            let slot = slot.ok_or_else(|| ApplyError::NoOrder(booking.order_id.clone()))?;
+            let slot = self
+                .orders
+                .slot_of(&booking.order_id)
+                .ok_or_else(|| ApplyError::NoOrder(booking.order_id.clone()))?;
             self.set_refund(slot, refund);
         }
         Ok(())

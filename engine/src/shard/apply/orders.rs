@@ -19,13 +19,20 @@ impl Shard {
 
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &order.items {
-            let mut priced = order.all_items().iter().zip(&order.prices);
-            let price = priced.find(|(of, _)| of.promotion_id == item.promotion_id);
+            let saved_price = order
+                .all_items()
+                .iter()
+                .zip(&order.prices)
+                .find(|(priced, _)| priced.promotion_id == item.promotion_id)
+                .and_then(|(_, price)| *price);
             let promotion = self.number(&item.promotion_id)?;
-            let price = price.and_then(|(_, price)| *price).or_else(|| {
+
+            // Snapshots of data format 5 stored no prices. See `old_prices`.
+            let price = saved_price.or_else(|| {
                 let only_price = self.promotions[promotion].only_price();
-                only_price.filter(|_| order.was_granted())
+                if order.was_granted() { only_price } else { None }
             });
+
             lines.push(Line {
                 promotion,
                 quantity: item.quantity,
@@ -35,7 +42,7 @@ impl Shard {
             });
         }
 
-        let new = NewOrder {
+        let new_order = NewOrder {
             order_id: &order.order_id,
             vacancy,
             buyer: order.buyer.as_ref().map(|buyer| (&buyer.pin, buyer.ip, &buyer.channel)),
@@ -47,7 +54,7 @@ impl Shard {
             extras: order.extras.as_deref(),
             checkout: order.extras().checkout,
         };
-        let slot = self.put_order(new, &mut lines)?;
+        let slot = self.put_order(new_order, &mut lines)?;
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
 
         if let Some(as_granted) = &order.as_granted {
@@ -78,7 +85,8 @@ impl Shard {
             return Err(ApplyError::NoItems(new.order_id.clone()));
         }
 
-        let (slot, state) = (self.orders.next_slot(), new.state);
+        let slot = self.orders.next_slot();
+        let state = new.state;
         for line in lines.iter_mut() {
             self.promotions.index_order(line.promotion, slot, true);
             let Some((pin, ip, _)) = new.buyer else {
@@ -183,8 +191,8 @@ impl Shard {
         }
 
         if !is_first || order.has_more_lines() {
-            let own = || self.promotions[order.line.promotion].id.clone();
-            let member = other_shard_of.unwrap_or_else(own);
+            let member =
+                other_shard_of.unwrap_or_else(|| self.promotions[order.line.promotion].id.clone());
             let pools: Vec<_> = self.orders.lines(slot).skip(usize::from(is_first)).collect();
             for pool in pools {
                 self.waiting.index_pool_line(pool.promotion, &member, slot, add);

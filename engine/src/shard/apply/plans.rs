@@ -17,7 +17,9 @@ impl Shard {
             return Err(ApplyError::WrongStatement(id.clone()));
         }
 
-        let term = |own: Option<&Statement>| own.map_or(0, |own| statement_term(id, own));
+        let term = |statement: Option<&Statement>| {
+            statement.map_or(0, |statement| statement_term(id, statement))
+        };
         self.digest = self.digest.wrapping_sub(term(from)).wrapping_add(term(to));
 
         let mut to = to.cloned();

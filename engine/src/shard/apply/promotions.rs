@@ -24,8 +24,8 @@ impl Shard {
         let derived = self.promotions.derived_mut(number);
         derived.digest = digest::promotion_term(promotion);
         derived.revenue_digest = digest::revenue_term(promotion);
-        let both = derived.digest.wrapping_add(derived.revenue_digest);
-        self.digest = self.digest.wrapping_add(both);
+        let digest_term = derived.digest.wrapping_add(derived.revenue_digest);
+        self.digest = self.digest.wrapping_add(digest_term);
 
         self.promotions.update_price(number);
         self.promotions.attempts(number).reset();
@@ -50,8 +50,8 @@ impl Shard {
 
         self.mark_dirty(number);
         let derived = self.promotions.derived(number);
-        let both = derived.digest.wrapping_add(derived.revenue_digest);
-        self.digest = self.digest.wrapping_sub(both);
+        let digest_term = derived.digest.wrapping_add(derived.revenue_digest);
+        self.digest = self.digest.wrapping_sub(digest_term);
 
         self.promotions.remove(number);
         self.buyers.remove_promotion(number, &mut self.discards);
@@ -86,7 +86,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         self.mark_dirty(number);
         let promotion = &mut self.promotions[number];
-        let changed = change(promotion) && promotion.counters.balanced();
+        let is_valid = change(promotion) && promotion.counters.balanced();
 
         let term = digest::promotion_term(promotion);
         let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
@@ -97,7 +97,7 @@ impl Shard {
             self.waiting.index_member(number, promotion);
         }
 
-        if changed {
+        if is_valid {
             Ok(())
         } else {
             Err(ApplyError::Unbalanced(self.promotions[number].id.clone()))

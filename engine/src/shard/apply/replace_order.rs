@@ -29,13 +29,17 @@ impl Shard {
             self.take_order(slot);
         }
 
-        let holding = after.into_iter().chain(before).map(|order| order.state);
-        let held = holding.filter(|state| state.holds_units()).map(Units::of).next();
-        // If neither version of the order holds units, no units move and this default is unused.
-        let held = held.unwrap_or(Units::Held);
+        // If neither version of the order holds units, no units move and the default is unused.
+        let held = after
+            .into_iter()
+            .chain(before)
+            .map(|order| order.state)
+            .find(|state| state.holds_units())
+            .map_or(Units::Held, Units::of);
 
         for (promotion_id, before, after) in replaced.units() {
-            let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));
+            let number = self.number(promotion_id)?;
+            let units = before.abs_diff(after);
             // New units always pass through `Held`, even in a paid order, so they count as granted.
             let steps = match (after > before, direction) {
                 (true, Apply) => [(Units::Remaining, Units::Held), (Units::Held, held)],

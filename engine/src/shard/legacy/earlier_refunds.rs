@@ -44,11 +44,11 @@ impl Shard {
             return change(self);
         }
 
-        let first = self.paid_lines(order_id);
+        let paid_earlier = self.paid_lines(order_id);
         change(self)?;
-        let second = self.paid_lines(order_id);
+        let paid_later = self.paid_lines(order_id);
 
-        let (before, after) = direction.orient(first, second);
+        let (before, after) = direction.orient(paid_earlier, paid_later);
         let Some(before) = before else { return Ok(()) };
 
         for lot in before.lots().filter(|lot| lot.price.is_none()) {
@@ -57,8 +57,8 @@ impl Shard {
         for amount in amounts_between(Some(&before), after.as_ref()) {
             let number = self.promotions.number_of(&amount.promotion_id);
             if let Some(refunds) = number.and_then(|number| self.earlier_refunds.get_mut(&number)) {
-                let paid = Cents(0);
-                refunds.add(Total { paid, ..amount.total }, direction == Direction::Apply);
+                refunds
+                    .add(Total { paid: Cents(0), ..amount.total }, direction == Direction::Apply);
             }
         }
         Ok(())

@@ -15,8 +15,11 @@ impl Promotion {
     /// changed.
     pub(crate) fn only_price(&self) -> Option<UnitPrice> {
         let is_unchanged = self.terms.price == self.created_terms.price;
-        let price = self.terms.price.as_ref().and_then(UnitPrice::of);
-        price.filter(|_| is_unchanged && self.version <= VERSION_WITH_ONE_PRICE_MAX)
+        if is_unchanged && self.version <= VERSION_WITH_ONE_PRICE_MAX {
+            self.terms.price.as_ref().and_then(UnitPrice::of)
+        } else {
+            None
+        }
     }
 }
 
@@ -27,7 +30,8 @@ impl Shard {
         self.orders.slots().any(|slot| {
             let order = self.orders.get(slot);
             let is_served = order.listing().is_none_or(|listing| listing.served);
-            (!order.tombstone() && is_served)
+            !order.tombstone()
+                && is_served
                 && self.orders.lines(slot).any(|line| {
                     self.promotions.price(line.price).is_none()
                         && expects_price(&self.promotions[line.promotion])

@@ -35,12 +35,12 @@ impl Shard {
         let slot = self.slot_in(order_id, from)?;
 
         self.orders.set_pay_by(slot, pay_by);
-        if let Some(whole) = self.orders.cart_items_mut(slot) {
-            for (item, sealed) in whole.iter_mut().zip(items) {
+        if let Some(all_items) = self.orders.cart_items_mut(slot) {
+            for (item, sealed) in all_items.iter_mut().zip(items) {
                 item.remaining = sealed.remaining;
             }
             if direction == Direction::Revert {
-                whole.iter_mut().for_each(|item| item.remaining = 0);
+                all_items.iter_mut().for_each(|item| item.remaining = 0);
             }
         }
 
@@ -76,10 +76,11 @@ impl Shard {
         from: Told,
         to: Told,
     ) -> Result<(), ApplyError> {
-        let slot = self.orders.slot_of(order_id);
-        let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
-        let changed = self.orders.set_two_phase_ack(slot, from, to);
-        changed.ok_or_else(|| ApplyError::WrongState(order_id.clone()))
+        let slot =
+            self.orders.slot_of(order_id).ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
+        self.orders
+            .set_two_phase_ack(slot, from, to)
+            .ok_or_else(|| ApplyError::WrongState(order_id.clone()))
     }
 }
 
@@ -94,9 +95,9 @@ impl ShardSet<'_> {
         from: (ShardIndex, u32),
         now: UnixMs,
     ) -> Option<((ShardIndex, u32), Records)> {
-        let (first, slot) = from;
-        let sub_order = self.shard_indexes().skip(first.index()).find_map(|shard_index| {
-            let from = if shard_index == first { slot } else { 0 };
+        let (start_shard, slot) = from;
+        let sub_order = self.shard_indexes().skip(start_shard.index()).find_map(|shard_index| {
+            let from = if shard_index == start_shard { slot } else { 0 };
             let slot = self.shard(shard_index).orders.next_two_phase_in_doubt(OrderSlot(from))?;
             Some(SubOrderRef { shard_index, slot })
         })?;

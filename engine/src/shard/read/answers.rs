@@ -61,8 +61,8 @@ impl Shard {
     /// [`OrderView::granted_answer`] returns for that order.
     fn just_granted(&self, granted: &record::GrantRecord) -> Granted {
         let granted_item = |item: &Item| {
-            let number = self.promotions.number_of(&item.promotion_id);
-            let number = number.expect("it was granted just now");
+            let number =
+                self.promotions.number_of(&item.promotion_id).expect("it was granted just now");
             let remaining = self.promotions[number].counters.remaining;
             let item = GrantedItem {
                 promotion_id: item.promotion_id.clone(),
@@ -72,8 +72,8 @@ impl Shard {
             (item, self.promotions.price(self.promotions.derived(number).price))
         };
 
-        let (items, prices) = if let [one] = granted.items.as_slice() {
-            let (item, price) = granted_item(one);
+        let (items, prices) = if let [only_item] = granted.items.as_slice() {
+            let (item, price) = granted_item(only_item);
             let prices = price.map_or_else(Prices::new, |_| Prices::from_buf([price]));
             (GrantedItems::from_buf([item]), prices)
         } else {
@@ -124,7 +124,8 @@ impl OrderView<'_> {
             });
         }
 
-        let (order, mut items) = (self.stored(), self.items_as_granted());
+        let order = self.stored();
+        let mut items = self.items_as_granted();
         // If the order was reduced while it waited, report the reduced quantity as granted.
         if let Some(units) = self.rare_extras().and_then(OrderExtras::served_units) {
             items[0].quantity = units;

@@ -18,8 +18,9 @@ impl Shard {
     /// ignored.
     pub fn matches_replay(&self, replayed: &Shard) -> bool {
         self.equals_with(replayed, |saved, mut replayed| {
-            let both = saved.prices.iter().zip(&replayed.prices);
-            replayed.prices = listed_prices(both.map(|(saved, replayed)| saved.and(*replayed)));
+            let price_pairs = saved.prices.iter().zip(&replayed.prices);
+            replayed.prices =
+                listed_prices(price_pairs.map(|(saved, replayed)| saved.and(*replayed)));
             saved == replayed
         })
     }

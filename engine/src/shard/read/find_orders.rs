@@ -64,7 +64,9 @@ impl ShardSet<'_> {
         };
 
         let can_continue = |position: &Position| self.can_continue(*position, &search.filter);
-        let mut next = Some(search.from.unwrap_or_else(start)).filter(can_continue);
+        let from = search.from.unwrap_or_else(start);
+        let mut next = can_continue(&from).then_some(from);
+
         for _ in 0..SEARCH_SCAN_BUDGET {
             let Some(position) = next else { break };
             let found_max = match position {
@@ -75,8 +77,8 @@ impl ShardSet<'_> {
                 break;
             }
 
-            let (sub_order, then) = self.visit(position, &search.filter);
-            next = then.filter(can_continue);
+            let (sub_order, following) = self.visit(position, &search.filter);
+            next = following.filter(can_continue);
 
             let is_match = |sub_order: &SubOrderRef| self.is_match(*sub_order, search, position);
             orders.extend(sub_order.filter(is_match));
@@ -87,7 +89,7 @@ impl ShardSet<'_> {
     /// Whether a matching order can exist at or after a position. The position comes from a
     /// client's cursor, so its shard may not exist.
     fn can_continue(&self, position: Position, filter: &OrderFilter) -> bool {
-        let exists = |shard_index| self.shard_indexes().any(|known| known == shard_index);
+        let exists = |shard_index| self.shard_indexes().any(|index| index == shard_index);
         match position {
             Position::Due { shard_index, .. } => {
                 let begins = position.held_are_found_before();
@@ -147,15 +149,16 @@ impl ShardSet<'_> {
                     let slot = slot.0 + 1;
                     Some(Position::Slot { shard_index, slot })
                 } else {
-                    let shard_index = self.next_shard_index(shard_index, filter);
-                    shard_index.map(|shard_index| Position::Slot { shard_index, slot: 0 })
+                    self.next_shard_index(shard_index, filter)
+                        .map(|shard_index| Position::Slot { shard_index, slot: 0 })
                 };
 
                 let taken = found.filter(|slot| shard.orders.get(*slot).taken());
                 (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
             }
             Position::Waiting { rank } => {
-                let (list, shard_index) = (self.list_of(filter), self.first_shard_index(filter));
+                let list = self.list_of(filter);
+                let shard_index = self.first_shard_index(filter);
                 let found = list.and_then(|list| list.find(|key| key.rank >= rank));
                 let next = found.and_then(|found| list?.find(|key| key.rank > found.rank));
                 (
@@ -181,13 +184,11 @@ impl ShardSet<'_> {
         }
 
         let shard_index = self.first_shard_index(filter);
-        let mut shard_indexes = Some(shard_index);
-        let next = std::iter::from_fn(|| {
-            let shard_index = shard_indexes?;
-            shard_indexes = self.next_shard_index(shard_index, filter);
-            Some(self.shard(shard_index).orders.next_bucket(bucket))
-        });
-        match next.flatten().min() {
+        let next_bucket =
+            std::iter::successors(Some(shard_index), |index| self.next_shard_index(*index, filter))
+                .filter_map(|index| self.shard(index).orders.next_bucket(bucket))
+                .min();
+        match next_bucket {
             Some(bucket) => Position::Due { bucket, shard_index, slot: None },
             None => Position::Slot { shard_index, slot: 0 },
         }
@@ -196,8 +197,7 @@ impl ShardSet<'_> {
     /// The first shard to scan. Every order of a promotion has a sub-order on that promotion's
     /// shard.
     fn first_shard_index(&self, filter: &OrderFilter) -> ShardIndex {
-        let promotion = filter.promotion_id.as_ref();
-        promotion.map_or(ShardIndex(0), |id| self.shard_index_of(id))
+        filter.promotion_id.as_ref().map_or(ShardIndex(0), |id| self.shard_index_of(id))
     }
 
     fn next_shard_index(
@@ -205,8 +205,10 @@ impl ShardSet<'_> {
         shard_index: ShardIndex,
         filter: &OrderFilter,
     ) -> Option<ShardIndex> {
-        let next = self.shard_indexes().nth(shard_index.index() + 1);
-        next.filter(|_| filter.promotion_id.is_none())
+        if filter.promotion_id.is_some() {
+            return None;
+        }
+        self.shard_indexes().nth(shard_index.index() + 1)
     }
 
     /// Whether the scan reports a sub-order at this position.
@@ -242,8 +244,10 @@ impl ShardSet<'_> {
             && match &filter.promotion_id {
                 Some(id) => {
                     let number = shard.promotions.number_of(id);
-                    let mut lines = shard.orders.lines(sub_order.slot);
-                    lines.any(|line| Some(line.promotion) == number && line.quantity > 0)
+                    shard
+                        .orders
+                        .lines(sub_order.slot)
+                        .any(|line| Some(line.promotion) == number && line.quantity > 0)
                 }
                 None => shard.orders.cart(sub_order.slot).is_none_or(SubOrderLink::is_first),
             }

@@ -33,13 +33,14 @@ impl ShardSet<'_> {
             let granted_at = orders.get(sub_order.slot).granted_at();
             (granted_at, Some(orders.id_bytes(sub_order.slot)))
         };
-        let listed = search.after.as_ref();
-        let listed = listed.map(|(time, id)| (*time, id.as_ref().map(OrderId::as_bytes)));
-        found.retain(|own| {
-            listed.is_none_or(|listed| key(own) < listed) && self.is_selected(*own, &search.filter)
+        let last_listed =
+            search.after.as_ref().map(|(time, id)| (*time, id.as_ref().map(OrderId::as_bytes)));
+        found.retain(|sub_order| {
+            last_listed.is_none_or(|last_listed| key(sub_order) < last_listed)
+                && self.is_selected(*sub_order, &search.filter)
         });
 
-        found.sort_by_cached_key(|own| Reverse(key(own)));
+        found.sort_by_cached_key(|sub_order| Reverse(key(sub_order)));
         found.truncate(search.wanted.min(ORDERS_FOUND_MAX));
         (found, next)
     }
@@ -51,10 +52,13 @@ impl ShardSet<'_> {
         let shard_index = self.shard_index_of(id);
         let promotions = &self.shard(shard_index).promotions;
 
-        let number = promotions.number_of(id).into_iter();
-        let slots = number.flat_map(|number| promotions.orders_from(number, OrderSlot(0)));
-        let all = slots.map(|slot| SubOrderRef { shard_index, slot });
-        let all: Vec<_> = all.take(SEARCH_SCAN_BUDGET + 1).collect();
+        let all: Vec<_> = promotions
+            .number_of(id)
+            .into_iter()
+            .flat_map(|number| promotions.orders_from(number, OrderSlot(0)))
+            .map(|slot| SubOrderRef { shard_index, slot })
+            .take(SEARCH_SCAN_BUDGET + 1)
+            .collect();
         (all.len() <= SEARCH_SCAN_BUDGET).then_some(all)
     }
 
@@ -71,7 +75,8 @@ impl ShardSet<'_> {
         let start = start.min((end_of_span(latest), ShardIndex(u8::MAX), u32::MAX));
 
         // Find the runs of each shard that are left to read, from the start position down.
-        let (mut found, mut remaining) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut shard_runs = Vec::new();
         for shard_index in self.shards_to_search(filter) {
             let times = self.shard(shard_index).orders.grant_times();
 
@@ -89,19 +94,22 @@ impl ShardSet<'_> {
                 Ordering::Greater => Bound::Excluded((start.0, 0)),
             };
             let mut runs = times.runs((Bound::Unbounded, end));
-            remaining.push((shard_index, runs.next(), runs));
+            shard_runs.push((shard_index, runs.next(), runs));
         }
 
         // Merge the shards' runs, latest first, until the budget is used up.
         let mut work = 0;
         loop {
-            let heads = remaining.iter().enumerate();
-            let heads = heads.filter_map(|(at, (_, head, _))| Some((at, (*head)?)));
-            let Some((at, run)) = heads.max_by_key(|(at, run)| (run.last, *at)) else {
+            let latest_head = shard_runs
+                .iter()
+                .enumerate()
+                .filter_map(|(at, (_, head, _))| Some((at, (*head)?)))
+                .max_by_key(|(at, run)| (run.last, *at));
+            let Some((at, run)) = latest_head else {
                 return (found, None);
             };
 
-            let (shard_index, head, runs) = &mut remaining[at];
+            let (shard_index, head, runs) = &mut shard_runs[at];
             if work >= SEARCH_SCAN_BUDGET {
                 let next = NewestPosition {
                     last: run.last,
@@ -125,7 +133,9 @@ impl ShardSet<'_> {
         let only = filter.promotion_id.as_ref().map(|id| self.shard_index_of(id));
         let may_match = |shard_index: &ShardIndex| {
             only.is_none_or(|only| only == *shard_index)
-                && (filter.pin.as_ref())
+                && filter
+                    .pin
+                    .as_ref()
                     .is_none_or(|pin| self.shard(*shard_index).buyers.has_pin(pin))
         };
         self.shard_indexes().filter(may_match).collect()
@@ -144,15 +154,17 @@ impl ShardSet<'_> {
 
         let promotion = filter.promotion_id.as_ref();
         if let Some(number) = promotion.and_then(|id| shard.promotions.number_of(id)) {
-            let mut own = shard.promotions.orders_from(number, OrderSlot(slots.start));
-            if own.next().is_none_or(|slot| slot.0 >= slots.end) {
+            let mut promotion_slots = shard.promotions.orders_from(number, OrderSlot(slots.start));
+            if promotion_slots.next().is_none_or(|slot| slot.0 >= slots.end) {
                 return 0;
             }
         }
 
-        let taken = shard.orders.slots_in(slots.clone());
-        let own = taken.filter(|slot| run.has(shard.orders.get(*slot).granted_at()));
-        found.extend(own.map(|slot| SubOrderRef { shard_index, slot }));
+        let in_run = shard
+            .orders
+            .slots_in(slots.clone())
+            .filter(|slot| run.has(shard.orders.get(*slot).granted_at()));
+        found.extend(in_run.map(|slot| SubOrderRef { shard_index, slot }));
         slots.len()
     }
 }

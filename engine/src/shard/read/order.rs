@@ -77,8 +77,7 @@ impl<'a> OrderView<'a> {
 
     /// The original buyer of the whole order.
     pub(crate) fn granted_pin(self) -> Pin {
-        let granted = self.original_grant();
-        granted.map_or_else(|| self.pin(), |granted| granted.pin.clone())
+        self.original_grant().map_or_else(|| self.pin(), |granted| granted.pin.clone())
     }
 
     /// The items of an order on this shard.
@@ -101,7 +100,8 @@ impl<'a> OrderView<'a> {
     /// The whole order's lines, with the quantities that the buyer requested.
     /// A line that only serves as a pool has quantity 0.
     pub(crate) fn requested_items(self) -> Items {
-        let (lines, links) = (self.items(), self.pool_links());
+        let lines = self.items();
+        let links = self.pool_links();
         if links.is_empty() {
             return lines;
         }
@@ -126,8 +126,9 @@ impl<'a> OrderView<'a> {
 
     /// The items originally requested for the whole order, ignoring later changes.
     pub(crate) fn items_as_granted(self) -> GrantedItems {
-        let granted = self.original_grant();
-        let lines = granted.map_or_else(|| self.granted_items(), |granted| granted.items.clone());
+        let lines = self
+            .original_grant()
+            .map_or_else(|| self.granted_items(), |granted| granted.items.clone());
         match self.pool_links() {
             [] => lines,
             links => without_pools(&lines, links),
@@ -143,17 +144,17 @@ impl<'a> OrderView<'a> {
     pub(crate) fn has_item(self, id: &PromotionId) -> bool {
         match self.cart().map(|cart| &cart.role) {
             Some(CartRole::First { items }) => items.iter().any(|item| item.promotion_id == *id),
-            _ => (self.lines()).any(|line| self.shard.promotions[line.promotion].id == *id),
+            _ => self.lines().any(|line| self.shard.promotions[line.promotion].id == *id),
         }
     }
 
     /// The unit price of an order's item, if the item is on this shard and has a price.
     pub(crate) fn price_of(self, item: &GrantedItem) -> Option<UnitPrice> {
-        let is_it = |line: &Line| {
+        let is_of_item = |line: &Line| {
             let promotion = &self.shard.promotions[line.promotion];
             promotion.id == item.promotion_id
         };
-        let line = self.lines().find(is_it)?;
+        let line = self.lines().find(is_of_item)?;
         self.shard.promotions.price(line.price)
     }
 

@@ -18,7 +18,7 @@ use crate::model::promotion::{Promotion, Terms};
 use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::state::index::Search;
 use crate::shard::state::numbers::PromotionNumber;
-use crate::shard::{Shard, ip_bytes};
+use crate::shard::{Attempts, Shard, ip_bytes};
 
 /// Commands or records whose memory is fetched together.
 pub const PREFETCH_MAX: usize = 16;
@@ -82,16 +82,14 @@ impl<'a> Prefetcher<'a> {
     /// they hold the pointers to the index entries and to the terms.
     pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
-        let filters = self.filters.iter();
-        let filters = filters.map(|word| word.load(Ordering::Relaxed));
+        let filters = self.filters.iter().map(|word| word.load(Ordering::Relaxed));
         load_all(searches().map(Search::prefetch_partition).chain(filters));
 
-        let promotions = || {
-            let promotions = self.promotions.iter();
-            promotions.map(|(shard, number)| &shard.promotions[*number])
-        };
-        let attempts = self.promotions.iter();
-        load_all(attempts.map(|(shard, number)| shard.promotions.attempts(*number).prefetch()));
+        let promotions =
+            || self.promotions.iter().map(|(shard, number)| &shard.promotions[*number]);
+        let attempts =
+            self.promotions.iter().map(|(shard, number)| shard.promotions.attempts(*number));
+        load_all(attempts.map(Attempts::prefetch));
         load_all(promotions().map(load_promotion));
         load_all(searches().map(Search::prefetch_entries));
         load_all(promotions().map(|promotion| load_terms(&promotion.terms)));
@@ -140,8 +138,9 @@ impl<'a> Prefetcher<'a> {
 
     /// Adds a promotion, unless it is already there. In a sale, many grabs name the same one.
     fn promotion(&mut self, shard: &'a Shard, number: PromotionNumber) {
-        let is_same =
-            |known: &(&Shard, PromotionNumber)| known.1 == number && std::ptr::eq(known.0, shard);
+        let is_same = |listed: &(&Shard, PromotionNumber)| {
+            listed.1 == number && std::ptr::eq(listed.0, shard)
+        };
         if !self.promotions.iter().any(is_same) {
             self.promotions.push((shard, number));
         }

@@ -225,8 +225,7 @@ impl PublishedPromotion {
 
     /// The committed number of waiting orders, if the promotion has a waiting list.
     pub fn waiting(&self) -> Option<u32> {
-        let list = self.promotion.terms.waiting_list;
-        list.map(|_| self.waiting.load(Ordering::Acquire))
+        self.promotion.terms.waiting_list.map(|_| self.waiting.load(Ordering::Acquire))
     }
 
     /// The committed number of units that are kept for waiting orders.
@@ -239,8 +238,7 @@ impl PublishedPromotion {
         if self.kept_units() == 0 {
             return None;
         }
-        let kept = self.shared.kept.read();
-        (kept.unwrap_or_else(PoisonError::into_inner).as_deref()).cloned()
+        self.shared.kept.read().unwrap_or_else(PoisonError::into_inner).as_deref().cloned()
     }
 
     /// The view of the promotion, without its pools' stock.
@@ -290,7 +288,7 @@ impl PublishedPromotion {
     }
 
     fn callers(&self, grab: &Grab) -> Option<Callers<'_>> {
-        (self.caller_attempts).callers(self.number, self.generation, self.terms(), grab)
+        self.caller_attempts.callers(self.number, self.generation, self.terms(), grab)
     }
 }
 
@@ -299,7 +297,8 @@ impl Shard {
     pub(crate) fn mark_dirty(&mut self, number: PromotionNumber) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
             let kept_max = self.waiting.get(number).and_then(|orders| {
-                let strict = self.promotions.get(number).filter(|one| one.has_strict_list())?;
+                let strict =
+                    self.promotions.get(number).filter(|promotion| promotion.has_strict_list())?;
                 Some(orders.units.min(strict.counters.remaining))
             });
 
@@ -350,11 +349,12 @@ impl Shard {
         number: PromotionNumber,
         context: &DecisionContext,
     ) -> PromotionView {
-        let may_send = context.protocol_version >= protocol::STOCK_DETAILS;
-        PromotionView {
-            kept: Since(self.promotions.newest_kept(number).filter(|_| may_send).cloned()),
-            ..self.view_at(number, context)
-        }
+        let kept = if context.protocol_version >= protocol::STOCK_DETAILS {
+            self.promotions.newest_kept(number).cloned()
+        } else {
+            None
+        };
+        PromotionView { kept: Since(kept), ..self.view_at(number, context) }
     }
 
     /// The update that publishes new kept units. `None` if the promotion is not published.
@@ -405,8 +405,7 @@ impl Shard {
             let published = self.promotions.derived(number).published.clone()?;
             Some(ViewUpdate::remove(number, published, false))
         };
-        let numbers = self.promotions.numbers();
-        numbers.filter_map(removal).collect()
+        self.promotions.numbers().filter_map(removal).collect()
     }
 
     /// Adds the updates that bring the read view up to date for the promotion with this number.

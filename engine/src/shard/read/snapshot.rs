@@ -172,9 +172,10 @@ impl Shard {
             && out.len() < bytes_max
         {
             let mut slots = from..self.orders.end();
-            let taken = self.orders.slots_in(slots.by_ref());
             // Encoding a `SubOrder` would clone it first.
-            let block: Vec<EncodedOrder> = taken
+            let block: Vec<EncodedOrder> = self
+                .orders
+                .slots_in(slots.by_ref())
                 .take(BLOCK_ORDERS)
                 .map(|slot| self.order_at(slot).to_sub_order().into())
                 .collect();

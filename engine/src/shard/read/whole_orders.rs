@@ -12,8 +12,11 @@ impl ShardSet<'_> {
             let shard = self.shard(shard_index);
             let is_first =
                 |slot: &OrderSlot| shard.orders.cart(*slot).is_none_or(SubOrderLink::is_first);
-            let slots = shard.orders.slots().filter(is_first);
-            slots.map(move |slot| self.whole_order(SubOrderRef { shard_index, slot }))
+            shard
+                .orders
+                .slots()
+                .filter(is_first)
+                .map(move |slot| self.whole_order(SubOrderRef { shard_index, slot }))
         })
     }
 
