@@ -105,6 +105,7 @@ impl Attempts {
             let allowed = u128::from(rate.attempts) * u128::from(context.rate_percent);
             u64::try_from(allowed.div_ceil(100)).unwrap_or(u64::MAX)
         };
+
         let allowed = rate.map(allowed).into_iter();
         let allowed = allowed.chain(caller_limit.map(u64::from)).min()?;
         Some(allowed.saturating_sub(self.at(terms, context)))

@@ -52,6 +52,7 @@ impl CallerAttempts {
         grab: &Grab,
     ) -> Option<Callers<'_>> {
         let rate = terms.caller_rate.as_ref()?;
+
         let scope = (number, generation, rate.window_ms);
         let caller = |attempts_max: Option<u32>, name: &[u8]| {
             attempts_max.map(|attempts_max| LimitedCaller {
@@ -60,6 +61,7 @@ impl CallerAttempts {
                 attempts_max,
             })
         };
+
         let network = network_of(grab.ip, terms.limits.ipv6_prefix);
         let (ip, length) = ip_bytes(network.map_or(grab.ip, IpAddr::V6));
         Some(Callers {

@@ -93,6 +93,7 @@ impl CallerWindows {
         let window = windows.find(|window| window.caller == caller.hash);
         let open = window.and_then(|window| Some((window.attempts, window.left_ms(now)?)));
         let (attempts, left_ms) = open.unwrap_or((0, caller.window_ms));
+
         match caller.attempts_max.saturating_sub(attempts & !USED_UP) {
             0 => Allowance::WaitMs(left_ms),
             left => Allowance::Attempts(left.into()),
@@ -107,6 +108,7 @@ impl CallerWindows {
         let Some(at) = own.or_else(|| replaceable(bucket, now)) else {
             return;
         };
+
         let window = &mut bucket[at];
         if own.is_none() || window.left_ms(now).is_none() {
             *window = Window {
@@ -116,6 +118,7 @@ impl CallerWindows {
                 attempts: 0,
             };
         }
+
         let attempts = ((window.attempts & !USED_UP) + 1).min(!USED_UP);
         let is_used_up = attempts >= caller.attempts_max;
         window.attempts = attempts | if is_used_up { USED_UP } else { 0 };

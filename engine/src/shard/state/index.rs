@@ -192,12 +192,14 @@ impl Index {
         let entry = entry_of(hash, slot);
         let is_insert_position = partition.is_insert_position(position, tag_of_hash(hash));
         assert!(is_insert_position, "the index must not change between a search and the insertion");
+
         if partition.used * 8 >= partition.homes * 7 {
             partition.resize();
             position = partition.position(tag_of_hash(hash));
         }
         partition.insert(position, entry);
         self.len += 1;
+
         let partitions = self.partitions.len();
         if self.len > partitions * PARTITION_ENTRIES && partitions < 1 << PARTITION_BITS {
             self.split();
@@ -208,6 +210,7 @@ impl Index {
         let partition = self.partition_mut(hash);
         let position = partition.find(tag_of_hash(hash), |other| other == slot);
         partition.remove(position.expect("every taken slot is in its index"));
+
         self.len -= 1;
         if self.len < (self.partitions.len() - 1) * (PARTITION_ENTRIES / 4) {
             self.merge();
@@ -235,6 +238,7 @@ impl Index {
             let is_in_half = |tag| tag as usize & bit == bits;
             Partition::of_sorted(&self.partitions[source].entries_with(is_in_half))
         };
+
         let (kept, moved) = (half(0), half(bit));
         self.partitions[source] = kept;
         self.partitions.push(moved);
@@ -247,6 +251,7 @@ impl Index {
         let last = self.partitions.pop().expect("there are several partitions");
         let count = self.partitions.len();
         let target = &mut self.partitions[count - (1 << count.ilog2())];
+
         let mut entries: Vec<u64> = target.entries().chain(last.entries()).collect();
         entries.sort_by_key(|entry| tag_of(*entry));
         *target = Partition::of_sorted(&entries);
@@ -260,6 +265,7 @@ impl Partition {
     fn of_sorted(sorted: &[u64]) -> Self {
         let used = sorted.len();
         let homes = HOMES_MIN.max(used * 12 / 7);
+
         let mut entries = vec![GAP; homes + SPILL];
         let mut free = 0;
         for &entry in sorted {
@@ -270,6 +276,7 @@ impl Partition {
             entries[position] = entry;
             free = position + 1;
         }
+
         Partition { entries: entries.into_boxed_slice(), homes, used }
     }
 
@@ -301,6 +308,7 @@ impl Partition {
         while self.entries.get(position).is_some_and(|entry| *entry < least) {
             position += 1;
         }
+
         while let Some(&entry) = self.entries.get(position)
             && tag_of(entry) == tag
             && entry != GAP
@@ -347,9 +355,11 @@ impl Partition {
         };
         let behind = (position + 1..).zip(&self.entries[position + 1..]);
         let length = behind.take_while(|entry| !at_home(*entry)).count();
+
         self.entries.copy_within(position + 1..=position + length, position);
         self.entries[position + length] = GAP;
         self.used -= 1;
+
         if self.homes > HOMES_MIN && self.used * 8 < self.homes {
             self.resize();
         }

@@ -34,6 +34,7 @@ impl<T: Ord + Clone> Interner<T> {
             *rows += 1;
             return shared.clone();
         }
+
         let shared = Arc::<[T]>::from(list);
         self.rows.insert(shared.clone(), 1);
         self.lists_bytes += HEADER_BYTES + size_of_val(list);

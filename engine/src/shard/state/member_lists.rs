@@ -157,6 +157,7 @@ impl MemberLists {
         if self.summaries.get(&number) == new.as_ref() {
             return;
         }
+
         let old = self.summaries.remove(&number);
         let pools = &queue_key(member);
         for pool in pools {
@@ -173,6 +174,7 @@ impl MemberLists {
                 self.by_pool.remove(pool);
             }
         }
+
         self.summaries.extend(new.map(|new| (number, new)));
     }
 
@@ -191,6 +193,7 @@ impl PoolLists {
         if list.candidates.is_empty() {
             return;
         }
+
         self.claim_max += list.claim_max;
         let queue = self.queues.entry(pools.to_vec()).or_default();
         queue.count(list, true);
@@ -208,6 +211,7 @@ impl PoolLists {
         if list.candidates.is_empty() {
             return;
         }
+
         self.claim_max -= list.claim_max;
         let queue = self.queues.get_mut(pools).expect("the list was added");
         queue.count(list, false);
@@ -215,6 +219,7 @@ impl PoolLists {
         for (key, _) in &list.candidates {
             queue.candidates.remove(*key);
         }
+
         if queue.candidates.len() == 0 {
             self.queues.remove(pools);
         }
@@ -230,6 +235,7 @@ impl ListSummary {
         let stock = if may_serve { member.counters.remaining } else { 0 };
         let own = u32::try_from(stock).unwrap_or(u32::MAX);
         let is_strict = member.has_strict_list();
+
         let units_max = if is_strict && own > 0 { member.order_units_max() } else { own };
         let mut candidates = candidates(member, &orders.tree, units_max);
         let mut keeps = Vec::new();
@@ -245,6 +251,7 @@ impl ListSummary {
             // quantity, so that the list is still found.
             *units = orders.tree.units_min();
         }
+
         ListSummary {
             first_order: orders.first_order(member),
             last_ticket: (orders.last_ticket(), number),

@@ -339,8 +339,10 @@ impl Promotions {
             let number = u32::try_from(self.slots.len() - 1);
             PromotionNumber(number.expect("a shard has fewer than 2^32 promotions"))
         });
+
         let hash = self.hasher.hash(promotion.id.as_bytes());
         self.by_id.insert(hash, number.0);
+
         let slot = &mut self.slots[number.index()];
         slot.promotion = Some(promotion);
         slot.generation = slot.generation.wrapping_add(1);
@@ -396,6 +398,7 @@ impl Promotions {
         } else {
             orders.remove(slot.0);
         }
+
         if was_empty != orders.is_empty()
             && let Some((_, closed_at)) = self[number].closed
         {
@@ -413,6 +416,7 @@ impl Promotions {
         let (lists, id, time) = self.listing(number);
         lists.by_id.insert(id, number);
         lists.by_time.extend(time.map(|time| (time, number)));
+
         self.timed_out.extend(self.timed_out_key(number));
         self.draws.extend(self.draw_key(number));
         self.count_member(number, true);
@@ -428,6 +432,7 @@ impl Promotions {
         if let Some(time) = time {
             lists.by_time.remove(&(time, number));
         }
+
         if let Some(timed_out_key) = self.timed_out_key(number) {
             self.timed_out.remove(&timed_out_key);
         }

@@ -53,6 +53,7 @@ impl RankTree {
             Children::Orders(orders) => orders.first().map(|order| order.key),
             Children::Trees(trees) => trees.first().map(|tree| tree.from),
         };
+
         let mut tree =
             RankTree { from: from.unwrap_or_default(), len: 0, units_min: u32::MAX, children };
         tree.recount();
@@ -74,6 +75,7 @@ impl RankTree {
     fn insert_and_split(&mut self, order: RankedOrder) -> Option<Self> {
         self.len += 1;
         self.units_min = self.units_min.min(order.units);
+
         let upper = match &mut self.children {
             Children::Orders(orders) => {
                 orders.insert(count_while(orders, |other| other.key < order.key), order);
@@ -86,6 +88,7 @@ impl RankTree {
                 Children::Trees(split_if_full(trees)?)
             }
         };
+
         self.recount();
         Some(Self::of(upper))
     }

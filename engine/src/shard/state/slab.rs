@@ -48,6 +48,7 @@ impl<N: RowNumber, T: Copy + Default> Slab<N, T> {
             self.used += 1;
             N::from(self.used - 1)
         };
+
         self.chunks.take_slot(slot.index() / CHUNK_SLOTS, CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot

@@ -82,6 +82,7 @@ impl<N: RowNumber, T> SlotMap<N, T> {
             let expected = self.chunks.last().map_or(0, |last| last.values.len());
             self.chunks.push(SlotRange::with_capacity(expected.next_power_of_two()));
         }
+
         let chunk = &mut self.chunks[number];
         match chunk.find(slot) {
             Ok(position) => chunk.values[position] = value,
@@ -99,6 +100,7 @@ impl<N: RowNumber, T> SlotMap<N, T> {
         let removed = chunk.values.remove(chunk.find(slot).ok()?);
         chunk.present &= !bit_of(slot);
         self.len -= 1;
+
         if 16 * chunk.values.len() <= chunk.values.capacity() {
             chunk.values.shrink_to(2 * chunk.values.len());
         }

@@ -119,6 +119,7 @@ impl Texts {
         let number = class_of(bytes.len());
         let width = width_of(number);
         self.bytes += width;
+
         let class = &mut self.classes[number];
         let index = class.free.pop().unwrap_or_else(|| {
             if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
@@ -132,6 +133,7 @@ impl Texts {
             class.used += 1;
             class.used - 1
         });
+
         let at = index as usize;
         let mut offset = at % CHUNK_TEXTS * width;
         class.chunks.take_slot(at / CHUNK_TEXTS, CHUNK_TEXTS * width);
@@ -145,6 +147,7 @@ impl Texts {
             }
         };
         chunk[offset..offset + bytes.len()].copy_from_slice(bytes);
+
         let class = u32::try_from(class).expect("16 classes");
         let padding = u32::try_from(padding).expect("less than a step");
         TextAddress(class << 28 | padding << INDEX_BITS | index)
@@ -168,6 +171,7 @@ impl Texts {
         let offset = text.index() % CHUNK_TEXTS * width;
         let chunk = self.classes[class].chunks.items(text.index() / CHUNK_TEXTS);
         let stored = &chunk[offset..][..width];
+
         if class < SHORT_CLASSES {
             &stored[..width - text.padding()]
         } else {

@@ -205,6 +205,7 @@ impl WaitingLists {
             orders.units -= u64::from(item.quantity);
             self.by_pin.remove(&(item.pin, order.slot));
         }
+
         if orders.tree.len() == 0 {
             self.lists.remove(&item.promotion);
         }
@@ -232,6 +233,7 @@ impl WaitingLists {
         } else {
             self.pool_lines.remove(&(pool, slot));
         }
+
         let members = self.members.entry(pool).or_default();
         let orders = members.entry(member.clone()).or_default();
         *orders = if add { *orders + 1 } else { *orders - 1 };

@@ -34,6 +34,7 @@ impl Buyers {
         let Some(extras) = orders.rare_extras(slot) else {
             return;
         };
+
         let is_marked = |line: &Line| {
             let id = &promotions[line.promotion].id;
             extras.abandoned.contains(id)
@@ -59,6 +60,7 @@ impl Buyers {
         else {
             return;
         };
+
         let counts = &mut self.limit_usage.earlier_unpaid;
         for line in orders.lines(slot) {
             let holds = extras.earlier_unpaid_of(&promotions[line.promotion].id);

@@ -62,6 +62,7 @@ impl ChainKind {
         if front == removed {
             return earlier;
         }
+
         let mut at = front;
         for scanned in 1..=CHAIN_SCAN_MAX {
             let Some(newer) = at.order() else { break };
@@ -71,6 +72,7 @@ impl ChainKind {
                 *next = earlier;
                 break;
             }
+
             if scanned == CHAIN_SCAN_MAX {
                 *next = Link::END;
             }
@@ -162,6 +164,7 @@ impl Buyers {
         if head == usage && is_in_newest_chain() {
             return;
         }
+
         if is_open {
             self.other_open_orders.insert(key);
         } else {
@@ -194,6 +197,7 @@ impl Buyers {
     pub(super) fn unchain_from_pin(&mut self, slot: OrderSlot, line: Line, orders: &mut Orders) {
         let (pin, earlier) = (line.pin, line.earlier_of_pin);
         self.other_open_orders.remove(&(self.pins.head_of(pin), pin, slot));
+
         let end_mark = ChainKind::Pin.links(earlier, line.promotion, orders).last();
         let chain = (pin, end_mark.unwrap_or(earlier));
         if let Some(front) = self.older_chains.remove(&chain) {

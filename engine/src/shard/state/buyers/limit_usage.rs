@@ -133,11 +133,13 @@ impl Buyers {
         promotions: &Promotions,
     ) {
         self.count_earlier_unpaid(slot, add, orders, promotions);
+
         let state = orders.get(slot).state();
         if !state.live() {
             self.count_abandoned(slot, add, orders, promotions);
             return;
         }
+
         let usage = &mut self.limit_usage;
         for line in orders.lines(slot).filter(|line| line.counts(state, promotions)) {
             if let Some(period) = usage.periods.get_mut(&line.promotion) {
@@ -146,6 +148,7 @@ impl Buyers {
                 period.count(line.pin, ip, grants_of(slot, line, orders, promotions), add);
                 usage.periods_bytes += period.bytes();
             }
+
             let own = &promotions[line.promotion].id;
             for (_, hash) in orders.keys().hashes(slot).filter(|(id, _)| *id == own) {
                 if add {
@@ -173,6 +176,7 @@ impl Buyers {
         if existing.is_some_and(|period| period.ipv6_prefix == ipv6_prefix) {
             return;
         }
+
         let mut period = PeriodUsage { ipv6_prefix, ..PeriodUsage::default() };
         for slot in promotions.orders_from(number, OrderSlot::MIN) {
             let line = orders.line(slot, number);
@@ -181,6 +185,7 @@ impl Buyers {
                 period.count(line.pin, self.ip_of(&line), grants, true);
             }
         }
+
         let old = self.limit_usage.set_period(number, Some(period));
         discards.push(old);
     }
@@ -199,11 +204,13 @@ fn grants_of(
         OrderState::Waiting { .. } => WHILE_WAITING,
         _ => order.granted_at(),
     };
+
     let id = &promotions[line.promotion].id;
     let additions = orders.rare_extras(slot).into_iter();
     let additions = additions.flat_map(|extras| extras.additions.iter().rev());
     let additions = additions.filter(move |added| added.promotion_id == *id);
     let parts = additions.map(|added| (added.at, added.quantity));
+
     let mut left = line.quantity;
     let parts = parts.chain([(granted_at, u32::MAX)]);
     parts.filter_map(move |(at, units)| {

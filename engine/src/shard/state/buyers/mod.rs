@@ -119,6 +119,7 @@ impl Buyers {
         let first = orders.get(slot).line;
         let pin = self.pins.key(first.pin);
         let ip = self.ips.key(first.ip);
+
         for line in orders.lines(slot) {
             let id = &promotions[line.promotion].id;
             keys.push(filter.pin(id, pin));
@@ -128,6 +129,7 @@ impl Buyers {
                 keys.push(filter.network(id, network));
             }
         }
+
         if orders.get(slot).has_extras() {
             let hashes = orders.keys().hashes(slot);
             keys.extend(hashes.map(|(_, hash)| filter.limit_key(hash)));
@@ -150,6 +152,7 @@ impl Buyers {
         let (ip, length) = ip_bytes(ip);
         let (pin, ip) = (pin.as_bytes(), &ip[..length]);
         self.register(&promotions[line.promotion].id, pin, ip);
+
         line.pin = self.pins.refer(line.promotion, pin);
         line.ip = self.ips.refer(line.promotion, ip);
         line.earlier_of_pin = self.push_to_pin(line.pin, slot, orders);
@@ -176,11 +179,14 @@ impl Buyers {
         for line in lines {
             let id = &promotions[line.promotion].id;
             self.register(id, pin.as_bytes(), self.ips.key(line.ip));
+
             let new = self.pins.refer(line.promotion, pin.as_bytes());
             self.pins.add(new, line.quantity);
             self.pins.subtract(line.pin, line.quantity);
+
             self.unchain_from_pin(slot, line, orders);
             self.pins.release(line.pin);
+
             let earlier = self.push_to_pin(new, slot, orders);
             let moved = orders.line_mut(slot, line.promotion);
             let moved = moved.expect("the order has this line");
@@ -227,6 +233,7 @@ impl Buyers {
             self.pins.subtract(line.pin, units);
             self.ips.subtract(line.ip, units);
         }
+
         if self.networks.is_used() {
             self.count_in_network(line.ip, units, add, promotions);
         }

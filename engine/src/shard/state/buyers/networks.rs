@@ -133,10 +133,12 @@ impl Buyers {
         let Some(network) = network_of(address, Some(networks.prefix)) else {
             return;
         };
+
         let usage = networks.usage.entry(network).or_insert_with(|| {
             self.networks.len += 1;
             NetworkUsage::default()
         });
+
         if add {
             usage.units = usage.units.wrapping_add(units);
             usage.ips.insert(ip);
@@ -145,6 +147,7 @@ impl Buyers {
             }
             return;
         }
+
         usage.units = usage.units.wrapping_sub(units);
         if self.ips.units(ip) == 0 {
             usage.ips.remove(&ip);
@@ -168,10 +171,12 @@ impl Buyers {
         if self.networks.prefix(promotion) == Some(prefix) {
             return;
         }
+
         self.free_networks(promotion, discards);
         let usage = BTreeMap::new();
         let networks = PromotionNetworks { prefix, usage };
         self.networks.by_promotion.insert(promotion, networks);
+
         let ips: BTreeSet<UsageSlot> = if promotions.order_count(promotion) <= self.ips.len() {
             let slots = promotions.orders_from(promotion, OrderSlot::MIN);
             let slots = slots.filter(|slot| !orders.get(*slot).tombstone());
@@ -180,6 +185,7 @@ impl Buyers {
             let own = self.ips.iter().filter(|(_, of, ..)| *of == promotion);
             own.map(|(ip, ..)| ip).collect()
         };
+
         for ip in ips {
             self.count_in_network(ip, self.ips.units(ip), true, promotions);
         }

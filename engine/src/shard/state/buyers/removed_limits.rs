@@ -39,6 +39,7 @@ impl Buyers {
         } else if before.ipv6_prefix.is_some() {
             self.note_removed(RemovedLimit::Ipv6Prefix(number), promotions, discards);
         }
+
         if period_ms.is_some() {
             self.index_period(number, orders, promotions, discards);
         } else if before.period_ms.is_some() {

@@ -86,11 +86,13 @@ impl<B: Ord + Copy> TimedUsage<B> {
         let change = if add { 1 } else { -1 } * i64::from(grant.units);
         let changed = |units: u64| units.checked_add_signed(change);
         let changed = |units| changed(units).expect("only a grant that was added is removed");
+
         let units = self.grants.entry(key).or_default();
         *units = u32::try_from(changed(u64::from(*units))).expect("a line's units fit 32 bits");
         if *units == 0 {
             self.grants.remove(&key);
         }
+
         let total = self.totals.entry(buyer).or_default();
         total.units = changed(total.units);
         let mut earlier = total.earlier.take();
@@ -112,11 +114,13 @@ impl<B: Ord + Copy> TimedUsage<B> {
         let Some(total) = self.totals.get(&buyer) else {
             return self.single_since(buyer, start).map_or(0, |grant| grant.units.into());
         };
+
         let Earlier { than, units } = total.earlier.load();
         let key = |at: u64| (buyer, UnixMs(at), OrderSlot::MIN);
         let mut between = (self.grants).range(key(than.min(start.0))..key(than.max(start.0)));
         let mut recent = self.grants_since(buyer, start);
         let (mut between_units, mut recent_units) = (0, 0);
+
         let units = loop {
             #[cfg(test)]
             crate::shard::state::slab::SLOT_READS.with(|reads| reads.set(reads.get() + 1));
@@ -130,6 +134,7 @@ impl<B: Ord + Copy> TimedUsage<B> {
                 }
             }
         };
+
         let than = start.0;
         total.earlier.store(Earlier { than, units });
         total.units - units

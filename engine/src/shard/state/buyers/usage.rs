@@ -200,6 +200,7 @@ impl Usages {
                 head
             }
         };
+
         self.slots.get_mut(slot).orders += 1;
         slot
     }
@@ -224,6 +225,7 @@ impl Usages {
         if self.order_count(slot) > 0 || self.overflow_of(slot).next().is_some() {
             return;
         }
+
         let usage = self.slots.remove(slot);
         assert!(usage.units == 0, "an entry without orders has no units");
         if let Some(head) = self.heads.remove(slot) {

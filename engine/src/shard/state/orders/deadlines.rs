@@ -62,6 +62,7 @@ impl Deadlines {
             }
         };
         self.latest = Some((number, bucket));
+
         let first = std::mem::replace(&mut self.buckets.get_mut(bucket).first, slot.0);
         orders.get_mut(slot).links = [BUCKET | bucket, first];
         if first != NONE {
@@ -75,10 +76,12 @@ impl Deadlines {
         if next != NONE {
             orders.get_mut(OrderSlot(next)).links[0] = prev;
         }
+
         if prev & BUCKET == 0 {
             orders.get_mut(OrderSlot(prev)).links[1] = next;
             return;
         }
+
         let number = prev & !BUCKET;
         self.buckets.get_mut(number).first = next;
         if next == NONE {

@@ -73,6 +73,7 @@ impl GrantTimes {
         let Some(run) = run else {
             return self.start_run(group, granted_at);
         };
+
         run.orders += 1;
         run.first = run.first.min(granted_at);
         if granted_at > run.last {
@@ -94,6 +95,7 @@ impl GrantTimes {
         let runs = self.by_group.get_mut(group).expect("an order has a run");
         let at = runs.iter().position(|run| run.has(granted_at));
         let at = at.expect("an order has a run");
+
         runs[at].orders -= 1;
         if runs[at].orders == 0 {
             self.by_last.remove(&(runs.swap_remove(at).last, group));

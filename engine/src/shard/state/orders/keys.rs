@@ -100,6 +100,7 @@ impl StoredKeys {
             labels: self.labels.acquire(&labels.collect::<SmallVec<[_; 2]>>()),
             hashes: keys.iter().map(|key| key.hash).collect(),
         };
+
         self.by_owner.extend(row.owners().map(|pin| (pin, slot)));
         self.spilled_bytes += row.spilled_bytes();
         self.by_slot.insert(slot, row);
@@ -109,6 +110,7 @@ impl StoredKeys {
         let Some(row) = self.by_slot.remove(slot) else {
             return;
         };
+
         self.labels.release(&row.labels);
         self.spilled_bytes -= row.spilled_bytes();
         for pin in row.owners() {

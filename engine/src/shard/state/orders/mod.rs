@@ -241,6 +241,7 @@ impl Orders {
         } else {
             return None;
         };
+
         (extras.listing, extras.checkout) = (extras.listing.or(order.listing()), checkout);
         Some(extras)
     }
@@ -291,6 +292,7 @@ impl Orders {
         for (shard, filter) in self.filters.iter() {
             filter.insert_concurrently(filter.order(new.order_id), *shard);
         }
+
         let id = self.ids.insert(new.order_id.as_bytes());
         let (first, more) = lines.split_first().expect("an order has an item");
         let channel = new.buyer.map_or(&Channel::App, |(_, _, channel)| channel);
@@ -301,6 +303,8 @@ impl Orders {
             order.mark_extras(extras.item_count() > 0, extras.listing);
         }
         let slot = self.slots.insert(order);
+
+        // Fill the side tables for the parts that this order has.
         if built_in.is_none() {
             self.declared_channels.insert(slot, *channel);
         }
@@ -316,6 +320,7 @@ impl Orders {
         if let Some(checkout) = new.checkout {
             self.checkouts.insert(slot, checkout);
         }
+
         self.by_id.fill(new.vacancy, slot.0);
         self.grant_times.add(slot, order.granted_at());
         self.enter_state(slot, new.state);
@@ -324,9 +329,11 @@ impl Orders {
     pub(crate) fn remove(&mut self, slot: OrderSlot) {
         self.leave_state(slot);
         let order = self.slots.remove(slot);
+
         self.by_id.remove(self.hasher.hash(self.ids.get(order.id)), slot.0);
         self.ids.remove(order.id);
         self.grant_times.remove(slot, order.granted_at());
+
         self.more_lines.remove(slot);
         self.carts.remove(slot);
         self.checkouts.remove(slot);
@@ -338,6 +345,7 @@ impl Orders {
         if order.built_in_channel().is_none() {
             self.declared_channels.remove(&slot);
         }
+
         self.two_phase_in_doubt.remove(&slot);
     }
 
@@ -364,12 +372,14 @@ impl Orders {
         let order = self.slots.get_mut(slot);
         order.set_state(state);
         let has_cart = order.has_cart();
+
         if state.has_deadline() {
             let due = order.pay_by();
             self.deadlines.link(&mut self.slots, slot, due);
         } else if let Some(closed_at) = state.closed_at() {
             self.closing_times.note(slot, closed_at);
         }
+
         if has_cart {
             self.index_two_phase_doubt(slot);
         }
@@ -449,6 +459,7 @@ impl Orders {
         let Some(commit) = cart.two_phase_commit() else {
             return;
         };
+
         let state = self.get(slot).state();
         let is_told = !cart.is_first() || commit.told == Told::expected_in(state);
         let is_resolved = state != OrderState::Tentative && is_told;

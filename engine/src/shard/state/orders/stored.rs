@@ -200,6 +200,7 @@ impl StoredOrder {
                 4
             }
         };
+
         self.stamp = self.stamp & !(FIELD | FIELD << REASON_SHIFT) | flags;
         if let Some(UnixMs(at)) = state.closed_at() {
             self.links = halves(at);
