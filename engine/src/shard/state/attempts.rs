@@ -81,15 +81,17 @@ impl Attempts {
         caller_limit: Option<u32>,
         context: &DecisionContext,
     ) -> Option<u64> {
-        (self.left(terms, caller_limit, context)? == 0).then(|| {
-            let elapsed_ms = if self.has_passed(terms, context) {
-                0
-            } else {
-                context.now.ms_since(self.started_at())
-            };
-            let window_ms = terms.window_ms(context.default_rate);
-            window_ms.saturating_sub(elapsed_ms).max(1)
-        })
+        if self.left(terms, caller_limit, context)? > 0 {
+            return None;
+        }
+
+        let elapsed_ms = if self.has_passed(terms, context) {
+            0
+        } else {
+            context.now.ms_since(self.started_at())
+        };
+        let window_ms = terms.window_ms(context.default_rate);
+        Some(window_ms.saturating_sub(elapsed_ms).max(1))
     }
 
     /// How many more attempts the window allows. `None` if there is no rate limit.
@@ -106,8 +108,7 @@ impl Attempts {
             u64::try_from(allowed.div_ceil(100)).unwrap_or(u64::MAX)
         };
 
-        let allowed = rate.map(allowed).into_iter();
-        let allowed = allowed.chain(caller_limit.map(u64::from)).min()?;
+        let allowed = rate.map(allowed).into_iter().chain(caller_limit.map(u64::from)).min()?;
         Some(allowed.saturating_sub(self.at(terms, context)))
     }
 

@@ -78,11 +78,10 @@ impl Callers<'_> {
     /// The stricter of the pin's and the IP address's allowance. `None` if neither has a limit.
     pub(crate) fn allowance(&self, now: UnixMs) -> Option<Allowance> {
         let tables = self.lock();
-        let of = |(windows, caller): (&CallerWindows, Option<LimitedCaller>)| {
+        let allowance_of = |(windows, caller): (&CallerWindows, Option<LimitedCaller>)| {
             Some(windows.allowance(caller?, now))
         };
-        let both = zip(tables.iter(), self.limited).filter_map(of);
-        both.reduce(Allowance::stricter)
+        zip(tables.iter(), self.limited).filter_map(allowance_of).reduce(Allowance::stricter)
     }
 
     /// Counts an attempt of the pin and of the IP address.
@@ -96,6 +95,6 @@ impl Callers<'_> {
     }
 
     fn lock(&self) -> MutexGuard<'_, [CallerWindows; 2]> {
-        (self.tables.windows.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.tables.windows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

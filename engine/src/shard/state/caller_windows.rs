@@ -89,8 +89,7 @@ pub(crate) struct CallerWindows(Vec<Option<Box<[Window; BUCKET_WINDOWS]>>>);
 impl CallerWindows {
     pub(crate) fn allowance(&self, caller: LimitedCaller, now: UnixMs) -> Allowance {
         let bucket = self.0.get(bucket_of(caller)).and_then(Option::as_deref);
-        let mut windows = bucket.into_iter().flatten();
-        let window = windows.find(|window| window.caller == caller.hash);
+        let window = bucket.into_iter().flatten().find(|window| window.caller == caller.hash);
         let open = window.and_then(|window| Some((window.attempts, window.left_ms(now)?)));
         let (attempts, left_ms) = open.unwrap_or((0, caller.window_ms));
 
@@ -104,13 +103,13 @@ impl CallerWindows {
     pub(crate) fn count(&mut self, caller: LimitedCaller, now: UnixMs) {
         self.0.resize_with(BUCKETS, || None);
         let bucket = self.0[bucket_of(caller)].get_or_insert_default();
-        let own = bucket.iter().position(|own| own.caller == caller.hash);
-        let Some(at) = own.or_else(|| replaceable(bucket, now)) else {
+        let existing = bucket.iter().position(|window| window.caller == caller.hash);
+        let Some(at) = existing.or_else(|| replaceable(bucket, now)) else {
             return;
         };
 
         let window = &mut bucket[at];
-        if own.is_none() || window.left_ms(now).is_none() {
+        if existing.is_none() || window.left_ms(now).is_none() {
             *window = Window {
                 caller: caller.hash,
                 started_at: now,
@@ -136,7 +135,7 @@ fn replaceable(bucket: &[Window; BUCKET_WINDOWS], now: UnixMs) -> Option<usize> 
         let is_open = window.left_ms(now).is_some();
         (if is_open { window.attempts } else { 0 }, window.started_at)
     };
-    let (at, window) = bucket.iter().enumerate().min_by_key(|(_, one)| worth(one))?;
+    let (at, window) = bucket.iter().enumerate().min_by_key(|(_, window)| worth(window))?;
     (worth(window).0 & USED_UP == 0).then_some(at)
 }
 

@@ -78,8 +78,7 @@ pub(crate) struct ChunkedVec<T> {
 
 impl<T> Default for ChunkedVec<T> {
     fn default() -> Self {
-        let chunks = Vec::new();
-        ChunkedVec { chunks, len: 0 }
+        ChunkedVec { chunks: Vec::new(), len: 0 }
     }
 }
 

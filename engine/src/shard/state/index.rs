@@ -161,14 +161,12 @@ impl Index {
 
     #[cfg(test)]
     pub(crate) fn largest_partition(&self) -> usize {
-        let used = self.partitions.iter().map(|partition| partition.used);
-        used.max().unwrap_or(0)
+        self.partitions.iter().map(|partition| partition.used).max().unwrap_or(0)
     }
 
     /// All slots, in no particular order.
     pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
-        let entries = self.partitions.iter().flat_map(Partition::entries);
-        entries.map(slot_of)
+        self.partitions.iter().flat_map(Partition::entries).map(slot_of)
     }
 
     /// Prepares a search for this hash without reading the partition.
@@ -286,7 +284,8 @@ impl Partition {
 
     /// The entries whose tags are wanted. Gaps and tags are random, so this avoids branches.
     fn entries_with(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<u64> {
-        let (mut wanted, mut count) = (vec![GAP; self.used + 1], 0);
+        let mut wanted = vec![GAP; self.used + 1];
+        let mut count = 0;
         for &entry in &self.entries {
             wanted[count] = entry;
             count += usize::from(entry != GAP) & usize::from(is_wanted(tag_of(entry)));
@@ -353,8 +352,10 @@ impl Partition {
         let at_home = |(position, entry): (usize, &u64)| {
             *entry == GAP || self.home(tag_of(*entry)) == position
         };
-        let behind = (position + 1..).zip(&self.entries[position + 1..]);
-        let length = behind.take_while(|entry| !at_home(*entry)).count();
+        let length = (position + 1..)
+            .zip(&self.entries[position + 1..])
+            .take_while(|entry| !at_home(*entry))
+            .count();
 
         self.entries.copy_within(position + 1..=position + length, position);
         self.entries[position + length] = GAP;

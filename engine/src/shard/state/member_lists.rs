@@ -233,14 +233,15 @@ impl ListSummary {
             && member.terms.waiting_list.is_some()
             && member.terms.pending_draw().is_none();
         let stock = if may_serve { member.counters.remaining } else { 0 };
-        let own = u32::try_from(stock).unwrap_or(u32::MAX);
+        let member_units = u32::try_from(stock).unwrap_or(u32::MAX);
         let is_strict = member.has_strict_list();
 
-        let units_max = if is_strict && own > 0 { member.order_units_max() } else { own };
+        let units_max =
+            if is_strict && member_units > 0 { member.order_units_max() } else { member_units };
         let mut candidates = candidates(member, &orders.tree, units_max);
         let mut keeps = Vec::new();
         if is_strict {
-            keeps = keeps_of(&candidates, &orders.tree, own);
+            keeps = keeps_of(&candidates, &orders.tree, member_units);
             // The head keeps the units of one pool even if another pool has none.
             candidates.truncate(1);
             if let Some((_, units)) = candidates.first_mut() {
@@ -274,19 +275,22 @@ fn candidates(member: &Promotion, orders: &RankTree, units_max: u32) -> Vec<(Ran
         (RankKey { rank, ..key }, units)
     };
     let smaller = |(_, units): &(RankKey, u32)| orders.next_fit(None, units.checked_sub(1)?);
-    let found = successors(orders.next_fit(None, units_max), smaller);
-    found.take(CANDIDATES_MAX).map(queued).collect()
+    successors(orders.next_fit(None, units_max), smaller).take(CANDIDATES_MAX).map(queued).collect()
 }
 
-/// What a strict list with `own` remaining units keeps, as steps by the total quantity of its
+/// What a strict list with `member_units` remaining keeps, as steps by the total quantity of its
 /// pools. Its head is the first of the `candidates` that does not exceed that quantity. The last
 /// candidate also stands for the smaller orders that the limit has cut off.
-fn keeps_of(candidates: &[(RankKey, u32)], orders: &RankTree, own: u32) -> Vec<(u32, u64)> {
+fn keeps_of(
+    candidates: &[(RankKey, u32)],
+    orders: &RankTree,
+    member_units: u32,
+) -> Vec<(u32, u64)> {
     let mut steps = Vec::new();
     let mut below = 0;
     for &(_, units) in candidates.iter().rev() {
         let total = if steps.is_empty() { orders.units_min() } else { units };
-        let kept = units.min(own);
+        let kept = units.min(member_units);
         steps.push((total, u64::from(kept - below)));
         below = kept;
     }

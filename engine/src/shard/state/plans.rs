@@ -46,8 +46,9 @@ impl Plans {
         after: Option<PromotionId>,
     ) -> impl Iterator<Item = &PromotionId> {
         let start = Bound::Excluded((plan.clone(), after));
-        let keys = self.by_plan.range((start, Bound::Unbounded));
-        keys.map_while(move |(own, id)| id.as_ref().filter(|_| own == plan))
+        self.by_plan
+            .range((start, Bound::Unbounded))
+            .map_while(move |(name, id)| if name == plan { id.as_ref() } else { None })
     }
 
     /// Most statements share their terms with their promotion, so those are not counted.

@@ -158,8 +158,7 @@ impl Promotions {
 
     #[inline]
     fn has_at(&self, number: PromotionNumber, id: &PromotionId) -> bool {
-        let promotion = self.get(number);
-        promotion.is_some_and(|promotion| promotion.id == *id)
+        self.get(number).is_some_and(|promotion| promotion.id == *id)
     }
 
     /// Searches the index. Only the first lookup of a grab gets here, so this is kept out of line.
@@ -279,8 +278,10 @@ impl Promotions {
 
     /// All of them, by number.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (PromotionNumber, &Promotion)> {
-        let slots = (0..).map(PromotionNumber).zip(self.slots.iter());
-        slots.filter_map(|(number, slot)| Some((number, slot.promotion.as_ref()?)))
+        (0..)
+            .map(PromotionNumber)
+            .zip(self.slots.iter())
+            .filter_map(|(number, slot)| Some((number, slot.promotion.as_ref()?)))
     }
 
     /// The promotion numbers of a stage, sorted by id, starting after `id`.
@@ -291,8 +292,7 @@ impl Promotions {
     ) -> impl Iterator<Item = PromotionNumber> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         let by_id = &self.lists[stage as usize].by_id;
-        let after = by_id.range::<PromotionId, _>((from, Bound::Unbounded));
-        after.map(|(_, number)| *number)
+        by_id.range::<PromotionId, _>((from, Bound::Unbounded)).map(|(_, number)| *number)
     }
 
     /// For the open stage, the promotions that end at or before `by`. For a closed stage, the
@@ -302,14 +302,17 @@ impl Promotions {
         stage: PromotionStage,
         by: UnixMs,
     ) -> impl Iterator<Item = &Promotion> {
-        let due = self.lists[stage as usize].by_time.range(..=(by, PromotionNumber::MAX));
-        due.map(|(_, number)| &self[*number])
+        self.lists[stage as usize]
+            .by_time
+            .range(..=(by, PromotionNumber::MAX))
+            .map(|(_, number)| &self[*number])
     }
 
     /// The promotions whose end time is after `time`, but that were already closed for reaching it.
     pub(crate) fn timed_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
-        let after = self.timed_out.range((time.plus_ms(1), PromotionNumber::MIN)..);
-        after.map(|(_, number)| &self[*number])
+        self.timed_out
+            .range((time.plus_ms(1), PromotionNumber::MIN)..)
+            .map(|(_, number)| &self[*number])
     }
 
     /// An open promotion whose draw is due.
@@ -487,15 +490,19 @@ impl ops::Index<PromotionNumber> for Promotions {
     fn index(&self, number: PromotionNumber) -> &Promotion {
         #[cfg(test)]
         PROMOTION_READS.set(PROMOTION_READS.get() + 1);
-        let promotion = self.slots[number.index()].promotion.as_ref();
-        promotion.expect("nothing refers to a promotion that was purged")
+        self.slots[number.index()]
+            .promotion
+            .as_ref()
+            .expect("nothing refers to a promotion that was purged")
     }
 }
 
 impl ops::IndexMut<PromotionNumber> for Promotions {
     #[inline]
     fn index_mut(&mut self, number: PromotionNumber) -> &mut Promotion {
-        let promotion = self.slots[number.index()].promotion.as_mut();
-        promotion.expect("nothing refers to a promotion that was purged")
+        self.slots[number.index()]
+            .promotion
+            .as_mut()
+            .expect("nothing refers to a promotion that was purged")
     }
 }

@@ -152,14 +152,16 @@ impl RankTree {
         units_max: u32,
     ) -> Option<(RankKey, u32)> {
         match &self.children {
-            Children::Orders(orders) => {
-                let mut orders = orders.iter().map(|order| (order.key, order.units));
-                orders.find(|(key, units)| *units <= units_max && Some(*key) > after)
-            }
+            Children::Orders(orders) => orders
+                .iter()
+                .map(|order| (order.key, order.units))
+                .find(|(key, units)| *units <= units_max && Some(*key) > after),
             Children::Trees(trees) => {
                 let later = &trees[after.map_or(0, |after| child_for(trees, after))..];
-                let mut fitting = later.iter().filter(|tree| tree.has_fit(units_max));
-                fitting.find_map(|tree| tree.next_fit(after, units_max))
+                later
+                    .iter()
+                    .filter(|tree| tree.has_fit(units_max))
+                    .find_map(|tree| tree.next_fit(after, units_max))
             }
         }
     }
@@ -173,8 +175,7 @@ impl RankTree {
     pub(crate) fn find(&self, is_reached: impl Fn(RankKey) -> bool + Copy) -> Option<RankKey> {
         match &self.children {
             Children::Orders(orders) => {
-                let mut keys = orders.iter().map(|order| order.key);
-                keys.find(|key| is_reached(*key))
+                orders.iter().map(|order| order.key).find(|key| is_reached(*key))
             }
             Children::Trees(trees) => {
                 let child = count_while(&trees[1..], |tree| !is_reached(tree.from));
@@ -194,12 +195,10 @@ impl RankTree {
         let add = |(len, min): (u32, u32), (more, units): (u32, u32)| (len + more, min.min(units));
         (self.len, self.units_min) = match &self.children {
             Children::Orders(orders) => {
-                let orders = orders.iter().map(|order| (1, order.units));
-                orders.fold((0, u32::MAX), add)
+                orders.iter().map(|order| (1, order.units)).fold((0, u32::MAX), add)
             }
             Children::Trees(trees) => {
-                let trees = trees.iter().map(|tree| (tree.len, tree.units_min));
-                trees.fold((0, u32::MAX), add)
+                trees.iter().map(|tree| (tree.len, tree.units_min)).fold((0, u32::MAX), add)
             }
         };
     }
@@ -221,11 +220,13 @@ fn count_while<T>(sorted: &[T], is_before: impl Fn(&T) -> bool) -> usize {
 
 /// Splits off the upper half of a full node.
 fn split_if_full<T>(children: &mut Vec<T>) -> Option<Vec<T>> {
-    (children.len() >= FANOUT).then(|| {
-        let mut upper = Vec::with_capacity(FANOUT);
-        upper.extend(children.drain(FANOUT / 2..));
-        upper
-    })
+    if children.len() < FANOUT {
+        return None;
+    }
+
+    let mut upper = Vec::with_capacity(FANOUT);
+    upper.extend(children.drain(FANOUT / 2..));
+    Some(upper)
 }
 
 #[cfg(test)]

@@ -56,14 +56,12 @@ impl WaitingOrder<'_> {
             ticket if ticket.is_moved() => [MOVED, !ticket.0],
             ticket => [BY_TICKET, ticket.0],
         };
-        let slot = self.slot;
-        RankKey { rank, slot }
+        RankKey { rank, slot: self.slot }
     }
 
     fn rank_in_draw(&self) -> [u64; 2] {
         // The draw can be missing only if the state was rebuilt from SQL tables that were edited.
-        let draw = self.promotion.terms.draw;
-        let draw = draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
+        let draw = self.promotion.terms.draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
         let hash = draw.rank(self.order_id);
         let (words, _) = hash.as_chunks();
         let [high, low] = [words[0], words[1]].map(u64::from_be_bytes);
@@ -94,8 +92,7 @@ impl Age {
             (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at).max(Ticket(1)),
             (ticket, _) => ticket,
         };
-        let rank = key.rank;
-        Age { joined, rank }
+        Age { joined, rank: key.rank }
     }
 
     /// A shorter key in the same order, for a queue of candidates.
@@ -116,8 +113,11 @@ impl WaitingOrders {
 
     /// The ticket that a new order must exceed.
     pub(crate) fn last_ticket(&self) -> Ticket {
-        let last = self.tree.last().map(RankKey::ticket);
-        last.filter(|ticket| !ticket.is_moved()).unwrap_or(Ticket::DRAW)
+        self.tree
+            .last()
+            .map(RankKey::ticket)
+            .filter(|ticket| !ticket.is_moved())
+            .unwrap_or(Ticket::DRAW)
     }
 }
 
@@ -148,16 +148,15 @@ impl WaitingLists {
 
     /// The slots of a pin's orders on one list, given the slot of its usage.
     pub(crate) fn orders_of_pin(&self, pin: UsageSlot) -> impl Iterator<Item = OrderSlot> {
-        let orders = self.by_pin.range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX));
-        orders.map(|(_, slot)| *slot)
+        self.by_pin.range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX)).map(|(_, slot)| *slot)
     }
 
     /// The slots of the waiting sub-orders that have a line of this promotion.
     pub(crate) fn slots_with(&self, promotion: PromotionNumber) -> impl Iterator<Item = OrderSlot> {
-        let own = self.get(promotion).into_iter().flat_map(|orders| orders.tree.keys());
+        let on_list = self.get(promotion).into_iter().flat_map(|orders| orders.tree.keys());
         let pooled =
             self.pool_lines.range((promotion, OrderSlot::MIN)..=(promotion, OrderSlot::MAX));
-        own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
+        on_list.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
     }
 
     /// The promotions that have waiting orders, starting at the number `from`.
@@ -180,8 +179,11 @@ impl WaitingLists {
 
     /// The position of an order on its list. `None` while the draw is pending.
     pub(crate) fn position(&self, order: &WaitingOrder<'_>) -> Option<u32> {
-        let is_known = order.promotion.terms.pending_draw().is_none();
-        let orders = self.get(order.item.promotion).filter(|_| is_known)?;
+        if order.promotion.terms.pending_draw().is_some() {
+            return None;
+        }
+
+        let orders = self.get(order.item.promotion)?;
         Some(orders.tree.position(order.key()))
     }
 

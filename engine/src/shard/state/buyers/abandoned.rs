@@ -56,15 +56,17 @@ impl Buyers {
         orders: &Orders,
         promotions: &Promotions,
     ) {
-        let Some(extras) = orders.rare_extras(slot).filter(|it| !it.earlier_unpaid.is_empty())
+        let Some(extras) =
+            orders.rare_extras(slot).filter(|extras| !extras.earlier_unpaid.is_empty())
         else {
             return;
         };
 
         let counts = &mut self.limit_usage.earlier_unpaid;
         for line in orders.lines(slot) {
-            let holds = extras.earlier_unpaid_of(&promotions[line.promotion].id);
-            let (holds, count) = (holds.map_or(0, u64::from), counts.entry(line.pin).or_default());
+            let holds =
+                extras.earlier_unpaid_of(&promotions[line.promotion].id).map_or(0, u64::from);
+            let count = counts.entry(line.pin).or_default();
             *count = if add { *count + holds } else { *count - holds };
             if *count == 0 {
                 counts.remove(&line.pin);
@@ -74,13 +76,11 @@ impl Buyers {
 
     /// How often a pin's orders were left unpaid and then held again.
     pub(crate) fn earlier_unpaid(&self, pin: UsageSlot) -> u64 {
-        let holds = self.limit_usage.earlier_unpaid.get(&pin);
-        holds.copied().unwrap_or_default()
+        self.limit_usage.earlier_unpaid.get(&pin).copied().unwrap_or_default()
     }
 
     /// The abandoned orders of a pin, given the slot of its usage.
     pub(crate) fn abandoned_orders(&self, pin: UsageSlot) -> u32 {
-        let orders = self.limit_usage.abandoned.get(&pin);
-        orders.copied().unwrap_or_default()
+        self.limit_usage.abandoned.get(&pin).copied().unwrap_or_default()
     }
 }

@@ -58,7 +58,8 @@ impl ChainKind {
 
     /// Removes an order's line from the chain that starts at `front`. Returns the new front.
     fn unlink(self, front: Link, slot: OrderSlot, mut line: Line, orders: &mut Orders) -> Link {
-        let (removed, earlier) = (Link::to(slot), *self.earlier(&mut line));
+        let removed = Link::to(slot);
+        let earlier = *self.earlier(&mut line);
         if front == removed {
             return earlier;
         }
@@ -91,8 +92,9 @@ impl Buyers {
     ) -> impl Iterator<Item = OrderSlot> {
         let promotion = self.pins.promotion(pin);
         let fronts = once(self.pins.latest(pin)).chain(self.older_fronts(pin));
-        let links = fronts.flat_map(move |front| ChainKind::Pin.links(front, promotion, orders));
-        links.filter_map(Link::order)
+        fronts
+            .flat_map(move |front| ChainKind::Pin.links(front, promotion, orders))
+            .filter_map(Link::order)
     }
 
     /// The recent orders from an IP address in one promotion, newest first.
@@ -101,8 +103,9 @@ impl Buyers {
         ip: UsageSlot,
         orders: &Orders,
     ) -> impl Iterator<Item = OrderSlot> {
-        let links = ChainKind::Ip.links(self.ips.latest(ip), self.ips.promotion(ip), orders);
-        links.filter_map(Link::order)
+        ChainKind::Ip
+            .links(self.ips.latest(ip), self.ips.promotion(ip), orders)
+            .filter_map(Link::order)
     }
 
     /// The orders of a pin in all promotions. An order appears once for each of its lines.
@@ -112,8 +115,9 @@ impl Buyers {
         orders: &Orders,
     ) -> impl Iterator<Item = OrderSlot> {
         let heads = self.pins.heads_of_pin(pin.as_bytes());
-        let usages = heads.flat_map(|head| once(head).chain(self.pins.overflow_of(head)));
-        usages.flat_map(|usage| self.orders_of(usage, orders))
+        heads
+            .flat_map(|head| once(head).chain(self.pins.overflow_of(head)))
+            .flat_map(|usage| self.orders_of(usage, orders))
     }
 
     /// All open orders of a pin, and at most one chain of closed orders for each of its heads.
@@ -137,8 +141,8 @@ impl Buyers {
 
     /// The fronts of a pin's older chains, newest first.
     fn older_fronts(&self, pin: UsageSlot) -> impl Iterator<Item = Link> {
-        let own = (pin, Link::default())..=(pin, Link::END);
-        self.older_chains.range(own).map(|(_, front)| *front)
+        let keys_of_pin = (pin, Link::default())..=(pin, Link::END);
+        self.older_chains.range(keys_of_pin).map(|(_, front)| *front)
     }
 
     /// Updates `other_open_orders` for an order that is new or has a new state.
@@ -185,17 +189,21 @@ impl Buyers {
     #[cold]
     fn split_long_chain(&mut self, pin: UsageSlot, orders: &Orders) {
         let mut links: Vec<Link> = self.newest_chain(pin, orders).collect();
-        if let Some(end_mark) = links.pop().filter(|_| links.len() >= CHAIN_SPLIT_ORDERS) {
-            let front = self.pins.set_latest(pin, end_mark.next_end_mark());
-            self.older_chains.insert((pin, end_mark), front);
-            for slot in links.into_iter().filter_map(Link::order) {
-                self.index_open_line(pin, slot, orders);
-            }
+        let Some(end_mark) = links.pop() else { return };
+        if links.len() < CHAIN_SPLIT_ORDERS {
+            return;
+        }
+
+        let front = self.pins.set_latest(pin, end_mark.next_end_mark());
+        self.older_chains.insert((pin, end_mark), front);
+        for slot in links.into_iter().filter_map(Link::order) {
+            self.index_open_line(pin, slot, orders);
         }
     }
 
     pub(super) fn unchain_from_pin(&mut self, slot: OrderSlot, line: Line, orders: &mut Orders) {
-        let (pin, earlier) = (line.pin, line.earlier_of_pin);
+        let pin = line.pin;
+        let earlier = line.earlier_of_pin;
         self.other_open_orders.remove(&(self.pins.head_of(pin), pin, slot));
 
         let end_mark = ChainKind::Pin.links(earlier, line.promotion, orders).last();

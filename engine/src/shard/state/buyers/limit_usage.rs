@@ -149,8 +149,8 @@ impl Buyers {
                 usage.periods_bytes += period.bytes();
             }
 
-            let own = &promotions[line.promotion].id;
-            for (_, hash) in orders.keys().hashes(slot).filter(|(id, _)| *id == own) {
+            let promotion_id = &promotions[line.promotion].id;
+            for (_, hash) in orders.keys().hashes(slot).filter(|(id, _)| *id == promotion_id) {
                 if add {
                     for filter in self.filters.iter() {
                         filter.insert(filter.limit_key(hash));
@@ -206,14 +206,15 @@ fn grants_of(
     };
 
     let id = &promotions[line.promotion].id;
-    let additions = orders.rare_extras(slot).into_iter();
-    let additions = additions.flat_map(|extras| extras.additions.iter().rev());
-    let additions = additions.filter(move |added| added.promotion_id == *id);
-    let parts = additions.map(|added| (added.at, added.quantity));
+    let parts = orders
+        .rare_extras(slot)
+        .into_iter()
+        .flat_map(|extras| extras.additions.iter().rev())
+        .filter(move |added| added.promotion_id == *id)
+        .map(|added| (added.at, added.quantity));
 
     let mut left = line.quantity;
-    let parts = parts.chain([(granted_at, u32::MAX)]);
-    parts.filter_map(move |(at, units)| {
+    parts.chain([(granted_at, u32::MAX)]).filter_map(move |(at, units)| {
         let units = units.min(left);
         left -= units;
         (units > 0).then_some(TimedUnits { at, slot, units })

@@ -131,8 +131,7 @@ impl Buyers {
         }
 
         if orders.get(slot).has_extras() {
-            let hashes = orders.keys().hashes(slot);
-            keys.extend(hashes.map(|(_, hash)| filter.limit_key(hash)));
+            keys.extend(orders.keys().hashes(slot).map(|(_, hash)| filter.limit_key(hash)));
         }
     }
 }
@@ -150,7 +149,8 @@ impl Buyers {
         promotions: &Promotions,
     ) {
         let (ip, length) = ip_bytes(ip);
-        let (pin, ip) = (pin.as_bytes(), &ip[..length]);
+        let pin = pin.as_bytes();
+        let ip = &ip[..length];
         self.register(&promotions[line.promotion].id, pin, ip);
 
         line.pin = self.pins.refer(line.promotion, pin);
@@ -180,18 +180,18 @@ impl Buyers {
             let id = &promotions[line.promotion].id;
             self.register(id, pin.as_bytes(), self.ips.key(line.ip));
 
-            let new = self.pins.refer(line.promotion, pin.as_bytes());
-            self.pins.add(new, line.quantity);
+            let new_usage = self.pins.refer(line.promotion, pin.as_bytes());
+            self.pins.add(new_usage, line.quantity);
             self.pins.subtract(line.pin, line.quantity);
 
             self.unchain_from_pin(slot, line, orders);
             self.pins.release(line.pin);
 
-            let earlier = self.push_to_pin(new, slot, orders);
-            let moved = orders.line_mut(slot, line.promotion);
-            let moved = moved.expect("the order has this line");
-            (moved.pin, moved.earlier_of_pin) = (new, earlier);
-            self.index_open_line(new, slot, orders);
+            let earlier = self.push_to_pin(new_usage, slot, orders);
+            let moved = orders.line_mut(slot, line.promotion).expect("the order has this line");
+            moved.pin = new_usage;
+            moved.earlier_of_pin = earlier;
+            self.index_open_line(new_usage, slot, orders);
         }
     }
 
@@ -267,14 +267,12 @@ impl Buyers {
 
     /// The units by promotion and pin, in no particular order.
     pub(crate) fn pin_units(&self) -> impl Iterator<Item = (PromotionNumber, Pin, u32)> {
-        let all = self.pins.iter();
-        all.map(|(_, promotion, pin, units)| (promotion, Pin::from_stored(pin), units))
+        self.pins.iter().map(|(_, promotion, pin, units)| (promotion, Pin::from_stored(pin), units))
     }
 
     /// The units by promotion and IP address, in no particular order.
     pub(crate) fn ip_units(&self) -> impl Iterator<Item = (PromotionNumber, IpAddr, u32)> {
-        let all = self.ips.iter();
-        all.map(|(_, promotion, ip, units)| (promotion, stored_ip(ip), units))
+        self.ips.iter().map(|(_, promotion, ip, units)| (promotion, stored_ip(ip), units))
     }
 
     /// The number of IP addresses, summed over all promotions.

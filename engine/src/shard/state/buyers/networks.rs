@@ -86,8 +86,7 @@ impl Buyers {
     ) -> u32 {
         match network_of(ip, prefix) {
             Some(network) => {
-                let network = self.networks.get(promotion, network);
-                network.map_or(0, |network| network.units)
+                self.networks.get(promotion, network).map_or(0, |network| network.units)
             }
             None => self.of_ip(promotion, ip).map_or(0, |ip| self.ips.units(ip)),
         }
@@ -101,13 +100,16 @@ impl Buyers {
         prefix: Option<u8>,
         orders: &Orders,
     ) -> impl Iterator<Item = OrderSlot> {
-        let (together, alone) = match network_of(ip, prefix) {
+        let (network_usage, single_ip) = match network_of(ip, prefix) {
             Some(network) => (self.networks.get(promotion, network), None),
             None => (None, self.of_ip(promotion, ip)),
         };
-        let together = together.into_iter().flat_map(|network| &network.ips);
-        let ips = together.copied().chain(alone);
-        ips.flat_map(|ip| self.orders_of_ip(ip, orders))
+        network_usage
+            .into_iter()
+            .flat_map(|network| &network.ips)
+            .copied()
+            .chain(single_ip)
+            .flat_map(|ip| self.orders_of_ip(ip, orders))
     }
 
     fn of_ip(&self, promotion: PromotionNumber, ip: IpAddr) -> Option<UsageSlot> {
@@ -123,7 +125,8 @@ impl Buyers {
         add: bool,
         promotions: &Promotions,
     ) {
-        let (address, promotion) = (stored_ip(self.ips.key(ip)), self.ips.promotion(ip));
+        let address = stored_ip(self.ips.key(ip));
+        let promotion = self.ips.promotion(ip);
         if address.is_ipv4() || units == 0 {
             return;
         }
@@ -173,17 +176,21 @@ impl Buyers {
         }
 
         self.free_networks(promotion, discards);
-        let usage = BTreeMap::new();
-        let networks = PromotionNetworks { prefix, usage };
+        let networks = PromotionNetworks { prefix, usage: BTreeMap::new() };
         self.networks.by_promotion.insert(promotion, networks);
 
         let ips: BTreeSet<UsageSlot> = if promotions.order_count(promotion) <= self.ips.len() {
-            let slots = promotions.orders_from(promotion, OrderSlot::MIN);
-            let slots = slots.filter(|slot| !orders.get(*slot).tombstone());
-            slots.map(|slot| orders.line(slot, promotion).ip).collect()
+            promotions
+                .orders_from(promotion, OrderSlot::MIN)
+                .filter(|slot| !orders.get(*slot).tombstone())
+                .map(|slot| orders.line(slot, promotion).ip)
+                .collect()
         } else {
-            let own = self.ips.iter().filter(|(_, of, ..)| *of == promotion);
-            own.map(|(ip, ..)| ip).collect()
+            self.ips
+                .iter()
+                .filter(|(_, number, ..)| *number == promotion)
+                .map(|(ip, ..)| ip)
+                .collect()
         };
 
         for ip in ips {

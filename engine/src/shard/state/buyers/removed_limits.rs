@@ -33,7 +33,8 @@ impl Buyers {
         discards: &mut Discards,
     ) {
         let limits = &promotions[number].terms.limits;
-        let (period_ms, prefix) = (limits.period_ms, limits.ipv6_prefix);
+        let period_ms = limits.period_ms;
+        let prefix = limits.ipv6_prefix;
         if let Some(prefix) = prefix {
             self.index_networks(number, prefix, orders, promotions, discards);
         } else if before.ipv6_prefix.is_some() {
@@ -80,13 +81,15 @@ impl Buyers {
         discards: &mut Discards,
     ) {
         let (RemovedLimit::Period(number) | RemovedLimit::Ipv6Prefix(number)) = limit;
-        let limits = promotions.get(number).map(|it| &it.terms.limits);
+        let limits = promotions.get(number).map(|promotion| &promotion.terms.limits);
         match limit {
-            RemovedLimit::Period(_) if limits.is_none_or(|it| it.period_ms.is_none()) => {
+            RemovedLimit::Period(_) if limits.is_none_or(|limits| limits.period_ms.is_none()) => {
                 let old = self.limit_usage.set_period(number, None);
                 discards.push(old);
             }
-            RemovedLimit::Ipv6Prefix(_) if limits.is_none_or(|it| it.ipv6_prefix.is_none()) => {
+            RemovedLimit::Ipv6Prefix(_)
+                if limits.is_none_or(|limits| limits.ipv6_prefix.is_none()) =>
+            {
                 self.free_networks(number, discards);
             }
             _ => {}

@@ -84,8 +84,9 @@ impl<B: Ord + Copy> TimedUsage<B> {
     fn count_in_total(&mut self, buyer: B, grant: TimedUnits, add: bool) {
         let key = (buyer, grant.at, grant.slot);
         let change = if add { 1 } else { -1 } * i64::from(grant.units);
-        let changed = |units: u64| units.checked_add_signed(change);
-        let changed = |units| changed(units).expect("only a grant that was added is removed");
+        let changed = |units: u64| {
+            units.checked_add_signed(change).expect("only a grant that was added is removed")
+        };
 
         let units = self.grants.entry(key).or_default();
         *units = u32::try_from(changed(u64::from(*units))).expect("a line's units fit 32 bits");
@@ -117,9 +118,10 @@ impl<B: Ord + Copy> TimedUsage<B> {
 
         let Earlier { than, units } = total.earlier.load();
         let key = |at: u64| (buyer, UnixMs(at), OrderSlot::MIN);
-        let mut between = (self.grants).range(key(than.min(start.0))..key(than.max(start.0)));
+        let mut between = self.grants.range(key(than.min(start.0))..key(than.max(start.0)));
         let mut recent = self.grants_since(buyer, start);
-        let (mut between_units, mut recent_units) = (0, 0);
+        let mut between_units = 0;
+        let mut recent_units = 0;
 
         let units = loop {
             #[cfg(test)]
@@ -135,8 +137,7 @@ impl<B: Ord + Copy> TimedUsage<B> {
             }
         };
 
-        let than = start.0;
-        total.earlier.store(Earlier { than, units });
+        total.earlier.store(Earlier { than: start.0, units });
         total.units - units
     }
 
@@ -145,16 +146,15 @@ impl<B: Ord + Copy> TimedUsage<B> {
     }
 
     fn grants_since(&self, buyer: B, start: UnixMs) -> Range<'_, (B, UnixMs, OrderSlot), u32> {
-        (self.grants)
+        self.grants
             .range((buyer, start, OrderSlot::MIN)..=(buyer, UnixMs(u64::MAX), OrderSlot::MAX))
     }
 
     /// The order slots of a buyer's grants at `start` or later, newest first. An order appears once
     /// for each of its grants.
     pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = OrderSlot> {
-        let grants = self.grants_since(buyer, start);
         let single = self.single_since(buyer, start).map(|grant| grant.slot);
-        grants.rev().map(|((.., slot), _)| *slot).chain(single)
+        self.grants_since(buyer, start).rev().map(|((.., slot), _)| *slot).chain(single)
     }
 
     #[cfg(test)]

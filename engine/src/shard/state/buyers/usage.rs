@@ -136,9 +136,9 @@ impl Usages {
 
     /// The overflow entries of a head.
     pub(super) fn overflow_of(&self, head: UsageSlot) -> impl Iterator<Item = UsageSlot> {
-        let entries =
-            self.overflow.range((head, PromotionNumber::MIN)..=(head, PromotionNumber::MAX));
-        entries.map(|(_, slot)| *slot)
+        self.overflow
+            .range((head, PromotionNumber::MIN)..=(head, PromotionNumber::MAX))
+            .map(|(_, slot)| *slot)
     }
 
     pub(super) fn has_overflow(&self) -> bool {

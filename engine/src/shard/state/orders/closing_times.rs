@@ -43,10 +43,11 @@ impl Orders {
         for chunk in from / CHUNK_SLOTS..to.div_ceil(CHUNK_SLOTS) {
             let first = chunk * CHUNK_SLOTS;
             if self.skip_retained(first, closed_ms, now).is_none() {
-                let orders =
-                    (first..end.min(first + CHUNK_SLOTS)).map(|slot| self.get(OrderSlot(slot)));
-                let times = orders.filter_map(|order| order.state().closed_at());
-                self.closing_times.0[chunk as usize] = times.min().unwrap_or(NEVER);
+                self.closing_times.0[chunk as usize] = (first..end.min(first + CHUNK_SLOTS))
+                    .map(|slot| self.get(OrderSlot(slot)))
+                    .filter_map(|order| order.state().closed_at())
+                    .min()
+                    .unwrap_or(NEVER);
             }
         }
     }

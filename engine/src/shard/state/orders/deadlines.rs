@@ -101,8 +101,7 @@ impl Deadlines {
     pub(super) fn next_bucket(&self, after: u64) -> Option<u64> {
         // The number comes from a client's cursor and may be `u64::MAX`, so do not add 1 to it.
         let later = (Bound::Excluded(after), Bound::Unbounded);
-        let mut later = self.by_number.range(later);
-        later.next().map(|(number, _)| *number)
+        self.by_number.range(later).next().map(|(number, _)| *number)
     }
 
     /// The order after `slot` in its deadline list.
@@ -116,11 +115,13 @@ impl Deadlines {
 
     /// Whether `slot` holds an order that is in the list of bucket `number`.
     pub(super) fn has(orders: &Slab<OrderSlot, StoredOrder>, number: u64, slot: OrderSlot) -> bool {
-        slot.0 < orders.end() && {
-            let order = orders.get(slot);
-            let is_open = order.taken() && order.state().has_deadline();
-            is_open && bucket_number(order.pay_by()) == number
+        if slot.0 >= orders.end() {
+            return false;
         }
+
+        let order = orders.get(slot);
+        let is_open = order.taken() && order.state().has_deadline();
+        is_open && bucket_number(order.pay_by()) == number
     }
 
     #[cfg(test)]

@@ -68,8 +68,10 @@ impl GrantTimes {
     #[inline]
     pub(super) fn add(&mut self, slot: OrderSlot, granted_at: UnixMs) {
         let group = slot.0 / GROUP_SLOTS;
-        let runs = self.by_group.get_mut(group);
-        let run = runs.and_then(|runs| runs.iter_mut().find(|run| run.has(granted_at)));
+        let run = self
+            .by_group
+            .get_mut(group)
+            .and_then(|runs| runs.iter_mut().find(|run| run.has(granted_at)));
         let Some(run) = run else {
             return self.start_run(group, granted_at);
         };
@@ -93,8 +95,7 @@ impl GrantTimes {
     pub(super) fn remove(&mut self, slot: OrderSlot, granted_at: UnixMs) {
         let group = slot.0 / GROUP_SLOTS;
         let runs = self.by_group.get_mut(group).expect("an order has a run");
-        let at = runs.iter().position(|run| run.has(granted_at));
-        let at = at.expect("an order has a run");
+        let at = runs.iter().position(|run| run.has(granted_at)).expect("an order has a run");
 
         runs[at].orders -= 1;
         if runs[at].orders == 0 {
@@ -108,8 +109,8 @@ impl GrantTimes {
     /// The runs whose `last` and `group` are in `keys`, from the highest key down.
     pub(crate) fn runs(&self, keys: impl RangeBounds<(UnixMs, u32)>) -> impl Iterator<Item = Run> {
         self.by_last.range(keys).rev().map(|(last, group)| {
-            let mut runs = self.by_group.get(*group).into_iter().flatten();
-            *runs.find(|run| run.has(*last)).expect("a key has a run")
+            let mut runs_of_group = self.by_group.get(*group).into_iter().flatten();
+            *runs_of_group.find(|run| run.has(*last)).expect("a key has a run")
         })
     }
 

@@ -43,8 +43,7 @@ struct Label {
 
 impl Row {
     fn owners(&self) -> impl Iterator<Item = Pin> {
-        let labels = self.labels.iter();
-        labels.filter_map(|label| label.added_by.as_deref().cloned())
+        self.labels.iter().filter_map(|label| label.added_by.as_deref().cloned())
     }
 
     fn spilled_bytes(&self) -> usize {
@@ -63,30 +62,30 @@ impl StoredKeys {
     }
 
     fn labelled(&self, slot: OrderSlot) -> impl Iterator<Item = (&Label, &KeyHash)> {
-        let row = self.by_slot.get(slot).into_iter();
-        row.flat_map(|row| row.labels.iter().zip(&row.hashes))
+        self.by_slot.get(slot).into_iter().flat_map(|row| row.labels.iter().zip(&row.hashes))
     }
 
     /// The hashes of an order's keys, each with its promotion.
     pub(crate) fn hashes(&self, slot: OrderSlot) -> impl Iterator<Item = (&PromotionId, &KeyHash)> {
-        (self.labelled(slot)).map(|(label, hash)| (&label.promotion_id, hash))
+        self.labelled(slot).map(|(label, hash)| (&label.promotion_id, hash))
     }
 
     /// A copy of an order's keys.
     pub(crate) fn get(&self, slot: OrderSlot) -> Vec<OrderKey> {
-        let keys = self.labelled(slot).map(|(label, hash)| OrderKey {
-            promotion_id: label.promotion_id.clone(),
-            name: label.name.as_str().to_owned(),
-            hash: *hash,
-            added_by: label.added_by.clone(),
-        });
-        keys.collect()
+        self.labelled(slot)
+            .map(|(label, hash)| OrderKey {
+                promotion_id: label.promotion_id.clone(),
+                name: label.name.as_str().to_owned(),
+                hash: *hash,
+                added_by: label.added_by.clone(),
+            })
+            .collect()
     }
 
     /// The slots of the orders to which this account added a key after it had received them.
     pub(super) fn slots_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
-        let own = (pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX);
-        self.by_owner.range(own).map(|(_, slot)| *slot)
+        let keys_of_pin = (pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX);
+        self.by_owner.range(keys_of_pin).map(|(_, slot)| *slot)
     }
 
     /// Adds the keys of an order that has none here.

@@ -132,8 +132,8 @@ impl Orders {
 
     /// The slot of a sub-order, if it belongs to the same order as the one with `link`.
     pub(crate) fn linked_slot(&self, order_id: &OrderId, link: &SubOrderLink) -> Option<OrderSlot> {
-        let slot = self.slot_of(order_id);
-        slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.is_same_order(link)))
+        self.slot_of(order_id)
+            .filter(|slot| self.cart(*slot).is_some_and(|cart| cart.is_same_order(link)))
     }
 
     /// The slots of all orders, in ascending order.
@@ -160,8 +160,7 @@ impl Orders {
 
     /// The changed orders that were granted to this account, and those to which it added a key.
     pub(crate) fn with_traces_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
-        let changed = self.original_grants.slots_of(pin);
-        changed.chain(self.keys().slots_of(pin))
+        self.original_grants.slots_of(pin).chain(self.keys().slots_of(pin))
     }
 
     /// An order whose deadline has passed, if there is one.
@@ -216,8 +215,9 @@ impl Orders {
     }
 
     pub(crate) fn line(&self, slot: OrderSlot, promotion: PromotionNumber) -> Line {
-        let line = self.lines(slot).find(|line| line.promotion == promotion);
-        line.expect("the order has an item of the promotion")
+        self.lines(slot)
+            .find(|line| line.promotion == promotion)
+            .expect("the order has an item of the promotion")
     }
 
     /// Whether any line of a sub-order has a price.
@@ -233,7 +233,8 @@ impl Orders {
 
     /// A copy of all optional parts of an order, if it has any.
     pub(crate) fn extras(&self, slot: OrderSlot) -> Option<Box<OrderExtras>> {
-        let (order, checkout) = (self.get(slot), self.checkout(slot));
+        let order = self.get(slot);
+        let checkout = self.checkout(slot);
         let mut extras = if order.has_extras() {
             Box::new(self.extras.get(slot))
         } else if checkout.is_some() || order.listing().is_some() {
@@ -242,7 +243,8 @@ impl Orders {
             return None;
         };
 
-        (extras.listing, extras.checkout) = (extras.listing.or(order.listing()), checkout);
+        extras.listing = extras.listing.or(order.listing());
+        extras.checkout = checkout;
         Some(extras)
     }
 
@@ -262,8 +264,7 @@ impl Orders {
     }
 
     pub(crate) fn channel(&self, slot: OrderSlot) -> Channel {
-        let built_in = self.get(slot).built_in_channel();
-        built_in.unwrap_or_else(|| self.declared_channels[&slot])
+        self.get(slot).built_in_channel().unwrap_or_else(|| self.declared_channels[&slot])
     }
 
     /// The pin and the items of the grant, if they have changed since.
@@ -308,7 +309,9 @@ impl Orders {
         if built_in.is_none() {
             self.declared_channels.insert(slot, *channel);
         }
-        if let Some(extras) = new.extras.filter(|_| order.has_extras()) {
+        if order.has_extras()
+            && let Some(extras) = new.extras
+        {
             self.extras.insert(slot, extras);
         }
         if !more.is_empty() {
@@ -447,8 +450,8 @@ impl Orders {
         to: Told,
     ) -> Option<()> {
         let first = self.carts.get_mut(slot).filter(|cart| cart.is_first())?;
-        let commit = first.legacy.as_deref_mut();
-        commit.filter(|commit| commit.told == from)?.told = to;
+        let commit = first.legacy.as_deref_mut().filter(|commit| commit.told == from)?;
+        commit.told = to;
         self.index_two_phase_doubt(slot);
         Some(())
     }

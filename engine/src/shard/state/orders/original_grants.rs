@@ -40,9 +40,9 @@ impl OriginalGrants {
 
     /// The slots of the changed orders that were granted to this account.
     pub(crate) fn slots_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
-        let grants =
-            self.by_pin.range((pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX));
-        grants.map(|(_, slot)| *slot)
+        self.by_pin
+            .range((pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX))
+            .map(|(_, slot)| *slot)
     }
 
     /// The approximate memory. The lists of items are assumed to be short.
