@@ -181,6 +181,7 @@ pub fn decode_front<const BYTES_MAX: usize, T: DeserializeOwned>(
     if !is_known(version) {
         return Err(DecodeError::Newer { found: version });
     }
+
     let limited = bincode::config::standard().with_limit::<BYTES_MAX>();
     let (decoded, _) = with_version(version, || bincode::serde::decode_from_slice(bytes, limited));
     let (value, used) = decoded?;

@@ -52,9 +52,11 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
     if text.len() > ID_BYTES_MAX {
         return Err(IdError::TooLong { bytes: text.len() });
     }
+
     if is_visible_ascii(text.as_bytes()) {
         return Ok(());
     }
+
     if text.starts_with(char::is_whitespace) || text.ends_with(char::is_whitespace) {
         return Err(IdError::SurroundingWhitespace);
     }

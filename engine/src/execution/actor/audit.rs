@@ -17,6 +17,7 @@ pub(super) fn mark_records(
 ) {
     let (first_shard, first) = &records[0];
     let mut change = AuditedChange::of(audited, records, answer);
+
     for actor in actors {
         let own = records.iter().filter(|(shard, _)| *shard == actor.index);
         let own = own.count();

@@ -20,6 +20,7 @@ pub(crate) fn for_each<T: Send + 'static>(
     let busy = actors.iter().filter(|actor| load(actor) > 0);
     let busy: ShardMask = busy.map(|actor| actor.index).collect();
     let extra_threads = extra_threads_for(actors.iter().map(|actor| load(actor)), load_per_thread);
+
     let job = Arc::new(ForEach {
         actors: RunQueue::new(actors, busy),
         work,
@@ -27,6 +28,7 @@ pub(crate) fn for_each<T: Send + 'static>(
     });
     executor.run(job.clone(), extra_threads);
     job.actors.drain_into(actors);
+
     let mut results = job.results.lock().unwrap_or_else(PoisonError::into_inner);
     results.sort_unstable_by_key(|(shard, _)| *shard);
     results.drain(..).map(|(_, result)| result).collect()

@@ -125,6 +125,7 @@ impl ShardActor {
             }
             prefetcher.fetch();
             drop(prefetcher);
+
             for record in records {
                 self.shard.apply(record)?;
             }

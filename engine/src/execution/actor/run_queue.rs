@@ -34,6 +34,7 @@ impl RunQueue {
             ready: AtomicU16::new(busy.0),
             unfinished: AtomicU16::new(busy.0),
         };
+
         for actor in actors.drain(..) {
             let index = actor.index;
             queue.present |= ShardMask::of(index);
@@ -58,6 +59,7 @@ impl RunQueue {
                 let is_done = self.unfinished.load(Ordering::Acquire) == 0;
                 return if is_done { Step::Done } else { Step::Idle };
             }
+
             let start = u32::from(preferred.0);
             let found = (ready.rotate_right(start).trailing_zeros() + start) % u16::BITS;
             let index = ShardIndex(found as u8);

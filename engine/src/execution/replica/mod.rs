@@ -155,6 +155,7 @@ impl Replica {
         // The order was exported, so it may still have emptied lines that the shards had dropped.
         let abandoned = order.extras().abandoned.clone();
         order.trim_history(shard_of, |id| !abandoned.contains(id));
+
         let mut sub_orders = order.split(shard_of, None).into_iter();
         sub_orders
             .try_for_each(|(shard, sub_order)| self.shard_mut(shard).restore_order(&sub_order))
@@ -183,6 +184,7 @@ impl Replica {
     pub(crate) fn revert(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
         let change_set =
             ChangeSet::decode(bytes).map_err(|source| Fatal::Decode { index: 0, source })?;
+
         for section in &change_set.sections {
             let shard = self.shard_mut(section.shard_index);
             for record in section.records.iter().rev() {
@@ -231,6 +233,7 @@ impl Replica {
             let actor = &mut self.actors[shard.index()];
             actor.updates.extend(actor.shard.kept_update(number, kept));
         }
+
         let actors = self.actors.iter_mut().filter(|actor| !actor.updates.is_empty());
         actors.map(|actor| (actor.index, std::mem::take(&mut actor.updates))).collect()
     }

@@ -88,6 +88,7 @@ impl Replica {
         let end = self.first_shard() + self.actors.len();
         let mut next = self.first_shard();
         let bytes_per_shard = wave_bytes_max(executor) / executor.threads();
+
         while next < end {
             let wave = next..end.min(next + executor.threads());
             let load = |actor: &ShardActor| {
@@ -102,6 +103,9 @@ impl Replica {
             for_each(&mut self.actors, executor, load, ORDERS_PER_THREAD_MIN, encode)
                 .into_iter()
                 .collect::<io::Result<()>>()?;
+
+            // Write the shards in order. An unfinished shard holds back the later ones, and the
+            // next wave starts with it.
             for shard in wave {
                 let mut saving = lock(&progress[shard]);
                 out.write_all(&std::mem::take(&mut saving.bytes))?;
@@ -155,6 +159,7 @@ impl Replica {
             (head.last_change_set, head.skipped_entries.clone());
         replica.audit = head.audit.clone();
         replica.sites = head.sites.clone();
+
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -168,11 +173,13 @@ impl Replica {
                     wave_bytes = 0;
                 }
             }
+
             if wave.len() >= executor.threads().min(WAVE_SHARDS_MAX) {
                 replica.load_wave(std::mem::take(&mut wave), executor)?;
                 wave_bytes = 0;
             }
         }
+
         replica.load_wave(wave, executor)?;
         Ok(replica)
     }
@@ -182,6 +189,7 @@ impl Replica {
         for (shard, blocks) in &wave {
             loads[shard.index()] = blocks.iter().map(|block| 1 + block.len()).sum();
         }
+
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let decode = move |actor: &mut ShardActor| {
             let mut blocks = wave[&actor.index].iter();
@@ -208,6 +216,7 @@ impl Head {
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
         codec::put(&(self.shards, self.last_change_set, &self.skipped_entries), &mut head);
+
         let has_sites = self.sites != SiteMode::default();
         if self.audit.last_seq() > 0 || has_sites {
             head[0] = HEAD_VERSION_AUDIT;
@@ -217,6 +226,7 @@ impl Head {
             head[0] = HEAD_VERSION_SITES;
             codec::put(&self.sites, &mut head);
         }
+
         write_block(out, &head)
     }
 
@@ -242,6 +252,7 @@ impl Head {
                 sites: SiteMode::default(),
             });
         };
+
         let (shards, last_change_set, skipped_entries) = codec::take(&mut rest)?;
         let audit = match version {
             HEAD_VERSION_AUDIT.. => codec::take(&mut rest)?,
@@ -251,6 +262,7 @@ impl Head {
             HEAD_VERSION_SITES.. => codec::take(&mut rest)?,
             _ => SiteMode::default(),
         };
+
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }

@@ -51,6 +51,7 @@ impl<R> Sequencer<R> {
         if let Some(rebuild) = self.rebuild.take() {
             self.discarded.push(Arc::new(rebuild));
         }
+
         if self.replica.filters.is_none() {
             self.replica.build_filters(&*self.executor);
         }
@@ -68,6 +69,8 @@ impl<R> Sequencer<R> {
         let Some(mut rebuild) = self.rebuild.take().or_else(|| self.start_rebuild()) else {
             return;
         };
+
+        // The new filters are allocated first. The shards insert into them only afterwards.
         let Some(ends) = &rebuild.ends else {
             if rebuild.filters.allocate(STEP_CHUNKS) {
                 for actor in &mut self.replica.actors {
@@ -78,6 +81,9 @@ impl<R> Sequencer<R> {
             self.rebuild = Some(rebuild);
             return;
         };
+
+        // Scan the next slots. Once all shards are scanned, switch to the new filters as soon as
+        // the change set in `waits_for` is resolved.
         let mut pending = self.pending.iter().map(|pending| pending.change_set_id);
         if let Some(actor) = self.replica.actors.get(rebuild.shard) {
             let end = ends[rebuild.shard].min(rebuild.slot + STEP_SLOTS);
@@ -103,6 +109,7 @@ impl<R> Sequencer<R> {
             let keys = shard.order_count() + shard.buyer_key_count().max(2 * shard.order_count());
             KEYS_FACTOR_MAX * keys as u64 + u64::from(shard.order_slots()) / SLOTS_PER_KEY_MAX
         });
+
         let filters = self.known_keys.filters();
         let is_due =
             filters.levels() > LEVELS_MAX || filters.keys() > CHUNK_KEYS + allowed.sum::<u64>();

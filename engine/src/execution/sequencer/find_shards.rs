@@ -62,6 +62,7 @@ impl FindShardsJob {
             started: AtomicUsize::new(0),
             finished: AtomicUsize::new(0),
         });
+
         executor.run(job.clone(), extra_threads.min(job.work_units.len() / 2));
         *actors = std::mem::take(&mut job.actors.write().unwrap_or_else(PoisonError::into_inner));
         job
@@ -77,6 +78,7 @@ impl FindShardsJob {
     fn find_shards(&self, chunks: Range<usize>) -> Vec<RoutedCommand> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let shards = ShardSet::new(actors.iter().map(|actor| &actor.shard));
+
         let mut routed = Vec::with_capacity(WORK_UNIT_COMMANDS);
         for (position, chunk) in chunks.clone().zip(&self.chunks[chunks]) {
             for (offset, command) in (0..).zip(chunk.commands()) {
@@ -95,6 +97,7 @@ impl FindShardsJob {
                 routed.push(RoutedCommand { task, order_key, ties_shards });
             }
         }
+
         self.locate_orders(&shards, &mut routed);
         routed
     }
@@ -104,6 +107,7 @@ impl FindShardsJob {
     fn locate_orders(&self, shards: &ShardSet<'_>, routed: &mut [RoutedCommand]) {
         let keys = routed.iter().map(|one| one.order_key.unwrap_or_default());
         let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());
+
         let known = routed.iter_mut().zip(may_be_known);
         let known = known.filter(|(_, may_be_known)| *may_be_known);
         let known = known.filter_map(|(RoutedCommand { task, .. }, _)| {
@@ -111,12 +115,14 @@ impl FindShardsJob {
             let command = &chunk.commands()[usize::from(task.command)];
             Some((task, command.order_id()?, command.promotion_hint()))
         });
+
         for known in known.collect::<Vec<_>>().chunks_mut(PREFETCH_MAX) {
             let mut prefetcher = Prefetcher::default();
             for (_, order_id, promotion_hint) in &*known {
                 shards.prefetch_order(order_id, *promotion_hint, &mut prefetcher);
             }
             prefetcher.fetch();
+
             for (task, order_id, promotion_hint) in known {
                 task.order_shards = shards.shards_of_order(order_id, *promotion_hint);
             }
@@ -132,6 +138,7 @@ impl Job for FindShardsJob {
             let is_done = self.finished.load(Ordering::Acquire) == self.work_units.len();
             return if is_done { Step::Done } else { Step::Idle };
         };
+
         let WorkUnit { chunks, routed } = &self.work_units[number];
         routed.get_or_init(|| self.find_shards(chunks.clone()));
         self.finished.fetch_add(1, Ordering::Release);

@@ -47,11 +47,13 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
+
         // The budget grows with the batch's record count, so that expiry keeps up with sales.
         let mut budget = match self.batch.size.records {
             ..FEW_RECORDS => EXPIRY_BUDGET_IDLE,
             records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
         };
+
         let now = self.batch.context.now;
         let due_by = UnixMs(now.0.saturating_sub(delay_ms));
         for shard in self.shards_round_robin() {
@@ -62,6 +64,7 @@ impl<R> Sequencer<R> {
                 budget = budget.saturating_sub(self.accept_items(&records)?.max(1));
             }
         }
+
         self.first_to_expire = (self.first_to_expire + 1) % self.replica.actors.len();
         Ok(())
     }
@@ -72,8 +75,10 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(false);
         }
+
         // Purging waits for the revenue count, which needs the old orders.
         let may_purge = self.count_earlier_revenue()?;
+
         let now = self.batch.context.now;
         let (mut orders, mut promotions) = (0, 0);
         for shard in self.shards_round_robin() {
@@ -82,6 +87,7 @@ impl<R> Sequencer<R> {
             {
                 self.accept(&smallvec![(shard, record)])?;
             }
+
             if may_purge {
                 let orders_max = PURGE_BUDGET.saturating_sub(orders);
                 orders += self.purge_orders(shard, retention, orders_max)?;
@@ -99,6 +105,7 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
+
         let now = self.batch.context.now;
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             while !self.batch_full()
@@ -123,12 +130,14 @@ impl<R> Sequencer<R> {
         if self.batch.context.protocol_version < protocol::EXACT_MONEY {
             return Ok(true);
         }
+
         let (now, mut budget) = (self.batch.context.now, REVENUE_SCAN_BUDGET);
         // Visit the shards in a fixed order, so that only one at a time has a count in memory.
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             if !self.replica.shard(shard).has_uncounted_revenue() {
                 continue;
             }
+
             let count = self.replica.shard_mut(shard).revenue_count.take();
             let mut count = count.unwrap_or_default();
             let shards = self.shard_set();
@@ -138,11 +147,13 @@ impl<R> Sequencer<R> {
                 Vec::new()
             };
             self.replica.shard_mut(shard).revenue_count = Some(count);
+
             for record in records {
                 if !self.batch_full() {
                     self.accept(&smallvec![(shard, record)])?;
                 }
             }
+
             if self.replica.shard(shard).has_uncounted_revenue() {
                 return Ok(false);
             }
@@ -162,9 +173,11 @@ impl<R> Sequencer<R> {
         let (records, next) =
             self.shard_set().purge_records(shard, cursor, now, retention, orders_max);
         self.replica.actors[shard.index()].purge_cursor = next;
+
         self.accept(&records)?;
         let scanned = self.replica.shard_mut(shard);
         scanned.update_closing_times(cursor, next, retention.closed_ms, now);
+
         let orders = records.iter().map(|(_, record)| match record {
             FlowRecord::Forgotten { orders, .. } => orders.iter().map(SubOrder::purge_weight).sum(),
             _ => 0,
@@ -188,6 +201,7 @@ impl<R> Sequencer<R> {
             let statement = statement_purge(self.replica.shard(shard), &record);
             let records = [record].into_iter().chain(statement);
             let records: Records = records.map(|record| (shard, record)).collect();
+
             if !self.batch.context.allows(&records) {
                 break;
             }

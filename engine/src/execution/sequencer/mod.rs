@@ -187,6 +187,7 @@ impl<R> Sequencer<R> {
             discarded: Discarded::new(),
             unloaded: None,
         };
+
         sequencer.register_keys();
         sequencer
     }
@@ -233,6 +234,7 @@ impl<R> Sequencer<R> {
         for pending in std::mem::take(&mut self.pending) {
             self.refuse_all(pending.replies, &Refusal::OutcomeUnknown);
         }
+
         let mut replies = std::mem::take(&mut self.batch.replies);
         replies.append(&mut self.batch.awaiting_lease);
         self.refuse_all(replies, &Refusal::Unavailable);

@@ -36,6 +36,7 @@ impl ListsToVisit {
     fn take(&mut self, rules: WaitingRules<'_>, now: UnixMs) -> Vec<ListRef> {
         let unfinished = std::iter::from_fn(|| self.unfinished.pop_first());
         let mut lists: Vec<_> = unfinished.take(LISTS_SCAN_BUDGET).collect();
+
         if self.scan_from.is_none() && self.scan_at.take_if(|at| *at <= now).is_some() {
             self.scan_from = Some(ListRef::default());
         }
@@ -70,6 +71,7 @@ impl OldestFirst {
         loop {
             self.include_candidates(rules, now);
             let Reverse(expected) = self.orders.pop()?;
+
             // Look the order up again: another list may have taken units from a shared pool.
             let order = rules.next_order(expected.list, &self.kept, now);
             if order != Some(expected) {
@@ -95,6 +97,7 @@ impl OldestFirst {
                 self.postpone(rules, candidate.list);
                 continue;
             }
+
             self.include(rules, candidate.list, now);
             let next = rules.next_candidate(candidate, &self.kept, now);
             self.candidates.extend(next.map(Reverse));
@@ -137,6 +140,7 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
+
         self.perform_draws()?;
         self.visit_lists()?;
         self.refresh_changed_waiting();
@@ -152,13 +156,16 @@ impl<R> Sequencer<R> {
         if lists.is_empty() && candidates.is_empty() {
             return Ok(());
         }
+
         let starts = lists.iter().filter_map(|list| rules.future_start(*list, now));
         self.lists_to_visit.scan_at = starts.chain(self.lists_to_visit.scan_at).min();
+
         let mut oldest = OldestFirst::default();
         oldest.candidates.extend(candidates.into_iter().map(Reverse));
         for list in &lists {
             oldest.include(rules, *list, now);
         }
+
         let budget = self.serve_orders(oldest)?;
         self.dismiss_orders(lists, budget)
     }
@@ -215,6 +222,7 @@ impl<R> Sequencer<R> {
                 oldest.postpone(WaitingRules::of(&self.shard_set()), order.list);
                 continue;
             }
+
             let records = self.shard_set().serving_records(order, &self.batch.context);
             // Charge at least two items per record, so that the budget also bounds the records.
             let items = self.accept_items(&records)?.max(2 * records.len());
