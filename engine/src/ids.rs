@@ -142,8 +142,8 @@ macro_rules! text_id {
             /// Parses the plain bytes at the start of `text` as an id. Also returns the rest.
             pub fn at_start_of(text: &str) -> Option<(Self, &str)> {
                 let (id, rest) = text.split_at_checked(plain_bytes(text))?;
-                let is_one = !id.is_empty() && id.len() <= ID_BYTES_MAX;
-                is_one.then(|| (Self(CompactString::new(id)), rest))
+                let is_id = !id.is_empty() && id.len() <= ID_BYTES_MAX;
+                is_id.then(|| (Self(CompactString::new(id)), rest))
             }
 
             #[inline]

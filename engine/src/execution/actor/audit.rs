@@ -19,12 +19,11 @@ pub(super) fn mark_records(
     let mut change = AuditedChange::of(audited, records, answer);
 
     for actor in actors {
-        let own = records.iter().filter(|(shard, _)| *shard == actor.index);
-        let own = own.count();
-        if own > 0 {
-            let change = change.take_if(|_| actor.index == *first_shard);
+        let record_count = records.iter().filter(|(shard, _)| *shard == actor.index).count();
+        if record_count > 0 {
+            let change = if actor.index == *first_shard { change.take() } else { None };
             let by = audited.by.clone();
-            let bytes = actor.records.push_audit(own, first.at(), by, change);
+            let bytes = actor.records.push_audit(record_count, first.at(), by, change);
             actor.accepted.size.items += bytes.div_ceil(AUDIT_BYTES_PER_ITEM);
         }
     }

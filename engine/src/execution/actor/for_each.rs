@@ -17,8 +17,8 @@ pub(crate) fn for_each<T: Send + 'static>(
     load_per_thread: usize,
     work: impl Fn(&mut ShardActor) -> T + Send + Sync + 'static,
 ) -> Vec<T> {
-    let busy = actors.iter().filter(|actor| load(actor) > 0);
-    let busy: ShardMask = busy.map(|actor| actor.index).collect();
+    let busy: ShardMask =
+        actors.iter().filter(|actor| load(actor) > 0).map(|actor| actor.index).collect();
     let extra_threads = extra_threads_for(actors.iter().map(|actor| load(actor)), load_per_thread);
 
     let job = Arc::new(ForEach {

@@ -101,8 +101,8 @@ impl ShardActor {
         records: &[(ShardIndex, FlowRecord)],
         details: &NewDetails<'_>,
     ) {
-        let own = records.iter().filter(|(shard, _)| *shard == self.index);
-        self.records.push_details(own.count(), details);
+        let record_count = records.iter().filter(|(shard, _)| *shard == self.index).count();
+        self.records.push_details(record_count, details);
     }
 
     /// On the leader: ends the batch on this shard. Periodically appends a checkpoint record with

@@ -82,8 +82,7 @@ impl RunQueue {
 
     /// Takes a parked actor.
     pub(super) fn take(&self, index: ShardIndex) -> Box<ShardActor> {
-        let actor = self.slots[index.index()].take();
-        actor.expect("only one thread at a time may take an actor")
+        self.slots[index.index()].take().expect("only one thread at a time may take an actor")
     }
 
     /// Puts back an actor that has no work left.

@@ -156,8 +156,9 @@ impl Replica {
         let abandoned = order.extras().abandoned.clone();
         order.trim_history(shard_of, |id| !abandoned.contains(id));
 
-        let mut sub_orders = order.split(shard_of, None).into_iter();
-        sub_orders
+        order
+            .split(shard_of, None)
+            .into_iter()
             .try_for_each(|(shard, sub_order)| self.shard_mut(shard).restore_order(&sub_order))
     }
 
@@ -234,8 +235,11 @@ impl Replica {
             actor.updates.extend(actor.shard.kept_update(number, kept));
         }
 
-        let actors = self.actors.iter_mut().filter(|actor| !actor.updates.is_empty());
-        actors.map(|actor| (actor.index, std::mem::take(&mut actor.updates))).collect()
+        self.actors
+            .iter_mut()
+            .filter(|actor| !actor.updates.is_empty())
+            .map(|actor| (actor.index, std::mem::take(&mut actor.updates)))
+            .collect()
     }
 
     /// Drops the newest updates, because their change set was reverted. Readers never see them.

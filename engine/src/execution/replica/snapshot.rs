@@ -155,12 +155,13 @@ impl Replica {
         executor: &dyn Executor,
     ) -> Result<Self, LoadError> {
         let mut replica = Replica::new(shards.end, hash_seed).shard_range(shards.clone());
-        (replica.last_change_set, replica.skipped_entries) =
-            (head.last_change_set, head.skipped_entries.clone());
+        replica.last_change_set = head.last_change_set;
+        replica.skipped_entries = head.skipped_entries.clone();
         replica.audit = head.audit.clone();
         replica.sites = head.sites.clone();
 
-        let (mut wave, mut wave_bytes) = (Wave::new(), 0);
+        let mut wave = Wave::new();
+        let mut wave_bytes = 0;
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
             while let Some(block) = blocks.next(input)? {
@@ -192,8 +193,7 @@ impl Replica {
 
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let decode = move |actor: &mut ShardActor| {
-            let mut blocks = wave[&actor.index].iter();
-            blocks.try_for_each(|block| actor.shard.load_block(block))
+            wave[&actor.index].iter().try_for_each(|block| actor.shard.load_block(block))
         };
         for_each(&mut self.actors, executor, load, ENTRY_BYTES_PER_THREAD_MIN, decode)
             .into_iter()

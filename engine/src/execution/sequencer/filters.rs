@@ -55,8 +55,8 @@ impl<R> Sequencer<R> {
         if self.replica.filters.is_none() {
             self.replica.build_filters(&*self.executor);
         }
-        let filters = self.replica.filters.take();
-        self.replace_filters(filters.expect("they were built"));
+        let filters = self.replica.filters.take().expect("they were built");
+        self.replace_filters(filters);
     }
 
     fn replace_filters(&mut self, filters: Filters) {
@@ -90,7 +90,8 @@ impl<R> Sequencer<R> {
             actor.shard.fill_next_filters(rebuild.slot..end);
             rebuild.slot = end;
             if end == ends[rebuild.shard] {
-                (rebuild.shard, rebuild.slot) = (rebuild.shard + 1, 0);
+                rebuild.shard += 1;
+                rebuild.slot = 0;
             }
             rebuild.waits_for = pending.next_back();
         } else if pending.all(|change_set_id| Some(change_set_id) != rebuild.waits_for) {
@@ -104,15 +105,15 @@ impl<R> Sequencer<R> {
     }
 
     fn start_rebuild(&self) -> Option<Rebuild> {
-        let allowed = self.replica.shards().map(|shard| {
+        let keys_allowed = self.replica.shards().map(|shard| {
             // If buyers share an address or a pin, their keys still count once for each level.
             let keys = shard.order_count() + shard.buyer_key_count().max(2 * shard.order_count());
             KEYS_FACTOR_MAX * keys as u64 + u64::from(shard.order_slots()) / SLOTS_PER_KEY_MAX
         });
 
         let filters = self.known_keys.filters();
-        let is_due =
-            filters.levels() > LEVELS_MAX || filters.keys() > CHUNK_KEYS + allowed.sum::<u64>();
+        let is_due = filters.levels() > LEVELS_MAX
+            || filters.keys() > CHUNK_KEYS + keys_allowed.sum::<u64>();
         is_due.then(|| Rebuild {
             filters: Filters::sized_for(self.replica.shards()),
             ends: None,

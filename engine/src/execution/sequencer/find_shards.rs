@@ -71,8 +71,10 @@ impl FindShardsJob {
     /// The commands with their shards, one work unit at a time, in the order in which they were
     /// submitted.
     pub(super) fn work_units(&self) -> impl Iterator<Item = &[RoutedCommand]> {
-        let work_units = self.work_units.iter().map(|unit| unit.routed.get());
-        work_units.map(|routed| &routed.expect("an executor finishes its job")[..])
+        self.work_units
+            .iter()
+            .map(|unit| unit.routed.get())
+            .map(|routed| &routed.expect("an executor finishes its job")[..])
     }
 
     fn find_shards(&self, chunks: Range<usize>) -> Vec<RoutedCommand> {
@@ -105,16 +107,18 @@ impl FindShardsJob {
     /// Finds the shards that hold each order id, unless the Bloom filter shows that the id is new.
     /// Nearly all grabs have a new id, so this usually avoids a lookup on sixteen shards.
     fn locate_orders(&self, shards: &ShardSet<'_>, routed: &mut [RoutedCommand]) {
-        let keys = routed.iter().map(|one| one.order_key.unwrap_or_default());
+        let keys = routed.iter().map(|command| command.order_key.unwrap_or_default());
         let may_be_known = self.order_filter.may_have_each(&keys.collect::<Vec<_>>());
 
-        let known = routed.iter_mut().zip(may_be_known);
-        let known = known.filter(|(_, may_be_known)| *may_be_known);
-        let known = known.filter_map(|(RoutedCommand { task, .. }, _)| {
-            let chunk = &self.chunks[task.chunk as usize];
-            let command = &chunk.commands()[usize::from(task.command)];
-            Some((task, command.order_id()?, command.promotion_hint()))
-        });
+        let known = routed
+            .iter_mut()
+            .zip(may_be_known)
+            .filter(|(_, may_be_known)| *may_be_known)
+            .filter_map(|(RoutedCommand { task, .. }, _)| {
+                let chunk = &self.chunks[task.chunk as usize];
+                let command = &chunk.commands()[usize::from(task.command)];
+                Some((task, command.order_id()?, command.promotion_hint()))
+            });
 
         for known in known.collect::<Vec<_>>().chunks_mut(PREFETCH_MAX) {
             let mut prefetcher = Prefetcher::default();
@@ -148,12 +152,14 @@ impl Job for FindShardsJob {
 
 fn work_units_of(chunks: &[CommandChunk]) -> Vec<WorkUnit> {
     let mut work_units = Vec::new();
-    let (mut first, mut commands) = (0, 0);
+    let mut first = 0;
+    let mut commands = 0;
     for (end, chunk) in (1..).zip(chunks) {
         commands += chunk.positions().len();
         if commands >= WORK_UNIT_COMMANDS || end == chunks.len() {
             work_units.push(WorkUnit { chunks: first..end, routed: OnceLock::new() });
-            (first, commands) = (end, 0);
+            first = end;
+            commands = 0;
         }
     }
     work_units

@@ -80,7 +80,8 @@ impl<R> Sequencer<R> {
         let may_purge = self.count_earlier_revenue()?;
 
         let now = self.batch.context.now;
-        let (mut orders, mut promotions) = (0, 0);
+        let mut orders = 0;
+        let mut promotions = 0;
         for shard in self.shards_round_robin() {
             for record in
                 ScheduleRules::of(self.replica.shard(shard)).ended(now, PROMOTION_END_BUDGET)
@@ -131,15 +132,15 @@ impl<R> Sequencer<R> {
             return Ok(true);
         }
 
-        let (now, mut budget) = (self.batch.context.now, REVENUE_SCAN_BUDGET);
+        let now = self.batch.context.now;
+        let mut budget = REVENUE_SCAN_BUDGET;
         // Visit the shards in a fixed order, so that only one at a time has a count in memory.
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             if !self.replica.shard(shard).has_uncounted_revenue() {
                 continue;
             }
 
-            let count = self.replica.shard_mut(shard).revenue_count.take();
-            let mut count = count.unwrap_or_default();
+            let mut count = self.replica.shard_mut(shard).revenue_count.take().unwrap_or_default();
             let shards = self.shard_set();
             let records = if shards.continue_count(shard, &mut count, &mut budget) {
                 count.records(&shards, shard, REVENUE_COUNT_BUDGET, now)
@@ -168,8 +169,8 @@ impl<R> Sequencer<R> {
         retention: Retention,
         orders_max: usize,
     ) -> Result<usize, Fatal> {
-        let (cursor, now) =
-            (self.replica.actors[shard.index()].purge_cursor, self.batch.context.now);
+        let cursor = self.replica.actors[shard.index()].purge_cursor;
+        let now = self.batch.context.now;
         let (records, next) =
             self.shard_set().purge_records(shard, cursor, now, retention, orders_max);
         self.replica.actors[shard.index()].purge_cursor = next;
@@ -199,8 +200,8 @@ impl<R> Sequencer<R> {
                 ScheduleRules::of(self.replica.shard(shard)).promotion_purge_record(now, retention)
         {
             let statement = statement_purge(self.replica.shard(shard), &record);
-            let records = [record].into_iter().chain(statement);
-            let records: Records = records.map(|record| (shard, record)).collect();
+            let records: Records =
+                [record].into_iter().chain(statement).map(|record| (shard, record)).collect();
 
             if !self.batch.context.allows(&records) {
                 break;
@@ -214,7 +215,8 @@ impl<R> Sequencer<R> {
     /// All shards, starting with a different one in each batch. This prevents one busy shard from
     /// using up the budget every time.
     fn shards_round_robin(&self) -> impl Iterator<Item = ShardIndex> + use<R> {
-        let (count, first) = (self.replica.actors.len(), self.first_to_expire);
+        let count = self.replica.actors.len();
+        let first = self.first_to_expire;
         (first..count).chain(0..first).map(ShardIndex::from_index)
     }
 

@@ -215,8 +215,7 @@ impl<R> Sequencer<R> {
     /// For each shard, how many commands it has decided since the last call. A command over several
     /// shards is counted on each of them.
     pub fn take_decision_counts(&mut self) -> impl Iterator<Item = u64> {
-        let actors = self.replica.actors.iter_mut();
-        actors.map(|actor| std::mem::take(&mut actor.decisions))
+        self.replica.actors.iter_mut().map(|actor| std::mem::take(&mut actor.decisions))
     }
 
     /// Moves the caller's pending actions into `into`.

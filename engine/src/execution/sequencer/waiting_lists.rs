@@ -212,7 +212,8 @@ impl<R> Sequencer<R> {
 
     /// Serves waiting orders, oldest first. Returns the unused budget.
     fn serve_orders(&mut self, mut oldest: OldestFirst) -> Result<usize, Fatal> {
-        let (now, mut budget) = (self.batch.context.now, WAITING_BUDGET);
+        let now = self.batch.context.now;
+        let mut budget = WAITING_BUDGET;
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
         while budget > 0
             && let Some(order) = oldest.pop(WaitingRules::of(&self.shard_set()), now)
