@@ -180,6 +180,7 @@ impl ChangeSet {
             }
             encoded
         };
+
         let encoded: Vec<EncodedRecords> = self.sections.iter().map(encode).collect();
         let shards = self.sections.iter().map(|section| section.shard_index);
         Self::join(self.change_set_id, self.prev_id, shards.zip(&encoded))
@@ -195,6 +196,7 @@ impl ChangeSet {
         for (shard, record) in records {
             by_shard.entry(*shard).or_default().push(record.clone());
         }
+
         let sections = by_shard.into_iter();
         let sections =
             sections.map(|(shard_index, records)| ShardRecords { shard_index, records }).collect();
@@ -214,12 +216,14 @@ impl ChangeSet {
         };
         let mut out =
             Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
+
         out.push(VERSION);
         for number in
             [change_set_id.write_session, change_set_id.seq, prev_id.write_session, prev_id.seq]
         {
             out.extend_from_slice(&number.to_le_bytes());
         }
+
         for (shard, records) in sections {
             put_section(shard.0, &mut out, |out| {
                 // The count followed by the records has the same encoding as a `Vec` of records.
@@ -233,6 +237,7 @@ impl ChangeSet {
                 }
             }
         }
+
         out.into()
     }
 
@@ -247,6 +252,7 @@ impl ChangeSet {
         wanted: impl Fn(ShardIndex) -> bool,
     ) -> Result<Self, DecodeError> {
         let (change_set_id, prev_id) = Self::peek(bytes)?;
+
         let mut sections = Vec::new();
         for section in sections_in(bytes) {
             let (shard_index, bytes) = section?;
@@ -300,6 +306,7 @@ impl ChangeSet {
         let Some((head, _)) = bytes.split_at_checked(HEADER_BYTES) else {
             return Err(truncated(HEADER_BYTES - bytes.len()));
         };
+
         let number =
             |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
         let change_set_id = |at| ChangeSetId { write_session: number(at), seq: number(at + 8) };
@@ -312,6 +319,7 @@ fn put_section(shard: u8, out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     out.push(shard);
     let length_at = out.len();
     out.extend_from_slice(&[0; SECTION_HEADER_BYTES - 1]);
+
     let start = out.len();
     put(out);
     let length = u32::try_from(out.len() - start).expect("a batch is bounded");
@@ -387,6 +395,7 @@ fn all_sections_in(bytes: &[u8]) -> impl Iterator<Item = Result<(ShardIndex, &[u
         if of_one_shard {
             return Some(Ok((ShardIndex(0), std::mem::take(&mut rest))));
         }
+
         let section = take_section(rest);
         rest = section.as_ref().map_or(&[], |(_, _, rest)| rest);
         Some(section.map(|(shard_index, section, _)| (shard_index, section)))
@@ -398,6 +407,7 @@ fn take_section(bytes: &[u8]) -> Result<(ShardIndex, &[u8], &[u8]), DecodeError>
     let Some((head, rest)) = bytes.split_at_checked(SECTION_HEADER_BYTES) else {
         return Err(truncated(SECTION_HEADER_BYTES - bytes.len()));
     };
+
     let length = u32::from_le_bytes(head[1..].try_into().expect("four bytes")) as usize;
     let Some((section, rest)) = rest.split_at_checked(length) else {
         return Err(truncated(length - rest.len()));
@@ -435,6 +445,7 @@ impl<'a> SectionReader<'a> {
         let count = self.records_left.min(count_max);
         self.records_left -= count;
         self.records.clear();
+
         // A damaged section may claim any count.
         self.records.reserve(count.min(BATCH_RECORDS_MAX));
         for _ in 0..count {
@@ -447,6 +458,7 @@ impl<'a> SectionReader<'a> {
                 self.records.push(codec::take(&mut self.bytes)?);
             }
         }
+
         match (self.records_left, self.bytes.len()) {
             (0, bytes @ 1..) => Err(DecodeError::Trailing { bytes }),
             _ => Ok(&self.records),

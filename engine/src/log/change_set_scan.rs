@@ -37,6 +37,7 @@ pub fn scan_change_set(
     mut visit: impl FnMut(ScannedRecord<'_>, u64),
 ) -> Result<bool, DecodeError> {
     ChangeSet::peek(change_set)?;
+
     let mut has_pools = false;
     for section in sections_in(change_set) {
         let (shard, mut bytes) = section?;
@@ -48,6 +49,7 @@ pub fn scan_change_set(
                 visit(record, times);
                 continue;
             }
+
             records_left -= 1;
             let record = codec::take(&mut bytes)?;
             match &record {
@@ -60,6 +62,7 @@ pub fn scan_change_set(
             }
             visit(ScannedRecord::Record(&record), 1);
         }
+
         if needs_details && !has_pools {
             has_pools = have_pools(encoded_details_of(shard, change_set)?)?;
         }
@@ -84,10 +87,12 @@ fn take_run<'a>(
         let next = (is_grant, quantity, record.at, record.promotion_id);
         (*first.get_or_insert(next) == next).then(|| times += 1)
     };
+
     let (mut rest, mut left) = (*bytes, *records_left);
     while left > 0 && ByteReader::attempt(&mut rest, &mut extend_run).is_some() {
         left -= 1;
     }
+
     let (is_grant, quantity, at, promotion_id) = first?;
     let promotion_id = str::from_utf8(promotion_id).ok()?;
     (*bytes, *records_left) = (rest, left);
@@ -118,14 +123,17 @@ fn skip_details_without_pools(reader: &mut ByteReader<'_>) -> Option<()> {
     if reader.take_small()? == 1 {
         let _pin = reader.take_text()?;
     }
+
     for _item in 0..reader.take_small()? {
         let (_promotion_id, _quantity) = (reader.take_text()?, reader.take_u32()?);
     }
+
     for _price in 0..reader.take_small()? {
         if reader.take_small()? == 1 {
             let (_cents, _currency) = (reader.take_u64()?, reader.take::<CURRENCY_BYTES>()?);
         }
     }
+
     match reader.take_small()? {
         0 => Some(()),
         WITH_EXTRAS => reader.skip(0).and_then(|()| skip_checkout(reader)),

@@ -118,6 +118,7 @@ impl<'a> NewDetails<'a> {
                         if lines.len() == order.items.len());
                 let items = order.items.iter().filter(|_| !record_lists_all);
                 let release = command.filter(|_| is_change).and_then(release_of);
+
                 Some(OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
                     items: list_of(items.map(OrderLine::to_item)),

@@ -65,6 +65,7 @@ impl ErasedPins {
                 is_redacted = true;
             }
         }
+
         // If the exchange changed the owner, redaction may have removed keys from `before` only.
         // Readers would then see those keys in `after` as newly added, so remove them there too.
         if is_redacted && let Some(extras) = &mut replaced.after.extras {
@@ -89,6 +90,7 @@ impl ErasedPins {
         if is_erased {
             remove_keys(&mut event.extras);
         }
+
         match &mut event.kind {
             OrderEventKind::Waiting { ip, .. } if is_erased => *ip = ERASED_IP,
             OrderEventKind::Granted { ip, .. } => *ip = ip.filter(|_| !is_erased),

@@ -136,6 +136,7 @@ impl AuditedChange {
         if !bookings.clone().any(|booking| booking.moves_revenue()) {
             return Self::Order(order);
         }
+
         let mut amounts = bookings.flat_map(|booking| &booking.amounts);
         let is_refund = amounts.any(|amount| !amount.total.refunded.is_zero());
         Self::Exchange { order, is_refund }
@@ -183,6 +184,7 @@ impl AuditedPromotion {
             stopped: promotion.stopped,
             closed: promotion.closed.map(|(reason, _)| reason),
         };
+
         let (action, before) = match record {
             FlowRecord::PromotionCreated { .. } => {
                 after.terms = Some(promotion.terms.clone());
@@ -219,6 +221,7 @@ impl AuditedPromotion {
             }
             _ => return None,
         };
+
         Some(AuditedPromotion {
             action,
             promotion_id: promotion.id.clone(),
@@ -239,6 +242,7 @@ fn values_before(changed: &PromotionChanged, after: &mut PromotionValues) -> Pro
         Arc::make_mut(old).sku_ids.clear();
         Arc::make_mut(new).sku_ids.clear();
     }
+
     let [old, new] = terms;
     after.terms = new;
     PromotionValues {

@@ -81,6 +81,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
             }
             self.blocks.push_back(Arc::default());
         }
+
         let block = self.blocks.back_mut().expect("a block was just ensured");
         let block = Arc::make_mut(block);
         block.last_seq = entry.seq;
@@ -102,6 +103,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
             Direction::OldestFirst => blocks.next(),
             Direction::NewestFirst => blocks.next_back(),
         });
+
         let is_wanted = move |entry: &EntryResult<C>| match entry {
             Ok(entry) => (entry.seq > seq) == (direction == Direction::OldestFirst),
             Err(_) => true,
@@ -122,6 +124,7 @@ impl Block {
                 Err(error) => return vec![Err(error)],
             }
         }
+
         if direction == Direction::NewestFirst {
             entries.reverse();
         }

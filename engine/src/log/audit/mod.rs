@@ -87,6 +87,7 @@ impl AuditTrail {
                 None => {}
             }
         }
+
         for (at, by, sum) in call_offs {
             self.push(at, by, AuditedChange::CallOff(sum));
         }
@@ -100,6 +101,7 @@ impl AuditTrail {
             (before, Some(lone)) if before != Some(lone) => (lone, true),
             _ => return,
         };
+
         let dc = lone.dc.clone();
         let change = AuditedChange::Sites { dc, is_alone };
         self.push(switch.at, switch.by.clone(), change);
@@ -123,6 +125,7 @@ impl AuditTrail {
                 (&mut self.other_orders, OTHER_ORDERS_BYTES_MAX)
             }
         };
+
         self.last_seq += 1;
         let entry = AuditEntry { seq: self.last_seq, at, by, change };
         list.push(&entry, bytes_max);

@@ -92,6 +92,7 @@ impl<'a> OrderEffect<'a> {
             pay_by: None,
             is_handed_over: false,
         };
+
         for record in records.filter(|record| record.concerns_order(order_id)) {
             match record {
                 FlowRecord::Returned { lines, from, .. } => {
@@ -139,6 +140,7 @@ impl<'a> OrderEffect<'a> {
         for (id, before, after) in replaced.units() {
             self.lines.push((id, i64::from(before) - i64::from(after)));
         }
+
         let (Some(before), after) = (&replaced.before, &replaced.after) else {
             return;
         };
@@ -159,6 +161,7 @@ impl AuditedOrder {
             OrderState::Returned { reason, .. } => Some(reason),
             _ => None,
         };
+
         let links = &order.extras().pools;
         let item = |promotion_id: &PromotionId, after: u32, price| {
             let members = links.iter().filter(|link| link.pool == *promotion_id);
@@ -177,6 +180,7 @@ impl AuditedOrder {
             item(&line.promotion_id, after, line.price)
         };
         let mut items: Vec<_> = order.items.iter().map(listed).collect();
+
         let mut pools: Vec<PromotionId> = links.iter().map(|link| link.pool.clone()).collect();
         pools.sort_unstable();
         pools.dedup();
@@ -188,6 +192,7 @@ impl AuditedOrder {
                 items.push(emptied);
             }
         }
+
         AuditedOrder {
             order_id: order.order_id.clone(),
             stage: effect.stage,
@@ -222,6 +227,7 @@ impl AuditedOrder {
             let currency = item.price.map(UnitPrice::currency_code);
             *released.entry(currency).or_default() += units * i128::from(value);
         }
+
         let is_covered = self.has_taken() && released.values().all(|value| *value <= 0);
         self.releases_paid_units() && !is_covered
     }

@@ -35,6 +35,7 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
     if position == LAST {
         return ChangeSet::decode(change_set);
     }
+
     // These records belong to no single decision, so they are dropped. A purge covers many orders.
     // A checkpoint or a revenue count reflects the whole change set. The leader writes them after
     // the commands of a batch, so no kept record depends on them.
@@ -47,6 +48,7 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
                 | FlowRecord::Checkpoint { .. }
         )
     };
+
     let mut requests = Requests::default();
     let mut records = Vec::new();
     // The promotion that the previous decision has closed, if that decision was kept.
@@ -61,12 +63,14 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
         {
             records.push((first.shard, first.record.clone()));
         }
+
         closed = match &first.record {
             FlowRecord::PromotionClosed { promotion_id, .. } if is_included => {
                 Some(promotion_id.clone())
             }
             _ => None,
         };
+
         if is_included {
             for stored in decision.iter().filter(is_kept) {
                 let booking = stored.booking.clone().map(FlowRecord::Booked);
@@ -75,6 +79,7 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
             }
         }
     })?;
+
     let (change_set_id, prev_id) = ChangeSet::peek(change_set)?;
     Ok(ChangeSet::of(change_set_id, prev_id, &records))
 }
@@ -107,22 +112,26 @@ impl Requests {
         if matches!(decision[0].record, FlowRecord::PromotionPlanned(_)) {
             return position.saturating_sub(1);
         }
+
         self.events += usize::from(ChangeEvent::of(decision).is_some());
         if let Some(start) = self.take_withdrawal(decision[0]) {
             return start;
         }
+
         // A log entry without order details does not show whether the units were restocked.
         let details = decision.iter().find_map(|stored| stored.details.as_ref());
         let release = details.and_then(OrderDetails::release);
         for stored in decision {
             self.latest.remove(&stored.shard);
         }
+
         // Both steps of a confirm write to the same shards.
         let event = (self.events > position).then_some(position);
         let previous = self.latest_events.insert(decision[0].shard, event);
         if details.is_some_and(OrderDetails::is_second_step) {
             return previous.flatten().unwrap_or(position);
         }
+
         let has_missing = details.is_some_and(|details| !details.missing().is_empty());
         if release.is_none_or(|release| !release.restocked) {
             for stored in decision {
@@ -143,6 +152,7 @@ impl Requests {
         if changed.terms_after.is_some() || changed.add_quantity >= 0 {
             return None;
         }
+
         let (start, expected) = self.latest.get_mut(&stored.shard)?;
         let found = expected.iter().position(|withdrawal| {
             let has_units = |units| changed.add_quantity == -i64::from(units);

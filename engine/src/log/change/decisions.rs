@@ -46,6 +46,7 @@ pub(super) fn decisions_in(
 ) -> Result<(), DecodeError> {
     let (records, mut unvisited) = decode(change_set)?;
     let mut members = members_of(&records);
+
     while let Some(first_left) = unvisited.iter().position(|section| !section.is_empty()) {
         let mut has_advanced = false;
         for section in first_left..unvisited.len() {
@@ -61,6 +62,7 @@ pub(super) fn decisions_in(
                 has_advanced = true;
             }
         }
+
         if !has_advanced {
             // Legacy orders may share an id. Records of two such orders were joined by mistake, and
             // now block each other. Treat each record as a separate decision.
@@ -77,6 +79,7 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
     ChangeSet::peek(change_set)?;
     let (mut records, mut sections) = (Vec::new(), Vec::new());
     let marks = marks_in(change_set)?;
+
     for section in sections_in(change_set) {
         let (shard, bytes) = section?;
         let start = records.len();
@@ -93,6 +96,8 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
                 position: std::mem::replace(&mut position, next),
             });
         }
+
+        // Attach the details and the audit marks, which refer to records by position.
         let own = &mut records[start..];
         let first_from = |own: &[StoredRecord], position: usize| {
             own.partition_point(|stored| stored.position < position)
@@ -108,6 +113,7 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
                 stored.by = mark.by.as_deref().map(Box::from);
             }
         }
+
         sections.push(start..records.len());
     }
     Ok((records, sections))
@@ -135,6 +141,7 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
             join(by_order.entry((order_id, count)).or_default(), position, records);
         }
     }
+
     let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
     for mut decisions in by_order.into_values() {
         // Releasing all units without restocking writes two records: `OrderChanged`, then
@@ -145,6 +152,7 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
         {
             changed.append(returned);
         }
+
         for decision in decisions.iter().filter(|decision| decision.len() > 1) {
             for member in decision {
                 members[*member].clone_from(decision);
@@ -164,6 +172,7 @@ fn join_erasure_steps(records: &[StoredRecord], members: &mut [Positions]) {
             steps.entry(key).or_default().push(position);
         }
     }
+
     for step in steps.values() {
         for member in step {
             members[*member].clone_from(step);
@@ -198,6 +207,7 @@ fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[St
         discriminant(&other.record) == discriminant(&stored.record)
             && (other.details.is_none() || stored.details.is_none())
     };
+
     let mut candidates = decisions[first..].iter_mut();
     match candidates.find(|members| members.iter().all(|at| fits(&records[*at]))) {
         Some(members) => members.push(position),

@@ -114,6 +114,7 @@ impl OrderEvent {
         let main = all.iter().find(|stored| stored.details.is_some());
         let main = main.or(all.first())?;
         let decision = DecisionRecords { all, main: &main.record, details: main.details.as_ref() };
+
         if let Some(grant) = decision.main.grant() {
             return decision.granted(&grant);
         }
@@ -151,12 +152,14 @@ impl<'a> DecisionRecords<'a> {
                 is_again: false,
             },
         };
+
         let grants = || self.all.iter().filter_map(|stored| stored.record.grant());
         let first = grants().find(Grant::is_on_first_shard);
         // Only the first shard tells the lines of pools from the buyer's items.
         if first.is_none() && matches!(self.main, FlowRecord::Placed(_)) {
             return None;
         }
+
         let first = first.as_ref().unwrap_or(main);
         let items = self.requested_items(first);
         let extras = OrderExtras {
@@ -201,10 +204,12 @@ impl<'a> DecisionRecords<'a> {
         let before_grab = matches!(from, ReturnedFrom::Unknown { .. });
         let mut items = self.items();
         items.retain(|item| before_grab || item.quantity != Some(0));
+
         let held_units = !matches!(from, ReturnedFrom::Waiting { .. });
         for item in items.iter_mut().filter(|_| held_units) {
             item.released = item.quantity.unwrap_or_default();
         }
+
         let kind = OrderEventKind::Returned {
             release: Release { reason, restocked: self.missing().is_empty() },
             paid: matches!(from, ReturnedFrom::Confirmed { .. }),
@@ -215,6 +220,7 @@ impl<'a> DecisionRecords<'a> {
 
     fn changed(self, changed: &OrderChanged) -> OrderEvent {
         let mut items = self.items();
+
         let released = |id: &PromotionId| {
             let line = self.lines().find(|line| line.promotion_id == *id);
             line.map_or(0, |line| line.quantity)
@@ -227,17 +233,20 @@ impl<'a> DecisionRecords<'a> {
                 items.push(EventItem::of(link.pool.clone(), 0, None));
             }
         }
+
         for item in &mut items {
             let pooled = units_from(links, &item.promotion_id, released);
             item.released = released(&item.promotion_id).saturating_sub(pooled);
             // Without details, the quantity is unknown: the records hold only the released units.
             item.quantity = item.quantity.filter(|_| self.details.is_some());
         }
+
         let paid = matches!(changed.state, OrderState::Confirmed { .. });
         if let Some(FlowRecord::Returned { reason, .. }) = self.all.last().map(|last| &last.record)
         {
             return self.emptied(&changed.order_id, items, *reason, paid);
         }
+
         items.retain(|item| item.released > 0 || item.quantity != Some(0));
         let has_released = items.iter().any(|item| item.released > 0);
         let release = self.details.and_then(OrderDetails::release);
@@ -248,6 +257,7 @@ impl<'a> DecisionRecords<'a> {
             pay_by: changed.pay_by.map(|(_, after)| after),
             previous_pin,
         };
+
         let mut event = self.event(&changed.order_id, items, kind);
         event.pin = pin.or(event.pin);
         event
@@ -265,6 +275,7 @@ impl<'a> DecisionRecords<'a> {
         for item in &mut items {
             item.quantity = Some(item.released);
         }
+
         let kind = OrderEventKind::Returned {
             release: Release { reason, restocked: false },
             paid,

@@ -23,6 +23,7 @@ pub(super) fn replaced(
     let others = records.clone().filter(|other| !other.after.is_first());
     let before = Order::join(first.before.clone()?, []);
     let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
+
     let is_returned = !after.state.live();
     let has_same_items = (after.lines().iter().map(|line| &line.promotion_id))
         .all(|id| before.quantity_of(id) == after.quantity_of(id));
@@ -33,6 +34,7 @@ pub(super) fn replaced(
     {
         return None;
     }
+
     let item = |line: &OrderLine| {
         let id = &line.promotion_id;
         let has = if is_returned { 0 } else { after.quantity_of(id) };
@@ -44,6 +46,7 @@ pub(super) fn replaced(
         })
     };
     let items: SmallVec<_> = after.lines().iter().filter_map(item).collect();
+
     let extras = OrderExtras {
         keys: records.flat_map(OrderReplaced::new_keys).cloned().collect(),
         abandoned: Vec::new(),
@@ -72,6 +75,7 @@ fn kind_of(
     let pin_of = |order: &SubOrder| order.buyer.as_ref().map(|buyer| buyer.pin.clone());
     let paid = matches!(before.state, OrderState::Confirmed { .. });
     let release = details.and_then(OrderDetails::release);
+
     Some(if replaced.is_grant() {
         OrderEventKind::Granted {
             ip: after.buyer.as_ref().map(|buyer| buyer.ip),

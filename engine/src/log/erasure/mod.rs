@@ -88,6 +88,7 @@ impl ErasedOrderIds {
                 }
             }
         }
+
         for list in [&mut ids.order_ids, &mut ids.handed_over_ids, &mut ids.received_ids] {
             list.sort_unstable();
             list.dedup();
@@ -134,6 +135,7 @@ impl SubOrder {
         let Some(buyer) = &mut order.buyer else {
             return order;
         };
+
         buyer.ip = ERASED_IP;
         let granted_to = order.as_granted.as_mut().map(|granted| &mut granted.pin);
         for stored in granted_to.into_iter().chain([&mut buyer.pin]) {
@@ -141,6 +143,7 @@ impl SubOrder {
                 *stored = Pin::erased();
             }
         }
+
         // The original grant is stored only while it differs from the current order.
         order
             .as_granted

@@ -36,6 +36,7 @@ impl Serialize for GrantRecord {
         fields.serialize_element(&self.items)?;
         fields.serialize_element(&self.at)?;
         fields.serialize_element(&self.pay_within_ms)?;
+
         let cart = self.cart.as_ref().map(|link| link.encoded(self.at));
         fields.serialize_element(&match self.revision {
             Some(revision) => MoreGrant::Revision(revision, cart),
@@ -71,6 +72,7 @@ impl<'de> Visitor<'de> for GrantVisitor {
         let at = fields.next_element()?.ok_or_else(|| missing("at"))?;
         let pay_within_ms = fields.next_element()?.ok_or_else(|| missing("pay_within_ms"))?;
         let more: MoreGrant<EncodedLink> = fields.next_element()?.ok_or_else(|| missing("cart"))?;
+
         let (revision, cart) = match more {
             MoreGrant::Nothing => (None, None),
             MoreGrant::Cart(cart) => (None, Some(cart)),

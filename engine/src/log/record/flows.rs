@@ -37,6 +37,7 @@ impl FlowRecord {
         {
             cart.legacy = Some(Box::new(fields));
         }
+
         let first = match self {
             FlowRecord::GrantedTogether(granted) => FlowRecord::Granted(granted),
             record => record,

@@ -60,6 +60,7 @@ impl<'a> PurchaseRecord<'a> {
     #[inline(always)]
     pub(crate) fn take(reader: &mut ByteReader<'a>) -> Option<Self> {
         let (variant, order_id) = (reader.take_small()?, reader.take_text()?);
+
         let (promotion_id, at);
         let step = match variant {
             GRANTED => {
@@ -69,6 +70,7 @@ impl<'a> PurchaseRecord<'a> {
                 let quantity = reader.take_u32()?;
                 at = reader.take_u64()?;
                 let pay_within_ms = reader.take_u32()?;
+
                 let mut revision = None;
                 let mut has_cart = reader.take_small()?;
                 if has_cart == REVISION {
@@ -98,6 +100,7 @@ impl<'a> PurchaseRecord<'a> {
             }
             _ => return None,
         };
+
         Some(PurchaseRecord { order_id, promotion_id, step, at: UnixMs(at) })
     }
 
@@ -108,6 +111,7 @@ impl<'a> PurchaseRecord<'a> {
         if last_promotion.as_ref().map(PromotionId::as_bytes) != Some(self.promotion_id) {
             *last_promotion = parse(self.promotion_id);
         }
+
         let (order_id, promotion_id, at) =
             (parse(self.order_id)?, last_promotion.clone()?, self.at);
         Some(match self.step {
