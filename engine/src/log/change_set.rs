@@ -197,9 +197,10 @@ impl ChangeSet {
             by_shard.entry(*shard).or_default().push(record.clone());
         }
 
-        let sections = by_shard.into_iter();
-        let sections =
-            sections.map(|(shard_index, records)| ShardRecords { shard_index, records }).collect();
+        let sections = by_shard
+            .into_iter()
+            .map(|(shard_index, records)| ShardRecords { shard_index, records })
+            .collect();
         ChangeSet { change_set_id, prev_id, sections }
     }
 
@@ -211,8 +212,8 @@ impl ChangeSet {
     ) -> Bytes {
         let sections = sections.filter(|(_, records)| !records.is_empty());
         let section_bytes = |(_, records): (_, &EncodedRecords)| {
-            let beside = records.details.len() + records.audit.len();
-            3 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + beside
+            let other_bytes = records.details.len() + records.audit.len();
+            3 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + other_bytes
         };
         let mut out =
             Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
@@ -290,9 +291,13 @@ impl ChangeSet {
 
     /// The shards that have records in an encoded change set. Stops at the first damaged section.
     pub fn shard_indexes_in(bytes: &[u8]) -> impl Iterator<Item = ShardIndex> {
-        let sections = Self::peek(bytes).is_ok().then(|| sections_in(bytes));
-        let sections = sections.into_iter().flatten().flatten();
-        sections.map(|(shard_index, _)| shard_index)
+        Self::peek(bytes)
+            .is_ok()
+            .then(|| sections_in(bytes))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|(shard_index, _)| shard_index)
     }
 
     /// Reads the id of an encoded change set and the id of its predecessor, without decoding its
@@ -343,7 +348,8 @@ pub(crate) fn details_of(
     shard: ShardIndex,
     bytes: &[u8],
 ) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
-    let (mut bytes, mut details) = (encoded_details_of(shard, bytes)?, Vec::new());
+    let mut bytes = encoded_details_of(shard, bytes)?;
+    let mut details = Vec::new();
     while !bytes.is_empty() {
         details.push(codec::take(&mut bytes)?);
     }
@@ -377,9 +383,10 @@ pub(crate) fn marks_in(change_set: &[u8]) -> Result<Vec<(ShardIndex, AuditMark)>
 fn audit_sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
-    let sections = (bytes[0] == VERSION_DETAILS).then(|| all_sections_in(bytes));
-    let sections = sections.into_iter().flatten();
-    sections
+    (bytes[0] == VERSION_DETAILS)
+        .then(|| all_sections_in(bytes))
+        .into_iter()
+        .flatten()
         .filter(|section| !matches!(section, Ok((shard, _)) if shard.0 & AUDIT_BIT == 0))
         .map(|section| section.map(|(shard, bytes)| (ShardIndex(shard.0 & !AUDIT_BIT), bytes)))
 }

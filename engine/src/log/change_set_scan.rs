@@ -76,7 +76,8 @@ fn take_run<'a>(
     bytes: &mut &'a [u8],
     records_left: &mut usize,
 ) -> Option<(ScannedRecord<'a>, u64)> {
-    let (mut first, mut times) = (None, 0);
+    let mut first = None;
+    let mut times = 0;
     let mut extend_run = |reader: &mut ByteReader<'a>| {
         let record = PurchaseRecord::take(reader)?;
         let (is_grant, quantity) = match record.step {
@@ -85,17 +86,24 @@ fn take_run<'a>(
             PurchaseStep::Booking(_) => return first.map(drop),
         };
         let next = (is_grant, quantity, record.at, record.promotion_id);
-        (*first.get_or_insert(next) == next).then(|| times += 1)
+        if *first.get_or_insert(next) != next {
+            return None;
+        }
+        times += 1;
+        Some(())
     };
 
-    let (mut rest, mut left) = (*bytes, *records_left);
+    let mut rest = *bytes;
+    let mut left = *records_left;
     while left > 0 && ByteReader::attempt(&mut rest, &mut extend_run).is_some() {
         left -= 1;
     }
 
     let (is_grant, quantity, at, promotion_id) = first?;
     let promotion_id = str::from_utf8(promotion_id).ok()?;
-    (*bytes, *records_left) = (rest, left);
+    *bytes = rest;
+    *records_left = left;
+
     let record = if is_grant {
         ScannedRecord::Grant { promotion_id, quantity, at }
     } else {
@@ -109,7 +117,7 @@ fn have_pools(mut bytes: &[u8]) -> Result<bool, DecodeError> {
     while !bytes.is_empty() {
         if ByteReader::attempt(&mut bytes, skip_details_without_pools).is_none() {
             let (_, details): (usize, OrderDetails) = codec::take(&mut bytes)?;
-            if details.extras().is_some_and(|it| !it.pools.is_empty()) {
+            if details.extras().is_some_and(|extras| !extras.pools.is_empty()) {
                 return Ok(true);
             }
         }
@@ -125,12 +133,14 @@ fn skip_details_without_pools(reader: &mut ByteReader<'_>) -> Option<()> {
     }
 
     for _item in 0..reader.take_small()? {
-        let (_promotion_id, _quantity) = (reader.take_text()?, reader.take_u32()?);
+        let _promotion_id = reader.take_text()?;
+        let _quantity = reader.take_u32()?;
     }
 
     for _price in 0..reader.take_small()? {
         if reader.take_small()? == 1 {
-            let (_cents, _currency) = (reader.take_u64()?, reader.take::<CURRENCY_BYTES>()?);
+            let _cents = reader.take_u64()?;
+            let _currency = reader.take::<CURRENCY_BYTES>()?;
         }
     }
 
@@ -143,9 +153,16 @@ fn skip_details_without_pools(reader: &mut ByteReader<'_>) -> Option<()> {
 
 /// Skips an order's extras, if they have a checkout and nothing else.
 fn skip_checkout(reader: &mut ByteReader<'_>) -> Option<()> {
-    let (_listing, _more) = (reader.skip(0)?, reader.skip(WITH_CHECKOUT)?);
-    let (_missing, _key_owners) = (reader.skip(0)?, reader.skip(0)?);
-    let (_revision, _reuse) = (reader.take_u64()?, reader.take_small()?);
+    // The order has no listing.
+    reader.skip(0)?;
+
+    // It has a checkout, without missing items or key owners.
+    reader.skip(WITH_CHECKOUT)?;
+    reader.skip(0)?;
+    reader.skip(0)?;
+    let _revision = reader.take_u64()?;
+    let _reuse = reader.take_small()?;
+
     // The lengths of `earlier_unpaid`, `pools`, `keys`, `additions` and `abandoned`.
     (reader.take()? == [0; 5]).then_some(())
 }

@@ -116,12 +116,12 @@ impl<'a> NewDetails<'a> {
                 let record_lists_all = order.extras.is_none()
                     && matches!(first, FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. }
                         if lines.len() == order.items.len());
-                let items = order.items.iter().filter(|_| !record_lists_all);
-                let release = command.filter(|_| is_change).and_then(release_of);
+                let items = if record_lists_all { &[] } else { &order.items[..] };
+                let release = if is_change { command.and_then(release_of) } else { None };
 
                 Some(OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
-                    items: list_of(items.map(OrderLine::to_item)),
+                    items: list_of(items.iter().map(OrderLine::to_item)),
                     prices: listed_prices(order.items.iter().map(|item| item.price)),
                     more: match order.extras.as_deref() {
                         Some(extras) => MoreDetails::WithExtras(release, extras),

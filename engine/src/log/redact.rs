@@ -58,9 +58,14 @@ impl ErasedPins {
         for order in replaced.before.iter_mut().chain([&mut replaced.after]) {
             let granted_to = order.as_granted.as_deref().map(|granted| &granted.pin);
             let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
-            let pins = granted_to.into_iter().chain(owner);
-            let erased = pins.filter(|pin| self.covers(index, pin));
-            for pin in erased.cloned().collect::<Vec<_>>() {
+            let erased_pins: Vec<_> = granted_to
+                .into_iter()
+                .chain(owner)
+                .filter(|pin| self.covers(index, pin))
+                .cloned()
+                .collect();
+
+            for pin in erased_pins {
                 *order = order.without(&pin);
                 is_redacted = true;
             }
@@ -93,11 +98,12 @@ impl ErasedPins {
 
         match &mut event.kind {
             OrderEventKind::Waiting { ip, .. } if is_erased => *ip = ERASED_IP,
-            OrderEventKind::Granted { ip, .. } => *ip = ip.filter(|_| !is_erased),
+            OrderEventKind::Granted { ip, .. } if is_erased => *ip = None,
             OrderEventKind::Changed { previous_pin, .. } => {
                 previous_pin.take_if(|pin| self.covers(index, pin));
             }
             OrderEventKind::Waiting { .. }
+            | OrderEventKind::Granted { .. }
             | OrderEventKind::WaitingChanged { .. }
             | OrderEventKind::Confirmed
             | OrderEventKind::Returned { .. } => {}

@@ -81,7 +81,6 @@ impl SiteSwitch {
 
     /// Decodes the payload of a log entry. `None` if it is not a switch.
     pub fn decode(payload: &[u8]) -> Result<Option<Self>, DecodeError> {
-        let encoded = payload.strip_prefix(&[SWITCH_TAG]);
-        encoded.map(codec::decode).transpose()
+        payload.strip_prefix(&[SWITCH_TAG]).map(codec::decode).transpose()
     }
 }

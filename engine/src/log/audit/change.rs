@@ -137,8 +137,9 @@ impl AuditedChange {
             return Self::Order(order);
         }
 
-        let mut amounts = bookings.flat_map(|booking| &booking.amounts);
-        let is_refund = amounts.any(|amount| !amount.total.refunded.is_zero());
+        let is_refund = bookings
+            .flat_map(|booking| &booking.amounts)
+            .any(|amount| !amount.total.refunded.is_zero());
         Self::Exchange { order, is_refund }
     }
 
@@ -214,7 +215,7 @@ impl AuditedPromotion {
             }
             FlowRecord::PromotionCalledOff(call_off) => {
                 let before = PromotionValues {
-                    closed: after.closed.filter(|_| !call_off.ends),
+                    closed: if call_off.ends { None } else { after.closed },
                     ..after.clone()
                 };
                 (PromotionAction::CalledOff, Some(before))

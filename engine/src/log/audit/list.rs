@@ -82,8 +82,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
             self.blocks.push_back(Arc::default());
         }
 
-        let block = self.blocks.back_mut().expect("a block was just ensured");
-        let block = Arc::make_mut(block);
+        let block = Arc::make_mut(self.blocks.back_mut().expect("a block was just ensured"));
         block.last_seq = entry.seq;
         block.bytes.extend(codec::encode(entry));
         if block.bytes.len() >= BLOCK_BYTES {
@@ -114,7 +113,8 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
 
 impl Block {
     fn decode<C: DeserializeOwned>(&self, direction: Direction) -> Vec<EntryResult<C>> {
-        let (mut entries, mut rest) = (Vec::new(), self.bytes.as_slice());
+        let mut entries = Vec::new();
+        let mut rest = self.bytes.as_slice();
         while !rest.is_empty() {
             match codec::decode_front::<DECODED_BYTES_MAX, _>(rest) {
                 Ok((entry, later)) => {

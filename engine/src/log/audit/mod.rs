@@ -102,8 +102,7 @@ impl AuditTrail {
             _ => return,
         };
 
-        let dc = lone.dc.clone();
-        let change = AuditedChange::Sites { dc, is_alone };
+        let change = AuditedChange::Sites { dc: lone.dc.clone(), is_alone };
         self.push(switch.at, switch.by.clone(), change);
     }
 

@@ -64,10 +64,9 @@ impl AuditedWaitingOrder {
             return None;
         };
         let (before, after) = (replaced.before.as_ref()?, &replaced.after);
-        let lines = after.all_items().iter();
         replaced.changes_waiting_order().then(|| AuditedWaitingOrder {
             order_id: after.order_id.clone(),
-            promotion_ids: lines.map(|line| line.promotion_id.clone()).collect(),
+            promotion_ids: after.all_items().iter().map(|line| line.promotion_id.clone()).collect(),
             quantity: (before.items[0].quantity, after.items[0].quantity),
             is_moved: replaced.moves_to_front(),
         })
@@ -118,8 +117,7 @@ impl<'a> OrderEffect<'a> {
 
     /// The net number of units of a promotion that the order released.
     pub(super) fn released(&self, promotion_id: &PromotionId) -> i64 {
-        let lines = self.lines.iter().filter(|(id, _)| *id == promotion_id);
-        lines.map(|(_, units)| units).sum()
+        self.lines.iter().filter(|(id, _)| *id == promotion_id).map(|(_, units)| units).sum()
     }
 
     fn add_state(&mut self, state: OrderState) {
@@ -164,8 +162,11 @@ impl AuditedOrder {
 
         let links = &order.extras().pools;
         let item = |promotion_id: &PromotionId, after: u32, price| {
-            let members = links.iter().filter(|link| link.pool == *promotion_id);
-            let pooled: i64 = members.map(|link| effect.released(&link.member)).sum();
+            let pooled: i64 = links
+                .iter()
+                .filter(|link| link.pool == *promotion_id)
+                .map(|link| effect.released(&link.member))
+                .sum();
             let before = i64::from(after) + effect.released(promotion_id) - pooled;
             AuditedItem {
                 promotion_id: promotion_id.clone(),

@@ -22,7 +22,8 @@ const LAST: u16 = u16::MAX;
 
 /// For each event of an encoded change set, the position of the first event of its request.
 pub fn request_starts(change_set: &[u8]) -> Result<Vec<usize>, DecodeError> {
-    let (mut requests, mut starts) = (Requests::default(), Vec::new());
+    let mut requests = Requests::default();
+    let mut starts = Vec::new();
     decisions_in(change_set, |decision| {
         let start = requests.start_of(decision);
         starts.resize(requests.events, start);
@@ -74,8 +75,8 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
         if is_included {
             for stored in decision.iter().filter(is_kept) {
                 let booking = stored.booking.clone().map(FlowRecord::Booked);
-                let both = std::iter::once(stored.record.clone()).chain(booking);
-                records.extend(both.map(|record| (stored.shard, record)));
+                let with_booking = std::iter::once(stored.record.clone()).chain(booking);
+                records.extend(with_booking.map(|record| (stored.shard, record)));
             }
         }
     })?;
@@ -135,8 +136,8 @@ impl Requests {
         let has_missing = details.is_some_and(|details| !details.missing().is_empty());
         if release.is_none_or(|release| !release.restocked) {
             for stored in decision {
-                let latest = self.latest.entry(stored.shard);
-                let (_, expected) = latest.or_insert((position, Vec::new()));
+                let (_, expected) =
+                    self.latest.entry(stored.shard).or_insert((position, Vec::new()));
                 expected.extend(withdrawals_after(&stored.record, has_missing));
             }
         }
@@ -167,25 +168,25 @@ impl Requests {
 /// The withdrawals that follow a record if its released units are not restocked. `has_missing` is
 /// whether the record belongs to a cancel that takes units off sale.
 fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> {
-    let of = |promotion_id: &PromotionId, units| Withdrawal {
+    let withdrawal = |promotion_id: &PromotionId, units| Withdrawal {
         promotion_id: promotion_id.clone(),
         units,
     };
     match record {
-        FlowRecord::OrderChanged(changed) => {
-            let lines = changed.lines.iter();
-            lines.map(|line| of(&line.promotion_id, Some(line.quantity))).collect()
-        }
+        FlowRecord::OrderChanged(changed) => changed
+            .lines
+            .iter()
+            .map(|line| withdrawal(&line.promotion_id, Some(line.quantity)))
+            .collect(),
         FlowRecord::OrderReplaced(replaced)
             if !replaced.is_grant()
                 && !replaced.changes_waiting_order()
-                && (replaced.before.as_ref()).is_none_or(|before| before.state.live()) =>
+                && replaced.before.as_ref().is_none_or(|before| before.state.live()) =>
         {
-            replaced.units().map(|(id, ..)| of(id, None)).collect()
+            replaced.units().map(|(id, ..)| withdrawal(id, None)).collect()
         }
         FlowRecord::Returned { lines, .. } if has_missing => {
-            let lines = lines.iter();
-            lines.map(|line| of(&line.promotion_id, None)).collect()
+            lines.iter().map(|line| withdrawal(&line.promotion_id, None)).collect()
         }
         _ => Vec::new(),
     }

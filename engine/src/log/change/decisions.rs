@@ -53,8 +53,8 @@ pub(super) fn decisions_in(
             while let Some(next) = unvisited[section].clone().next()
                 && is_ready(&members[next], &records, &unvisited)
             {
-                let decision = members[next].iter().map(|member| &records[*member]);
-                let decision: SmallVec<[_; 2]> = decision.collect();
+                let decision: SmallVec<[_; 2]> =
+                    members[next].iter().map(|member| &records[*member]).collect();
                 for stored in &decision {
                     unvisited[stored.section].start += 1;
                 }
@@ -77,7 +77,8 @@ pub(super) fn decisions_in(
 /// Decodes all records of a change set. Also returns the index range of each shard's section.
 fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), DecodeError> {
     ChangeSet::peek(change_set)?;
-    let (mut records, mut sections) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut sections = Vec::new();
     let marks = marks_in(change_set)?;
 
     for section in sections_in(change_set) {
@@ -98,18 +99,19 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
         }
 
         // Attach the details and the audit marks, which refer to records by position.
-        let own = &mut records[start..];
-        let first_from = |own: &[StoredRecord], position: usize| {
-            own.partition_point(|stored| stored.position < position)
+        let in_section = &mut records[start..];
+        let first_from = |in_section: &[StoredRecord], position: usize| {
+            in_section.partition_point(|stored| stored.position < position)
         };
         for (position, details) in details_of(shard, change_set)? {
-            if let Some(stored) = own.get_mut(first_from(own, position)) {
+            if let Some(stored) = in_section.get_mut(first_from(in_section, position)) {
                 stored.details = Some(details);
             }
         }
         for (_, mark) in marks.iter().filter(|(marked, _)| *marked == shard) {
-            let marked = first_from(own, mark.records.start)..first_from(own, mark.records.end);
-            for stored in own.get_mut(marked).unwrap_or_default() {
+            let marked = first_from(in_section, mark.records.start)
+                ..first_from(in_section, mark.records.end);
+            for stored in in_section.get_mut(marked).unwrap_or_default() {
                 stored.by = mark.by.as_deref().map(Box::from);
             }
         }
@@ -142,7 +144,8 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
         }
     }
 
-    let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
+    let mut members: Vec<Positions> =
+        (0..records.len()).map(|position| smallvec![position]).collect();
     for mut decisions in by_order.into_values() {
         // Releasing all units without restocking writes two records: `OrderChanged`, then
         // `Returned`. They form one decision, which is always the order's last.
@@ -208,8 +211,9 @@ fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[St
             && (other.details.is_none() || stored.details.is_none())
     };
 
-    let mut candidates = decisions[first..].iter_mut();
-    match candidates.find(|members| members.iter().all(|at| fits(&records[*at]))) {
+    let compatible =
+        decisions[first..].iter_mut().find(|members| members.iter().all(|at| fits(&records[*at])));
+    match compatible {
         Some(members) => members.push(position),
         None => decisions.push(smallvec![position]),
     }

@@ -98,8 +98,7 @@ impl ChangeEvent {
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             ChangeEvent::Order(order) => {
-                let mut lines = order.items.iter().chain(&order.pools);
-                lines.any(|line| line.promotion_id == *id)
+                order.items.iter().chain(&order.pools).any(|line| line.promotion_id == *id)
             }
             ChangeEvent::PromotionCreated(promotion) => promotion.id == *id,
             ChangeEvent::PromotionChanged(changed) => changed.promotion_id == *id,
@@ -146,17 +145,19 @@ impl ChangeEvent {
 /// [`MOVED_REVENUE`](crate::protocol::MOVED_REVENUE), an exchange is booked as a refund and a
 /// payment. It is shown like any other exchange.
 fn amounts_of(decision: &[&StoredRecord]) -> Vec<Amount> {
-    let bookings = decision.iter().filter_map(|stored| stored.booking.as_ref());
-    let amounts = bookings.flat_map(|booking| &booking.amounts);
-    let mut amounts: Vec<Amount> = amounts.cloned().collect();
+    let mut amounts: Vec<Amount> = decision
+        .iter()
+        .filter_map(|stored| stored.booking.as_ref())
+        .flat_map(|booking| &booking.amounts)
+        .cloned()
+        .collect();
     offset_refunds(&mut amounts);
     amounts
 }
 
 /// The events of an encoded change set, in order.
 pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
-    let events = attributed_events_in(change_set)?.into_iter();
-    Ok(events.map(|(event, _)| event).collect())
+    Ok(attributed_events_in(change_set)?.into_iter().map(|(event, _)| event).collect())
 }
 
 /// An event and, if its command was audited, the name of the token that requested it.

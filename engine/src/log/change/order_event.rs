@@ -111,8 +111,7 @@ struct DecisionRecords<'a> {
 impl OrderEvent {
     /// The event of one decision. `None` for internal records and for decisions about promotions.
     pub(super) fn of(all: &[&StoredRecord]) -> Option<Self> {
-        let main = all.iter().find(|stored| stored.details.is_some());
-        let main = main.or(all.first())?;
+        let main = all.iter().find(|stored| stored.details.is_some()).or(all.first())?;
         let decision = DecisionRecords { all, main: &main.record, details: main.details.as_ref() };
 
         if let Some(grant) = decision.main.grant() {
@@ -178,8 +177,8 @@ impl<'a> DecisionRecords<'a> {
 
     /// The buyer's items, from the grant on the order's first shard.
     fn requested_items(self, first: &Grant<'_>) -> SmallVec<[EventItem; 1]> {
-        let of_cart = first.cart_lines().map(|lines| items_of(lines));
-        let lines = of_cart.as_deref().unwrap_or(&first.lines);
+        let cart_items = first.cart_lines().map(|lines| items_of(lines));
+        let lines = cart_items.as_deref().unwrap_or(&first.lines);
         let requested = lines.iter().map(|line| {
             let id = &line.promotion_id;
             let pooled = units_from(first.pools, id, |member| units_in(lines, member));
@@ -206,8 +205,10 @@ impl<'a> DecisionRecords<'a> {
         items.retain(|item| before_grab || item.quantity != Some(0));
 
         let held_units = !matches!(from, ReturnedFrom::Waiting { .. });
-        for item in items.iter_mut().filter(|_| held_units) {
-            item.released = item.quantity.unwrap_or_default();
+        if held_units {
+            for item in &mut items {
+                item.released = item.quantity.unwrap_or_default();
+            }
         }
 
         let kind = OrderEventKind::Returned {
@@ -222,8 +223,7 @@ impl<'a> DecisionRecords<'a> {
         let mut items = self.items();
 
         let released = |id: &PromotionId| {
-            let line = self.lines().find(|line| line.promotion_id == *id);
-            line.map_or(0, |line| line.quantity)
+            self.lines().find(|line| line.promotion_id == *id).map_or(0, |line| line.quantity)
         };
         let links = self.extras().map_or(&[][..], |extras| &extras.pools);
         // The details list a pool as an item only if the buyer still has directly requested units
@@ -238,7 +238,9 @@ impl<'a> DecisionRecords<'a> {
             let pooled = units_from(links, &item.promotion_id, released);
             item.released = released(&item.promotion_id).saturating_sub(pooled);
             // Without details, the quantity is unknown: the records hold only the released units.
-            item.quantity = item.quantity.filter(|_| self.details.is_some());
+            if self.details.is_none() {
+                item.quantity = None;
+            }
         }
 
         let paid = matches!(changed.state, OrderState::Confirmed { .. });
@@ -252,7 +254,7 @@ impl<'a> DecisionRecords<'a> {
         let release = self.details.and_then(OrderDetails::release);
         let (previous_pin, pin) = changed.pin.clone().unzip();
         let kind = OrderEventKind::Changed {
-            release: release.filter(|_| has_released),
+            release: if has_released { release } else { None },
             paid,
             pay_by: changed.pay_by.map(|(_, after)| after),
             previous_pin,
@@ -325,8 +327,11 @@ impl<'a> DecisionRecords<'a> {
     /// The lines of the main record, and of its counterparts on the other shards.
     fn lines(self) -> impl Iterator<Item = &'a Item> {
         let kind = std::mem::discriminant(self.main);
-        let records = self.all.iter().map(|stored| &stored.record);
-        records.filter(move |record| std::mem::discriminant(*record) == kind).flat_map(lines_of)
+        self.all
+            .iter()
+            .map(|stored| &stored.record)
+            .filter(move |record| std::mem::discriminant(*record) == kind)
+            .flat_map(lines_of)
     }
 
     /// Builds the order's items from promotions and quantities. The prices come from the details.

@@ -25,7 +25,10 @@ pub(super) fn replaced(
     let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
 
     let is_returned = !after.state.live();
-    let has_same_items = (after.lines().iter().map(|line| &line.promotion_id))
+    let has_same_items = after
+        .lines()
+        .iter()
+        .map(|line| &line.promotion_id)
         .all(|id| before.quantity_of(id) == after.quantity_of(id));
     if after.extras().checkout.is_some()
         && before.state == after.state
@@ -37,12 +40,16 @@ pub(super) fn replaced(
 
     let item = |line: &OrderLine| {
         let id = &line.promotion_id;
-        let has = if is_returned { 0 } else { after.quantity_of(id) };
-        let had = if first.holds_again() { has } else { before.quantity_of(id) };
-        (had > 0 || has > 0).then(|| EventItem {
-            released: if first.changes_waiting_order() { 0 } else { had.saturating_sub(has) },
-            taken: has.saturating_sub(had),
-            ..EventItem::of(id.clone(), if is_returned { had } else { has }, line.price)
+        let new_units = if is_returned { 0 } else { after.quantity_of(id) };
+        let old_units = if first.holds_again() { new_units } else { before.quantity_of(id) };
+        (old_units > 0 || new_units > 0).then(|| EventItem {
+            released: if first.changes_waiting_order() {
+                0
+            } else {
+                old_units.saturating_sub(new_units)
+            },
+            taken: new_units.saturating_sub(old_units),
+            ..EventItem::of(id.clone(), if is_returned { old_units } else { new_units }, line.price)
         })
     };
     let items: SmallVec<_> = after.lines().iter().filter_map(item).collect();
@@ -95,11 +102,13 @@ fn kind_of(
             before_grab: false,
         }
     } else {
+        let has_released = items.iter().any(|item| item.released > 0);
+        let (old_pin, new_pin) = (pin_of(before), pin_of(after));
         OrderEventKind::Changed {
-            release: release.filter(|_| items.iter().any(|item| item.released > 0)),
+            release: if has_released { release } else { None },
             paid,
             pay_by: (after.pay_by != before.pay_by).then_some(after.pay_by),
-            previous_pin: pin_of(before).filter(|_| pin_of(before) != pin_of(after)),
+            previous_pin: if old_pin == new_pin { None } else { old_pin },
         }
     })
 }

@@ -100,13 +100,11 @@ impl ErasedOrderIds {
 impl OrdersErased {
     /// The promotion of each item in the record.
     pub(crate) fn promotion_ids(&self) -> impl Iterator<Item = &PromotionId> {
-        let items = self.orders.iter().flat_map(|order| &order.before.items);
-        items.map(|item| &item.promotion_id)
+        self.orders.iter().flat_map(|order| &order.before.items).map(|item| &item.promotion_id)
     }
 
     pub(crate) fn has_order(&self, order_id: &OrderId) -> bool {
-        let mut orders = self.orders.iter();
-        orders.any(|order| order.before.order_id == *order_id)
+        self.orders.iter().any(|order| order.before.order_id == *order_id)
     }
 
     /// The record's size, as a number of items.

@@ -137,14 +137,17 @@ impl<'a> Grant<'a> {
     }
 
     fn placed(placed: &'a PlacedOrder) -> Self {
-        let ticket = placed.ticket;
-        let kind = ticket.map_or(GrantKind::Immediate, GrantKind::Waiting);
+        let kind = placed.ticket.map_or(GrantKind::Immediate, GrantKind::Waiting);
         Grant { pools: &placed.pools, keys: &placed.keys, ..Grant::stored(&placed.grant, kind) }
     }
 
     fn replaced(replaced: &'a OrderReplaced) -> Option<Self> {
+        if !replaced.is_grant() {
+            return None;
+        }
+
         let order = &replaced.after;
-        let buyer = order.buyer.as_ref().filter(|_| replaced.is_grant())?;
+        let buyer = order.buyer.as_ref()?;
         Some(Grant {
             kind: if replaced.holds_again() {
                 GrantKind::Again

@@ -36,8 +36,7 @@ impl FlowRecord {
             FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
-                let terms = changed.terms_after.as_deref();
-                terms.map_or(protocol::OLDEST, Terms::min_protocol_version)
+                changed.terms_after.as_deref().map_or(protocol::OLDEST, Terms::min_protocol_version)
             }
             FlowRecord::Returned { missing, .. } if !missing.is_empty() => protocol::ORDER_OPTIONS,
             FlowRecord::OrderReplaced(replaced)
@@ -122,8 +121,7 @@ impl FlowRecord {
                 placed.grant.items.len() + placed.pools.len() + placed.keys.len().div_ceil(2)
             }
             FlowRecord::OrderReplaced(replaced) => {
-                let orders = replaced.before.iter().chain([&replaced.after]);
-                orders.map(SubOrder::item_count).sum()
+                replaced.before.iter().chain([&replaced.after]).map(SubOrder::item_count).sum()
             }
             _ => 1,
         };
@@ -141,10 +139,12 @@ impl FlowRecord {
                     + promotion.revenue.bytes()
             }
             FlowRecord::RevenueCounted(counted) => counted.before.bytes() + counted.after.bytes(),
-            FlowRecord::PromotionPlanned(changed) => {
-                let statements = changed.before.iter().chain(&changed.after);
-                statements.map(|own| own.terms.bytes()).sum()
-            }
+            FlowRecord::PromotionPlanned(changed) => changed
+                .before
+                .iter()
+                .chain(&changed.after)
+                .map(|statement| statement.terms.bytes())
+                .sum(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
                 let terms = [&changed.terms_before, &changed.terms_after];
@@ -210,8 +210,7 @@ impl FlowRecord {
             FlowRecord::RevenueCounted(counted) => counted.promotion_id == *id,
             FlowRecord::PromotionPlanned(changed) => changed.promotion_id == *id,
             FlowRecord::Booked(booking) => {
-                let mut amounts = booking.amounts.iter();
-                amounts.any(|amount| amount.promotion_id == *id)
+                booking.amounts.iter().any(|amount| amount.promotion_id == *id)
             }
             FlowRecord::Granted(GrantRecord { items: lines, .. })
             | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
@@ -224,11 +223,12 @@ impl FlowRecord {
                 changed.lines.iter().any(|line| line.promotion_id == *id)
             }
             FlowRecord::Placed(placed) => {
-                let mut lines = placed.grant.items.iter();
-                lines.any(|line| line.promotion_id == *id)
+                placed.grant.items.iter().any(|line| line.promotion_id == *id)
             }
             FlowRecord::OrderReplaced(replaced) => in_order(&replaced.after),
-            FlowRecord::OrdersErased(erased) => erased.promotion_ids().any(|of| of == id),
+            FlowRecord::OrdersErased(erased) => {
+                erased.promotion_ids().any(|erased_id| erased_id == id)
+            }
             FlowRecord::Undone { order, .. } => order.as_deref().is_some_and(in_order),
             FlowRecord::Forgotten { orders, .. } => orders.iter().any(in_order),
             FlowRecord::Told { .. } | FlowRecord::PinErased(_) | FlowRecord::Checkpoint { .. } => {

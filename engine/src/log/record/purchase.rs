@@ -59,13 +59,15 @@ pub(crate) enum PurchaseStep<'a> {
 impl<'a> PurchaseRecord<'a> {
     #[inline(always)]
     pub(crate) fn take(reader: &mut ByteReader<'a>) -> Option<Self> {
-        let (variant, order_id) = (reader.take_small()?, reader.take_text()?);
+        let variant = reader.take_small()?;
+        let order_id = reader.take_text()?;
 
         let (promotion_id, at);
         let step = match variant {
             GRANTED => {
                 let pin = reader.take_text()?;
-                let (ip, channel) = (take_ip(reader)?, take_channel(reader)?);
+                let ip = take_ip(reader)?;
+                let channel = take_channel(reader)?;
                 promotion_id = take_only_promotion(reader)?;
                 let quantity = reader.take_u32()?;
                 at = reader.take_u64()?;
@@ -88,13 +90,16 @@ impl<'a> PurchaseRecord<'a> {
             }
             CONFIRMED => {
                 promotion_id = take_only_promotion(reader)?;
-                let (quantity, _from) = (reader.take_u32()?, reader.skip(HELD)?);
+                let quantity = reader.take_u32()?;
+                reader.skip(HELD)?;
                 at = reader.take_u64()?;
                 PurchaseStep::Payment { quantity }
             }
             BOOKED => {
                 promotion_id = take_only_promotion(reader)?;
-                let (total, _refund) = (take_total(reader)?, reader.skip(0)?);
+                let total = take_total(reader)?;
+                // A booking with a refund is left to serde.
+                reader.skip(0)?;
                 at = reader.take_u64()?;
                 PurchaseStep::Booking(total)
             }
@@ -112,8 +117,9 @@ impl<'a> PurchaseRecord<'a> {
             *last_promotion = parse(self.promotion_id);
         }
 
-        let (order_id, promotion_id, at) =
-            (parse(self.order_id)?, last_promotion.clone()?, self.at);
+        let order_id = parse(self.order_id)?;
+        let promotion_id = last_promotion.clone()?;
+        let at = self.at;
         Some(match self.step {
             PurchaseStep::Grant { quantity, pin, ip, channel, pay_within_ms, revision } => {
                 FlowRecord::Granted(GrantRecord {
