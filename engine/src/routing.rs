@@ -59,6 +59,7 @@ impl LogLayout {
 pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     const M: u64 = 0xc6a4_a793_5bd1_e995;
     const R: u32 = 47;
+
     let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(M);
     let mut chunks = bytes.chunks_exact(8);
     for chunk in &mut chunks {
@@ -68,6 +69,7 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
         word = word.wrapping_mul(M);
         hash = (hash ^ word).wrapping_mul(M);
     }
+
     let rest = chunks.remainder();
     if !rest.is_empty() {
         let tail = match bytes.last_chunk() {
@@ -76,6 +78,7 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
         };
         hash = (hash ^ tail).wrapping_mul(M);
     }
+
     hash ^= hash >> R;
     hash = hash.wrapping_mul(M);
     hash ^ (hash >> R)

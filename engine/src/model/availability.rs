@@ -101,12 +101,14 @@ impl Availability {
     ) -> Self {
         let promotion = &view.promotion;
         let channel = channel.unwrap_or_else(|| best_channel(promotion, pools));
+
         // As in a grab, the promotion is checked before its pools, and its state before its stock.
         let check = |waits: bool| {
             let check_stock = |source: &PromotionView| match source.free_units() {
                 0 if !waits => Err(Code::SoldOut { remaining: 0 }),
                 _ => Ok(()),
             };
+
             promotion.check_on_sale(&channel, waits, now)?;
             check_stock(view)?;
             pools.iter().try_for_each(|pool| {
@@ -115,6 +117,7 @@ impl Availability {
                 check_stock(pool)
             })
         };
+
         let list = promotion.terms.waiting_list;
         let waiting = view.waiting.0.unwrap_or(0);
         Availability {

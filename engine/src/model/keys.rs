@@ -69,6 +69,7 @@ impl RequestKey {
             hasher.update(text);
             hasher.update([0]);
         }
+
         let mut hash = KeyHash::default();
         hash.copy_from_slice(&hasher.finalize()[..size_of::<KeyHash>()]);
         hash

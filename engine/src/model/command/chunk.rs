@@ -63,6 +63,7 @@ impl CommandChunk {
                 if next > first && (is_too_large || !may_share(&commands[next - 1], command)) {
                     break;
                 }
+
                 next += 1;
                 size_max += size;
                 // End the chunk after an erasure, a promotion's terms or a search. The first two
@@ -74,6 +75,7 @@ impl CommandChunk {
                     break;
                 }
             }
+
             (next > first).then(|| CommandChunk {
                 all: all.clone(),
                 positions: first..next,

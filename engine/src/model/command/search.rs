@@ -20,9 +20,11 @@ impl PromotionSearch {
         let terms = &promotion.terms;
         let start = promotion.created_at.max(terms.starts_at.unwrap_or_default());
         let end = terms.ends_at.or(promotion.closed.map(|(_, at)| at));
+
         let lasts_until = |from| start >= from || end.is_none_or(|end| end > from);
         let skus = terms.sku_ids.iter().map(String::as_str);
         let mut texts = [promotion.id.as_str(), &terms.title].into_iter().chain(skus);
+
         self.from.is_none_or(lasts_until)
             && self.to.is_none_or(|to| start < to)
             && texts.any(|text| text.to_lowercase().contains(&self.text))

@@ -63,6 +63,7 @@ impl Settle {
                 quantity,
                 total: paid.map(|paid| LineTotal { cents, ..paid }),
             };
+
             let units = match order.state {
                 OrderState::Confirmed { .. } => order.quantity_of(&item.promotion_id),
                 _ => 0,
@@ -70,6 +71,7 @@ impl Settle {
             let units = units.min(item.quantity);
             let cents = paid.map_or(0, |paid| sold_cents(&order, item, paid, units));
             let rest_cents = paid.map_or(0, |paid| paid.cents - cents);
+
             if units > 0 {
                 sold.push(line(units, cents));
             }
@@ -77,6 +79,7 @@ impl Settle {
                 unsold.push(line(item.quantity - units, rest_cents));
             }
         }
+
         Box::new(Settlement { sold, unsold, order, unsold_reasons: Since(None) })
     }
 }
@@ -87,6 +90,7 @@ fn sold_cents(order: &Order, item: &Item, paid: LineTotal, units: u32) -> u64 {
     let Some(line) = line_of(&order.items, &item.promotion_id).filter(|_| units > 0) else {
         return 0;
     };
+
     let (value, of_units) = match line.price {
         Some(price) if price.currency_code() == paid.currency => {
             let values = order.lots_of(line).map(|lot| {

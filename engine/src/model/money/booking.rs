@@ -66,6 +66,7 @@ impl Serialize for Booking {
         } else {
             refund.map_or(MoreFields::Nothing, MoreFields::Refund)
         };
+
         let amounts = self.amounts.iter();
         let amounts = amounts.map(|amount| (&amount.promotion_id, amount.total));
         let encoded = EncodedBooking {
@@ -85,6 +86,7 @@ impl From<EncodedBooking> for Booking {
             MoreFields::Refund(refund) => (Some(refund), Vec::new()),
             MoreFields::Moved(refund, moved) => (refund, moved),
         };
+
         let mut moved = moved.into_iter();
         let amount = |(promotion_id, total)| Amount {
             promotion_id,
@@ -172,6 +174,7 @@ impl Refund {
             self.amounts.insert(position, nothing);
             position
         });
+
         let cents = &mut self.amounts[position].cents;
         cents.add(amount.total.refunded, forward);
         if cents.is_zero() {

@@ -82,6 +82,7 @@ impl Revenue {
             self.totals.insert(position, Total::zero(amount.currency));
             position
         });
+
         let total = &mut self.totals[position];
         total.add(amount, forward);
         if total.is_zero() {

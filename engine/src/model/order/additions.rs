@@ -96,6 +96,7 @@ impl OrderExtras {
         if is_pool {
             self.release_own_units(id, before.own, before.own.saturating_sub(after.own));
         }
+
         let mut released = before.all.saturating_sub(after.all);
         for added in self.additions.iter_mut().rev() {
             if added.promotion_id == *id && !(is_pool && added.price.is_some()) {
@@ -104,6 +105,7 @@ impl OrderExtras {
                 released -= units;
             }
         }
+
         let taken = after.all.saturating_sub(before.all);
         let own = taken.min(after.own.saturating_sub(before.own));
         for (quantity, price) in prices.take(own, None).0.into_iter().chain([(taken - own, None)]) {
@@ -113,6 +115,7 @@ impl OrderExtras {
         for (units, price) in prices.0.into_iter().filter(|(_, price)| price.is_some()) {
             self.reassign_units(id, units, price, granted_at);
         }
+
         self.additions.retain(|added| added.quantity > 0);
     }
 
@@ -151,6 +154,7 @@ impl OrderExtras {
         let priced: u32 = priced.map(|added| added.quantity).sum();
         // Earlier versions also priced the members' units. For such an order, remove all prices.
         let mut left = if priced > own { priced } else { released };
+
         for position in (0..self.additions.len()).rev() {
             let added = &mut self.additions[position];
             if left > 0 && is_priced(added) {

@@ -100,6 +100,7 @@ impl From<EncodedOrder> for SubOrder {
                 (cart, as_granted, prices, extras)
             }
         };
+
         SubOrder {
             order_id: stored.order_id,
             buyer: stored.buyer,
@@ -166,6 +167,7 @@ impl Serialize for OrderExtras {
                 key_owners: key_owners(),
             }
         };
+
         let encoded = EncodedExtras {
             listing: self.listing,
             more,
@@ -188,6 +190,7 @@ impl From<EncodedExtras<'_>> for OrderExtras {
             abandoned: stored.abandoned.into_owned(),
             ..OrderExtras::default()
         };
+
         let mut owners = Vec::new();
         match stored.more {
             MoreExtras::Nothing => {}
@@ -202,6 +205,7 @@ impl From<EncodedExtras<'_>> for OrderExtras {
                 extras.earlier_unpaid = earlier_unpaid.into_owned();
             }
         }
+
         for (key, owner) in extras.keys.iter_mut().zip(owners) {
             key.added_by = owner;
         }

@@ -27,6 +27,7 @@ impl Order {
                     && may_drop(id)
                     && shards.filter(|shard| *shard == shard_of(id)).count() > 1
             };
+
             let Some(spare) = lines.iter().position(is_spare) else {
                 return false;
             };
@@ -34,11 +35,13 @@ impl Order {
             extras.pools.retain(|link| link.member != id);
             extras.keys.retain(|key| key.promotion_id != id);
         }
+
         while extras.additions.len() > ITEMS_MAX {
             if !merge_oldest(&mut extras.additions) {
                 return false;
             }
         }
+
         self.extras = extras.boxed();
         self.set_lines(lines);
         true

@@ -139,6 +139,7 @@ impl EncodedLink {
                 (CartRole::Other { first_promotion }, Told::Nothing)
             }
         };
+
         let fields =
             TwoPhaseCommit { try_id: self.try_id, tentative_until: self.tentative_until, told };
         let legacy = (fields != TwoPhaseCommit::unused(granted_at)).then(|| Box::new(fields));

@@ -80,6 +80,7 @@ pub(crate) fn amounts_between(
             }
         }
     }
+
     let mut amounts: SmallVec<[Amount; 1]> = SmallVec::new();
     for (promotion_id, price, units) in moved {
         let total = Total::of_units(price, units);

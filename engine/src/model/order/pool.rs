@@ -54,6 +54,7 @@ pub(crate) fn without_pools(lines: &[GrantedItem], links: &[PoolLink]) -> Grante
         let item = lines.iter().find(|item| item.promotion_id == *member);
         item.map_or(0, |item| item.quantity)
     };
+
     let requested = |line: &GrantedItem| {
         let pooled = units_from(links, &line.promotion_id, units_of);
         let quantity = line.quantity.saturating_sub(pooled);

@@ -49,15 +49,18 @@ impl Order {
                     line.price = *price;
                 }
             }
+
             if let Some(own) = other.refund {
                 refund.get_or_insert_default().extend(own.amounts);
             }
+
             if let Some(own) = other.extras {
                 let extras = extras.get_or_insert_default();
                 extras.keys.extend(own.keys);
                 extras.abandoned.extend(own.abandoned);
                 extras.missing.extend(own.missing);
                 extras.earlier_unpaid.extend(own.earlier_unpaid);
+
                 let position =
                     |id: &PromotionId| lines.iter().position(|line| line.promotion_id == *id);
                 extras.keys.sort_by_key(|key| position(&key.promotion_id));
@@ -65,6 +68,7 @@ impl Order {
                 (extras.earlier_unpaid).sort_by_key(|count| position(&count.promotion_id));
             }
         }
+
         let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
         let is_former = |pin: &_| first.buyer.as_ref().is_some_and(|buyer| buyer.pin != *pin);
         order.granted_pin = (first.as_granted.map(|granted| granted.pin)).filter(is_former);
@@ -84,6 +88,7 @@ impl Order {
             let mut items = first.all_items().iter();
             items.position(|item| shard_of(&item.promotion_id) == shard)
         };
+
         candidates.retain(|other| {
             let is_same = other.order_id == first.order_id && is_linked(other);
             is_same && position(other).is_some()
@@ -105,19 +110,23 @@ impl Order {
                 shards.push(shard);
             }
         }
+
         let whole = self.on_one_shard();
         if shards.len() == 1 && link.is_none() {
             return vec![(shards[0], whole)];
         }
+
         let sub_order = |shard: &ShardIndex| {
             let (is_here, is_first) = (|id: &_| shard_of(id) == *shard, *shard == shards[0]);
             let mut sub_order = whole.clone();
             sub_order.items.retain(|item| is_here(&item.promotion_id));
             sub_order.cart = Some(Box::new(link_of(&whole, link, is_first)));
+
             let listed =
                 (self.lines().iter()).filter(|line| is_first || is_here(&line.promotion_id));
             let prices = listed.map(|line| line.price.filter(|_| is_here(&line.promotion_id)));
             sub_order.prices = listed_prices(prices);
+
             let mut extras = self.extras().clone();
             extras.keys.retain(|key| is_here(&key.promotion_id));
             extras.abandoned.retain(is_here);
@@ -129,6 +138,7 @@ impl Order {
                 (extras.additions).retain(|added| is_here(&added.promotion_id));
             }
             sub_order.extras = extras.boxed();
+
             sub_order.refund = sub_order.refund.and_then(|mut refund| {
                 refund.amounts.retain(|amount| is_here(&amount.promotion_id));
                 refund.confirmed_at.take_if(|_| !is_first);
@@ -149,9 +159,11 @@ impl Order {
             };
             self.lines().iter().map(item).collect()
         };
+
         let items = items_with(|line| line.quantity);
         let mut granted = items_with(|line| line.granted_quantity);
         granted.retain(|item| item.quantity > 0);
+
         // The original grant is stored only while it differs from the current order.
         let is_changed = self.granted_pin.is_some() || granted != items;
         let as_granted = self.buyer.as_ref().filter(|_| is_changed).map(|buyer| {
@@ -160,6 +172,7 @@ impl Order {
                 items: granted,
             })
         });
+
         SubOrder {
             order_id: self.order_id.clone(),
             buyer: self.buyer.clone(),

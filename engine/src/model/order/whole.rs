@@ -208,12 +208,14 @@ impl Order {
         let Some(mut extras) = self.extras.take() else {
             return;
         };
+
         let mut additions = std::mem::take(&mut extras.additions);
         additions.retain(|added| extras.is_own(added));
         (extras.position, extras.additions) = (position(), additions);
         extras.keys.clear();
         extras.abandoned.clear();
         extras.earlier_unpaid.clear();
+
         self.extras = (!extras.is_empty()).then_some(extras);
         self.lines_with_pools = Vec::new();
     }
@@ -236,6 +238,7 @@ fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<Or
         granted_quantity: own(|line| line.granted_quantity),
         ..line.clone()
     };
+
     let is_pool = links.iter().any(|link| link.pool == *id);
     (!is_pool || item.quantity > 0 || all[0].promotion_id == *id).then_some(item)
 }

@@ -93,6 +93,7 @@ impl DeclaredName {
         {
             return Err(ChannelNameError);
         }
+
         let mut bytes = [0; CHANNEL_BYTES_MAX];
         bytes[..name.len()].copy_from_slice(name.as_bytes());
         Ok(DeclaredName(bytes))
@@ -222,6 +223,7 @@ impl FromIterator<Channel> for Channels {
                 declared.push(name);
             }
         }
+
         declared.sort_unstable();
         declared.dedup();
         let declared = (!declared.is_empty()).then(|| declared.into());

@@ -269,6 +269,7 @@ impl From<Terms> for EncodedTerms {
             },
             _ => MoreTerms::Tagged(TermTag::take_from(&mut terms)),
         };
+
         EncodedTerms {
             kind: terms.kind,
             title: terms.title,
@@ -298,6 +299,7 @@ impl From<EncodedTerms> for Terms {
             channels: stored.channels,
             ..Terms::default()
         };
+
         match stored.more {
             MoreTerms::Nothing => terms,
             MoreTerms::Price(price) => {

@@ -311,6 +311,7 @@ impl Promotion {
         if terms.channels.is_same_request(&self.created_terms.channels) {
             terms.channels.clone_from(&self.created_terms.channels);
         }
+
         self.counters.original == quantity && *self.created_terms == terms
     }
 
