@@ -130,10 +130,8 @@ impl Availability {
 /// One of the promotion's channels. A channel that all its pools allow is preferred.
 fn best_channel(promotion: &Promotion, pools: &[Option<PromotionView>]) -> Channel {
     let is_shared = |channel: &Channel| {
-        let mut pools = pools.iter().flatten();
-        pools.all(|pool| pool.promotion.terms.channels.contains(*channel))
+        pools.iter().flatten().all(|pool| pool.promotion.terms.channels.contains(*channel))
     };
-    let own = || promotion.terms.channels.iter();
-    let best = own().find(is_shared).or_else(|| own().next());
-    best.unwrap_or(Channel::App)
+    let channels = || promotion.terms.channels.iter();
+    channels().find(is_shared).or_else(|| channels().next()).unwrap_or(Channel::App)
 }

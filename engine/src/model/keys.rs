@@ -21,8 +21,7 @@ pub struct RequestKey {
 
 impl fmt::Debug for RequestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut key = f.debug_struct("RequestKey");
-        key.field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("RequestKey").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -41,13 +41,13 @@ pub struct PlannedPromotion {
 impl PlannedPromotion {
     /// Whether the promotion exists, and has neither ended nor been deleted.
     pub fn is_open(&self, now: UnixMs) -> bool {
-        let state = self.promotion.as_ref().map(|own| own.state(now));
+        let state = self.promotion.as_ref().map(|promotion| promotion.state(now));
         !matches!(state, None | Some(PromotionState::Ended | PromotionState::Deleted))
     }
 
     /// The version of the statement that replaces this one.
     pub fn next_version(&self) -> u64 {
-        self.statement.as_ref().map_or(0, |own| own.version) + 1
+        self.statement.as_ref().map_or(0, |statement| statement.version) + 1
     }
 }
 

@@ -55,8 +55,7 @@ pub struct Draw {
 impl Draw {
     /// A draw that has not taken place. `seed` must come from a secure random number generator.
     pub fn new(at: UnixMs, seed: Bytes32) -> Self {
-        let drawn = false;
-        Draw { at, seed, drawn }
+        Draw { at, seed, drawn: false }
     }
 
     /// The SHA-256 of the seed. Unlike the seed, this hash is public before the draw.
@@ -71,8 +70,7 @@ impl Draw {
 
     /// The rank of an order. Lower ranks are served first.
     pub(crate) fn rank(&self, order_id: &[u8]) -> Bytes32 {
-        let hash = Sha256::new().chain_update(self.seed).chain_update(order_id);
-        hash.finalize().into()
+        Sha256::new().chain_update(self.seed).chain_update(order_id).finalize().into()
     }
 
     /// The rank of an order, once the draw has taken place.
@@ -83,9 +81,10 @@ impl Draw {
 
 impl fmt::Debug for Draw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut draw = f.debug_struct("Draw");
-        draw.field("at", &self.at).field("drawn", &self.drawn);
-        draw.finish_non_exhaustive()
+        f.debug_struct("Draw")
+            .field("at", &self.at)
+            .field("drawn", &self.drawn)
+            .finish_non_exhaustive()
     }
 }
 

@@ -53,7 +53,8 @@ impl CommandChunk {
     ) -> impl Iterator<Item = CommandChunk> {
         let mut next = 0;
         std::iter::from_fn(move || {
-            let (first, mut size_max) = (next, ChangeSetSize::default());
+            let first = next;
+            let mut size_max = ChangeSetSize::default();
             let commands = (*all).as_ref();
             for command in commands[first..].iter().take(CHUNK_COMMANDS_MAX) {
                 // An erasure is as large as several other commands, so it gets its own chunk.

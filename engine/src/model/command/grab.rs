@@ -59,8 +59,7 @@ impl Grab {
 
     /// Whether the buyer wants to join a waiting list.
     pub fn waits(&self) -> bool {
-        let options = self.options.0.as_deref();
-        options.is_some_and(|options| options.wait && self.items.len() == 1)
+        self.options.0.as_deref().is_some_and(|options| options.wait && self.items.len() == 1)
     }
 
     #[inline]
@@ -69,8 +68,7 @@ impl Grab {
     }
 
     pub fn keys(&self) -> &[RequestKey] {
-        let options = self.options.0.as_deref();
-        options.map_or(&[], |options| &options.keys)
+        self.options.0.as_deref().map_or(&[], |options| &options.keys)
     }
 }
 
@@ -87,8 +85,8 @@ pub struct CallerLimits {
 }
 
 /// The effective limit: the lower of the promotion's and the caller's.
-pub(crate) fn lower_of(own: Option<u32>, caller_limit: Option<u32>) -> Option<u32> {
-    own.into_iter().chain(caller_limit).min()
+pub(crate) fn lower_of(promotion_limit: Option<u32>, caller_limit: Option<u32>) -> Option<u32> {
+    promotion_limit.into_iter().chain(caller_limit).min()
 }
 
 /// Merges items that name the same promotion, at the position of the first one.

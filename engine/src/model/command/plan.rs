@@ -35,7 +35,7 @@ impl PlanCommand {
     ) -> Command {
         let write = PlanCommand::Write {
             promotion_id: found.id.clone(),
-            expected_version: found.statement.as_ref().map(|own| own.version),
+            expected_version: found.statement.as_ref().map(|statement| statement.version),
             statement,
             command: command.map(Box::new),
         };

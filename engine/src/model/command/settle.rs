@@ -56,7 +56,8 @@ pub type SettledLines = SmallVec<[SettledLine; 1]>;
 impl Settle {
     /// The response without its reasons, given the final order.
     pub(crate) fn settlement(&self, order: Box<Order>) -> Box<Settlement> {
-        let (mut sold, mut unsold) = (SettledLines::new(), SettledLines::new());
+        let mut sold = SettledLines::new();
+        let mut unsold = SettledLines::new();
         for (item, paid) in self.payment.lines() {
             let line = |quantity, cents| SettledLine {
                 promotion_id: item.promotion_id.clone(),
@@ -87,7 +88,10 @@ impl Settle {
 /// The value of `units` of a paid item, but at most what was paid. If the order has no price in the
 /// paid currency, it is their share of the payment.
 fn sold_cents(order: &Order, item: &Item, paid: LineTotal, units: u32) -> u64 {
-    let Some(line) = line_of(&order.items, &item.promotion_id).filter(|_| units > 0) else {
+    if units == 0 {
+        return 0;
+    }
+    let Some(line) = line_of(&order.items, &item.promotion_id) else {
         return 0;
     };
 

@@ -67,8 +67,7 @@ impl Serialize for Booking {
             refund.map_or(MoreFields::Nothing, MoreFields::Refund)
         };
 
-        let amounts = self.amounts.iter();
-        let amounts = amounts.map(|amount| (&amount.promotion_id, amount.total));
+        let amounts = self.amounts.iter().map(|amount| (&amount.promotion_id, amount.total));
         let encoded = EncodedBooking {
             order_id: &self.order_id,
             amounts: amounts.collect(),
@@ -165,9 +164,10 @@ impl Refund {
 
     /// Adds the refunded part of an amount, or subtracts it again if `forward` is false.
     pub(crate) fn add(&mut self, amount: &Amount, forward: bool) {
-        let (promotion_id, currency) = (&amount.promotion_id, amount.total.currency);
+        let promotion_id = &amount.promotion_id;
+        let currency = amount.total.currency;
         let found =
-            (self.amounts).binary_search_by(|known| known.key().cmp(&(promotion_id, currency)));
+            self.amounts.binary_search_by(|refunded| refunded.key().cmp(&(promotion_id, currency)));
         let position = found.unwrap_or_else(|position| {
             let nothing =
                 RefundedAmount { promotion_id: promotion_id.clone(), currency, cents: Cents(0) };

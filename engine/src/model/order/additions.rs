@@ -25,7 +25,7 @@ pub(crate) struct PricedUnits(VecDeque<(u32, Option<UnitPrice>)>);
 impl PricedUnits {
     fn push(&mut self, units: u32, price: Option<UnitPrice>) {
         match self.0.back_mut() {
-            Some((last, known)) if *known == price => *last = last.saturating_add(units),
+            Some((last, last_price)) if *last_price == price => *last = last.saturating_add(units),
             _ if units > 0 => self.0.push_back((units, price)),
             _ => {}
         }
@@ -37,7 +37,8 @@ impl PricedUnits {
         let mut taken = PricedUnits::default();
         for (left, price) in &mut self.0 {
             let part = units.min(*left);
-            (*left, units) = (*left - part, units - part);
+            *left -= part;
+            units -= part;
             taken.push(part, *price);
         }
         taken.push(units, otherwise);
@@ -107,8 +108,9 @@ impl OrderExtras {
         }
 
         let taken = after.all.saturating_sub(before.all);
-        let own = taken.min(after.own.saturating_sub(before.own));
-        for (quantity, price) in prices.take(own, None).0.into_iter().chain([(taken - own, None)]) {
+        let own_taken = taken.min(after.own.saturating_sub(before.own));
+        let own_lots = prices.take(own_taken, None).0;
+        for (quantity, price) in own_lots.into_iter().chain([(taken - own_taken, None)]) {
             self.additions.push(Addition { promotion_id: id.clone(), quantity, price, at });
         }
         // The buyer's other new units were taken from the pool earlier, for one of its members.
@@ -145,21 +147,26 @@ impl OrderExtras {
         }
     }
 
-    /// The buyer has `own` directly requested units of a pool. Releases `released` of them, newest
+    /// The buyer has requested `own_units` of a pool directly. Releases `released` of them, newest
     /// first, by removing their price. The additions keep their timestamps, because the same
     /// exchange may reassign these units to a member of the pool.
-    fn release_own_units(&mut self, pool: &PromotionId, own: u32, released: u32) {
+    fn release_own_units(&mut self, pool: &PromotionId, own_units: u32, released: u32) {
         let is_priced = |added: &Addition| added.promotion_id == *pool && added.price.is_some();
-        let priced = self.additions.iter().filter(|added| is_priced(added));
-        let priced: u32 = priced.map(|added| added.quantity).sum();
+        let priced: u32 = self
+            .additions
+            .iter()
+            .filter(|added| is_priced(added))
+            .map(|added| added.quantity)
+            .sum();
         // Earlier versions also priced the members' units. For such an order, remove all prices.
-        let mut left = if priced > own { priced } else { released };
+        let mut left = if priced > own_units { priced } else { released };
 
         for position in (0..self.additions.len()).rev() {
             let added = &mut self.additions[position];
             if left > 0 && is_priced(added) {
                 let quantity = added.quantity.min(left);
-                (added.quantity, left) = (added.quantity - quantity, left - quantity);
+                added.quantity -= quantity;
+                left -= quantity;
                 let unpriced = Addition { quantity, price: None, ..added.clone() };
                 self.additions.insert(position + 1, unpriced);
             }

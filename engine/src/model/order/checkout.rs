@@ -41,8 +41,7 @@ pub struct EarlierUnpaid {
 impl Checkout {
     /// The value of an order that a grab with this revision has created, or holds again.
     pub fn granted(revision: NonZeroU64) -> Self {
-        let reuse = Reuse::AfterExpiry;
-        Checkout { revision, reuse }
+        Checkout { revision, reuse: Reuse::AfterExpiry }
     }
 }
 
@@ -60,8 +59,7 @@ impl Reuse {
 impl OrderExtras {
     /// How many earlier holds count as unpaid for a promotion, if any do.
     pub fn earlier_unpaid_of(&self, id: &PromotionId) -> Option<u32> {
-        let mut counts = self.earlier_unpaid.iter();
-        Some(counts.find(|count| count.promotion_id == *id)?.holds)
+        Some(self.earlier_unpaid.iter().find(|count| count.promotion_id == *id)?.holds)
     }
 }
 
@@ -70,7 +68,7 @@ impl Order {
     /// order cannot, because it lacks the address and the keys of its owner.
     pub fn is_reusable(&self) -> bool {
         let has_own_buyer = self.granted_pin.is_none()
-            && (self.buyer.as_ref()).is_some_and(|buyer| buyer.ip != ERASED_IP);
+            && self.buyer.as_ref().is_some_and(|buyer| buyer.ip != ERASED_IP);
         has_own_buyer
             && match self.reuse() {
                 Reuse::AfterExpiry => self.expired_at().is_some(),
@@ -87,13 +85,11 @@ impl Order {
     }
 
     pub(crate) fn reuse(&self) -> Reuse {
-        let checkout = self.extras().checkout;
-        checkout.map_or(Reuse::Never, |checkout| checkout.reuse)
+        self.extras().checkout.map_or(Reuse::Never, |checkout| checkout.reuse)
     }
 
     pub(crate) fn key(&self, promotion_id: &PromotionId, name: &str) -> Option<&OrderKey> {
-        let mut keys = self.extras().keys.iter();
-        keys.find(|key| key.is_of(promotion_id, name))
+        self.extras().keys.iter().find(|key| key.is_of(promotion_id, name))
     }
 
     /// A copy of the order that has these keys, instead of their earlier values.
@@ -101,9 +97,8 @@ impl Order {
         let mut order = self.clone();
         for key in changed {
             let keys = &mut order.extras.get_or_insert_default().keys;
-            let mut known = keys.iter_mut();
-            match known.find(|known| known.is_of(&key.promotion_id, &key.name)) {
-                Some(known) => known.clone_from(key),
+            match keys.iter_mut().find(|stored| stored.is_of(&key.promotion_id, &key.name)) {
+                Some(stored) => stored.clone_from(key),
                 None => keys.push(key.clone()),
             }
         }

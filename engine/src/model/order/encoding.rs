@@ -159,7 +159,7 @@ impl Serialize for OrderExtras {
                 earlier_unpaid: Cow::Borrowed(&self.earlier_unpaid),
             }
         } else if self.missing.is_empty() && self.key_owners().next().is_none() {
-            (self.position).map_or(MoreExtras::Nothing, MoreExtras::Position)
+            self.position.map_or(MoreExtras::Nothing, MoreExtras::Position)
         } else {
             MoreExtras::All {
                 position: self.position,
@@ -196,11 +196,13 @@ impl From<EncodedExtras<'_>> for OrderExtras {
             MoreExtras::Nothing => {}
             MoreExtras::Position(position) => extras.position = Some(position),
             MoreExtras::All { position, missing, key_owners } => {
-                (extras.missing, owners) = (missing.into_owned(), key_owners);
+                extras.missing = missing.into_owned();
+                owners = key_owners;
                 extras.position = position;
             }
             MoreExtras::WithCheckout { missing, key_owners, checkout, earlier_unpaid } => {
-                (extras.missing, owners) = (missing.into_owned(), key_owners);
+                extras.missing = missing.into_owned();
+                owners = key_owners;
                 extras.checkout = Some(checkout);
                 extras.earlier_unpaid = earlier_unpaid.into_owned();
             }

@@ -15,7 +15,8 @@ impl Order {
         shard_of: impl Fn(&PromotionId) -> ShardIndex,
         may_drop: impl Fn(&PromotionId) -> bool,
     ) -> bool {
-        let (mut lines, mut extras) = (OrderLines::from(self.lines()), self.extras().clone());
+        let mut lines = OrderLines::from(self.lines());
+        let mut extras = self.extras().clone();
         while lines.len() + extras.pools.len() > ORDER_LINES_MAX {
             let is_spare = |line: &OrderLine| {
                 let id = &line.promotion_id;
@@ -55,7 +56,7 @@ fn merge_oldest(additions: &mut Vec<Addition>) -> bool {
     for position in 0..additions.len() {
         let (earlier, later) = additions.split_at_mut(position + 1);
         let earlier = &earlier[position];
-        let next = (later.iter_mut()).find(|added| added.promotion_id == earlier.promotion_id);
+        let next = later.iter_mut().find(|added| added.promotion_id == earlier.promotion_id);
         if let Some(next) = next.filter(|next| next.price == earlier.price) {
             next.quantity += earlier.quantity;
             next.at = next.at.max(earlier.at);

@@ -60,20 +60,18 @@ impl TwoPhaseCommit {
 impl SubOrderLink {
     /// The fields as they are stored, and as flows show them, for a grant at `granted_at`.
     pub fn legacy_fields(&self, granted_at: UnixMs) -> TwoPhaseCommit {
-        let legacy = self.legacy.as_deref().copied();
-        legacy.unwrap_or(TwoPhaseCommit::unused(granted_at))
+        self.legacy.as_deref().copied().unwrap_or(TwoPhaseCommit::unused(granted_at))
     }
 
     /// The commit that granted the order. `None` if it was decided on all its shards at once.
     pub(crate) fn two_phase_commit(&self) -> Option<&TwoPhaseCommit> {
-        let legacy = self.legacy.as_deref();
-        legacy.filter(|commit| commit.try_id != ATOMIC_TRY)
+        self.legacy.as_deref().filter(|commit| commit.try_id != ATOMIC_TRY)
     }
 
     /// Whether two sub-orders with the same order id belong to one order. Legacy orders may share
     /// an order id, but not an attempt id.
     pub(crate) fn is_same_order(&self, other: &SubOrderLink) -> bool {
-        let try_id = |link: &Self| link.legacy.as_ref().map_or(ATOMIC_TRY, |it| it.try_id);
+        let try_id = |link: &Self| link.legacy.as_ref().map_or(ATOMIC_TRY, |commit| commit.try_id);
         try_id(self) == try_id(other)
     }
 

@@ -31,16 +31,16 @@ impl Order {
         let lot = move |price, quantity| Lot { promotion_id: &item.promotion_id, price, quantity };
         let added: u32 = self.additions_to(item).map(|added| added.quantity).sum();
         let original = lot(item.price, item.quantity.saturating_sub(added));
-        let additions = self.additions_to(item);
-        let additions = additions.map(move |added| lot(added.price, added.quantity));
-        let lots = additions.chain(std::iter::once(original));
-        lots.filter(|lot| lot.quantity > 0)
+        self.additions_to(item)
+            .map(move |added| lot(added.price, added.quantity))
+            .chain(std::iter::once(original))
+            .filter(|lot| lot.quantity > 0)
     }
 
     /// What all units of an item cost. `None` unless they all have a price in the same currency.
     pub(crate) fn total_of(&self, id: &PromotionId) -> Option<LineTotal> {
-        let lots = self.lots_of(line_of(&self.items, id)?);
-        let mut totals = lots.map(|lot| Some(lot.price?.times(lot.quantity)));
+        let mut totals =
+            self.lots_of(line_of(&self.items, id)?).map(|lot| Some(lot.price?.times(lot.quantity)));
         let first = totals.next()??;
         totals.try_fold(first, |sum, total| sum.plus(total?))
     }
@@ -73,8 +73,10 @@ pub(crate) fn amounts_between(
         for lot in order.lots() {
             let Some(price) = lot.price else { continue };
             let units = sign * i64::from(lot.quantity);
-            let mut known = moved.iter_mut();
-            match known.find(|(id, known, _)| (*id, *known) == (lot.promotion_id, price)) {
+            let same_lot = moved
+                .iter_mut()
+                .find(|(id, lot_price, _)| (*id, *lot_price) == (lot.promotion_id, price));
+            match same_lot {
                 Some((_, _, sum)) => *sum += units,
                 None => moved.push((lot.promotion_id, price, units)),
             }
@@ -85,9 +87,10 @@ pub(crate) fn amounts_between(
     for (promotion_id, price, units) in moved {
         let total = Total::of_units(price, units);
         let key: (&PromotionId, Currency) = (promotion_id, total.currency);
-        let mut known = amounts.iter_mut();
-        match known.find(|known| (&known.promotion_id, known.total.currency) == key) {
-            Some(known) => known.total.add(total, true),
+        let same_key =
+            amounts.iter_mut().find(|amount| (&amount.promotion_id, amount.total.currency) == key);
+        match same_key {
+            Some(amount) => amount.total.add(total, true),
             None if total.is_zero() => {}
             None => amounts.push(Amount { promotion_id: promotion_id.clone(), total, moved: 0 }),
         }

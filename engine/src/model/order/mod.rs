@@ -51,7 +51,7 @@ pub type Items = SmallVec<[Item; 1]>;
 /// Clones `items`, with a fast path for one item. `SmallVec::clone` always runs a loop.
 pub(crate) fn copy_of(items: &Items) -> Items {
     match items.as_slice() {
-        [one] => Items::from_buf([one.clone()]),
+        [only] => Items::from_buf([only.clone()]),
         _ => items.clone(),
     }
 }
@@ -60,8 +60,7 @@ pub(crate) fn copy_of(items: &Items) -> Items {
 #[inline]
 pub(crate) fn list_of<T>(mut elements: impl Iterator<Item = T>) -> SmallVec<[T; 1]> {
     if elements.size_hint().1 == Some(1) {
-        let only = elements.next();
-        only.map_or_else(SmallVec::new, |only| SmallVec::from_buf([only]))
+        elements.next().map_or_else(SmallVec::new, |only| SmallVec::from_buf([only]))
     } else {
         elements.collect()
     }

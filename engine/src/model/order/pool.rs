@@ -25,14 +25,15 @@ pub(crate) fn units_from(
     pool: &PromotionId,
     units_of: impl Fn(&PromotionId) -> u32,
 ) -> u32 {
-    let links = links.iter().filter(|link| link.pool == *pool);
-    links.fold(0, |sum, link| sum.saturating_add(units_of(&link.member)))
+    links
+        .iter()
+        .filter(|link| link.pool == *pool)
+        .fold(0, |sum, link| sum.saturating_add(units_of(&link.member)))
 }
 
 /// The units of a promotion in a list of items.
 pub(crate) fn units_in(items: &[Item], promotion_id: &PromotionId) -> u32 {
-    let item = items.iter().find(|item| item.promotion_id == *promotion_id);
-    item.map_or(0, |item| item.quantity)
+    items.iter().find(|item| item.promotion_id == *promotion_id).map_or(0, |item| item.quantity)
 }
 
 /// The lines of an order with these requested items: the items, then their pools.
@@ -51,8 +52,7 @@ pub fn with_pools(requested: &[Item], links: &[PoolLink]) -> Items {
 /// The lines of a grant, without the units that its items take from pools.
 pub(crate) fn without_pools(lines: &[GrantedItem], links: &[PoolLink]) -> GrantedItems {
     let units_of = |member: &PromotionId| {
-        let item = lines.iter().find(|item| item.promotion_id == *member);
-        item.map_or(0, |item| item.quantity)
+        lines.iter().find(|item| item.promotion_id == *member).map_or(0, |item| item.quantity)
     };
 
     let requested = |line: &GrantedItem| {

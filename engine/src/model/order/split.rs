@@ -26,8 +26,8 @@ impl SubOrder {
             promotion_id: item.promotion_id.clone(),
             quantity: item.quantity,
             granted_quantity: self.as_granted.as_ref().map_or(item.quantity, |granted| {
-                let mut items = granted.items.iter();
-                let granted = items.find(|granted| granted.promotion_id == item.promotion_id);
+                let granted =
+                    granted.items.iter().find(|granted| granted.promotion_id == item.promotion_id);
                 granted.map_or(0, |granted| granted.quantity)
             }),
             remaining: item.remaining,
@@ -41,7 +41,8 @@ impl Order {
     /// The order that consists of these sub-orders.
     pub fn join(first: SubOrder, others: impl IntoIterator<Item = SubOrder>) -> Self {
         let mut lines = first.lines();
-        let (mut extras, mut refund) = (first.extras, first.refund);
+        let mut extras = first.extras;
+        let mut refund = first.refund;
         for other in others {
             for (item, price) in other.items.iter().zip(&other.prices) {
                 let is_same = |line: &&mut OrderLine| line.promotion_id == item.promotion_id;
@@ -50,29 +51,31 @@ impl Order {
                 }
             }
 
-            if let Some(own) = other.refund {
-                refund.get_or_insert_default().extend(own.amounts);
+            if let Some(other_refund) = other.refund {
+                refund.get_or_insert_default().extend(other_refund.amounts);
             }
 
-            if let Some(own) = other.extras {
+            if let Some(other_extras) = other.extras {
                 let extras = extras.get_or_insert_default();
-                extras.keys.extend(own.keys);
-                extras.abandoned.extend(own.abandoned);
-                extras.missing.extend(own.missing);
-                extras.earlier_unpaid.extend(own.earlier_unpaid);
+                extras.keys.extend(other_extras.keys);
+                extras.abandoned.extend(other_extras.abandoned);
+                extras.missing.extend(other_extras.missing);
+                extras.earlier_unpaid.extend(other_extras.earlier_unpaid);
 
                 let position =
                     |id: &PromotionId| lines.iter().position(|line| line.promotion_id == *id);
                 extras.keys.sort_by_key(|key| position(&key.promotion_id));
                 extras.missing.sort_by_key(position);
-                (extras.earlier_unpaid).sort_by_key(|count| position(&count.promotion_id));
+                extras.earlier_unpaid.sort_by_key(|count| position(&count.promotion_id));
             }
         }
 
         let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
         let is_former = |pin: &_| first.buyer.as_ref().is_some_and(|buyer| buyer.pin != *pin);
-        order.granted_pin = (first.as_granted.map(|granted| granted.pin)).filter(is_former);
-        (order.buyer, order.pay_by, order.refund) = (first.buyer, first.pay_by, refund);
+        order.granted_pin = first.as_granted.map(|granted| granted.pin).filter(is_former);
+        order.buyer = first.buyer;
+        order.pay_by = first.pay_by;
+        order.refund = refund;
         order
     }
 
@@ -85,8 +88,7 @@ impl Order {
         };
         let position = |other: &SubOrder| {
             let shard = shard_of(&other.items.first()?.promotion_id);
-            let mut items = first.all_items().iter();
-            items.position(|item| shard_of(&item.promotion_id) == shard)
+            first.all_items().iter().position(|item| shard_of(&item.promotion_id) == shard)
         };
 
         candidates.retain(|other| {
@@ -117,31 +119,34 @@ impl Order {
         }
 
         let sub_order = |shard: &ShardIndex| {
-            let (is_here, is_first) = (|id: &_| shard_of(id) == *shard, *shard == shards[0]);
+            let is_here = |id: &_| shard_of(id) == *shard;
+            let is_first = *shard == shards[0];
             let mut sub_order = whole.clone();
             sub_order.items.retain(|item| is_here(&item.promotion_id));
             sub_order.cart = Some(Box::new(link_of(&whole, link, is_first)));
 
-            let listed =
-                (self.lines().iter()).filter(|line| is_first || is_here(&line.promotion_id));
-            let prices = listed.map(|line| line.price.filter(|_| is_here(&line.promotion_id)));
+            let listed = self.lines().iter().filter(|line| is_first || is_here(&line.promotion_id));
+            let prices =
+                listed.map(|line| if is_here(&line.promotion_id) { line.price } else { None });
             sub_order.prices = listed_prices(prices);
 
             let mut extras = self.extras().clone();
             extras.keys.retain(|key| is_here(&key.promotion_id));
             extras.abandoned.retain(is_here);
             extras.missing.retain(is_here);
-            (extras.earlier_unpaid).retain(|count| is_here(&count.promotion_id));
+            extras.earlier_unpaid.retain(|count| is_here(&count.promotion_id));
             if !is_first {
                 sub_order.as_granted = None;
                 extras.pools.clear();
-                (extras.additions).retain(|added| is_here(&added.promotion_id));
+                extras.additions.retain(|added| is_here(&added.promotion_id));
             }
             sub_order.extras = extras.boxed();
 
             sub_order.refund = sub_order.refund.and_then(|mut refund| {
                 refund.amounts.retain(|amount| is_here(&amount.promotion_id));
-                refund.confirmed_at.take_if(|_| !is_first);
+                if !is_first {
+                    refund.confirmed_at = None;
+                }
                 refund.boxed()
             });
             (*shard, sub_order)
@@ -166,12 +171,13 @@ impl Order {
 
         // The original grant is stored only while it differs from the current order.
         let is_changed = self.granted_pin.is_some() || granted != items;
-        let as_granted = self.buyer.as_ref().filter(|_| is_changed).map(|buyer| {
-            Box::new(AsGranted {
+        let as_granted = match &self.buyer {
+            Some(buyer) if is_changed => Some(Box::new(AsGranted {
                 pin: self.granted_pin.as_ref().unwrap_or(&buyer.pin).clone(),
                 items: granted,
-            })
-        });
+            })),
+            _ => None,
+        };
 
         SubOrder {
             order_id: self.order_id.clone(),

@@ -142,9 +142,11 @@ impl Order {
 
     /// The pools that an item takes its units from.
     pub fn pools_of<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a PromotionId> {
-        let links = self.extras().pools.iter();
-        let own = links.filter(|link| link.member == item.promotion_id);
-        own.map(|link| &link.pool)
+        self.extras()
+            .pools
+            .iter()
+            .filter(|link| link.member == item.promotion_id)
+            .map(|link| &link.pool)
     }
 
     /// Each pool of the order, with the units that the items take from that pool.
@@ -167,8 +169,7 @@ impl Order {
 
     /// The items of which the order holds units.
     pub(crate) fn held_items(&self) -> impl Iterator<Item = &OrderLine> {
-        let items = self.items.iter();
-        items.filter(|item| item.quantity > 0 && self.state.holds_units())
+        self.items.iter().filter(|item| item.quantity > 0 && self.state.holds_units())
     }
 
     /// Whether the order holds these units and no others. `items` names each promotion once.
@@ -179,20 +180,25 @@ impl Order {
 
     /// Whether the order has units of a promotion, as an item or as the pool of an item.
     pub fn has_units_of(&self, id: &PromotionId) -> bool {
-        let mut items = self.items.iter().filter(|item| item.quantity > 0);
-        items.any(|item| item.promotion_id == *id || self.pools_of(item).any(|pool| pool == id))
+        self.items
+            .iter()
+            .filter(|item| item.quantity > 0)
+            .any(|item| item.promotion_id == *id || self.pools_of(item).any(|pool| pool == id))
     }
 
     /// The units that exchanges added to an item, oldest first.
     #[inline]
     pub fn additions_to<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a Addition> {
-        let (extras, id) = (self.extras(), &item.promotion_id);
-        let additions = extras.additions.iter();
-        let own = additions.filter(move |added| added.promotion_id == *id && extras.is_own(added));
+        let extras = self.extras();
+        let id = &item.promotion_id;
+        let own_additions = extras
+            .additions
+            .iter()
+            .filter(move |added| added.promotion_id == *id && extras.is_own(added));
         // Earlier versions mixed the buyer's own units of a pool with the members' units. The sum
         // can then exceed the item's quantity. In that case, report no additions.
-        let units: u64 = own.clone().map(|added| u64::from(added.quantity)).sum();
-        own.filter(move |_| units <= u64::from(item.quantity))
+        let units: u64 = own_additions.clone().map(|added| u64::from(added.quantity)).sum();
+        own_additions.filter(move |_| units <= u64::from(item.quantity))
     }
 
     /// Prepares the order for a response. Adds its position on a waiting list, and removes its keys
@@ -211,7 +217,8 @@ impl Order {
 
         let mut additions = std::mem::take(&mut extras.additions);
         additions.retain(|added| extras.is_own(added));
-        (extras.position, extras.additions) = (position(), additions);
+        extras.position = position();
+        extras.additions = additions;
         extras.keys.clear();
         extras.abandoned.clear();
         extras.earlier_unpaid.clear();
@@ -229,13 +236,13 @@ pub(crate) fn line_of<'a>(lines: &'a [OrderLine], id: &PromotionId) -> Option<&'
 /// The order's first line is never `None`, because it identifies the order.
 fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<OrderLine> {
     let id = &line.promotion_id;
-    let own = |units: fn(&OrderLine) -> u32| {
+    let requested = |units: fn(&OrderLine) -> u32| {
         let pooled = units_from(links, id, |member| line_of(all, member).map_or(0, units));
         units(line).saturating_sub(pooled)
     };
     let item = OrderLine {
-        quantity: own(|line| line.quantity),
-        granted_quantity: own(|line| line.granted_quantity),
+        quantity: requested(|line| line.quantity),
+        granted_quantity: requested(|line| line.granted_quantity),
         ..line.clone()
     };
 

@@ -205,8 +205,7 @@ impl Channels {
     }
 
     fn built_in(&self) -> impl Iterator<Item = &Channel> {
-        let all = Channel::ALL.iter();
-        all.filter(|channel| self.contains(**channel))
+        Channel::ALL.iter().filter(|channel| self.contains(**channel))
     }
 
     fn declared(&self) -> &[DeclaredName] {
@@ -216,7 +215,8 @@ impl Channels {
 
 impl FromIterator<Channel> for Channels {
     fn from_iter<I: IntoIterator<Item = Channel>>(channels: I) -> Self {
-        let (mut bits, mut declared) = (0, Vec::new());
+        let mut bits = 0;
+        let mut declared = Vec::new();
         for channel in channels {
             bits |= channel.built_in_index().map_or(0, |index| 1 << index);
             if let Channel::Declared(name) = channel {

@@ -302,10 +302,7 @@ impl From<EncodedTerms> for Terms {
 
         match stored.more {
             MoreTerms::Nothing => terms,
-            MoreTerms::Price(price) => {
-                let price = Some(price);
-                Terms { price, ..terms }
-            }
+            MoreTerms::Price(price) => Terms { price: Some(price), ..terms },
             MoreTerms::WithExtras { price, waiting_list, draw, pools, caller_rate } => {
                 Terms { price, waiting_list, draw, pools, caller_rate, ..terms }
             }

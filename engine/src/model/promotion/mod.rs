@@ -297,8 +297,7 @@ pub struct Promotion {
 impl Promotion {
     /// The quantity at creation, or the corrected quantity from the latest import.
     pub fn imported_quantity(&self) -> u64 {
-        let corrected = self.terms.imported_quantity;
-        corrected.unwrap_or(self.counters.original)
+        self.terms.imported_quantity.unwrap_or(self.counters.original)
     }
 
     /// Whether the promotion was created with these values. If so, a second create is a retry.
@@ -324,7 +323,7 @@ impl Promotion {
 
     /// Whether the promotion has run out, and was not called off since.
     pub fn has_only_run_out(&self, now: UnixMs) -> bool {
-        let is_called_off = (self.closed).is_some_and(|(_, at)| self.called_off_at >= Some(at));
+        let is_called_off = self.closed.is_some_and(|(_, at)| self.called_off_at >= Some(at));
         self.has_run_out(now) && !is_called_off
     }
 
