@@ -22,6 +22,17 @@ use crate::model::order::{Item, Items, OrderState};
 use crate::shard::DecisionContext;
 use crate::shard::read::order::OrderView;
 
+/// What a change does to the lines of an order.
+struct ChangedLines {
+    /// The lines that the order will have, including those of pools.
+    kept: Items,
+    /// The units that the order gives back, including those of pools.
+    released: Items,
+    /// The requested items that get more units.
+    grown: Items,
+    pools: Vec<PoolLink>,
+}
+
 impl ShardSet<'_> {
     pub(crate) fn decide_change_order(
         &self,
@@ -40,8 +51,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let view = self.order_at(first);
-        let order = view.stored();
-        let state = order.state();
+        let state = view.state();
         if !state.live() {
             return if is_retry(view, change) {
                 Ok(self.answer(first))
@@ -53,30 +63,10 @@ impl ShardSet<'_> {
             return self.decide_change_waiting(first, change, context);
         }
 
-        // Work out the items that the order keeps, gives back and gains.
-        let mut kept = view.requested_items();
-        let mut pools = view.pool_links().to_vec();
-        let mut released = reduce_items(&mut kept, &change.items)?;
-        let grown = self.take_items(change, &mut kept, &mut released, &mut pools)?;
+        let ChangedLines { kept, released, grown, pools } =
+            self.changed_lines(view, change, context)?;
         let grows = !grown.is_empty();
-        if grows {
-            check_room(context)?;
-        }
 
-        let is_paid = matches!(state, OrderState::Confirmed { .. });
-        if is_paid && !released.is_empty() && !change.refund {
-            return reject(Code::OrderConfirmed, None);
-        }
-        let releases = !released.is_empty();
-        let is_swap = change.options().keep_price;
-        if is_swap && (grows != releases || grows && !is_paid) {
-            return reject(Code::UnevenSwap, None);
-        }
-
-        // From here on, the lines include those of the pools.
-        let kept = with_pools(&kept, &pools);
-        let mut released = with_pools(&released, &pools);
-        released.retain(|line| line.quantity > 0);
         let is_emptied = !released.is_empty() && kept.iter().all(|item| item.quantity == 0);
         let returned = || {
             let returned = Closing::Returned(change.reason);
@@ -123,6 +113,39 @@ impl ShardSet<'_> {
         let withdraw = |item: &Item| self.withdrawal_record(item, context.now);
         records.extend(withdrawn.iter().map(withdraw));
         Ok(self.with_bookings(first, records, context))
+    }
+
+    /// Works out the lines of a held or paid order after the change. Rejects a release of paid
+    /// units without `refund`, and a swap that is not an exchange of paid units.
+    fn changed_lines(
+        &self,
+        view: OrderView<'_>,
+        change: &OrderChange,
+        context: &DecisionContext,
+    ) -> Result<ChangedLines, Rejection> {
+        let mut kept = view.requested_items();
+        let mut pools = view.pool_links().to_vec();
+        let mut released = reduce_items(&mut kept, &change.items)?;
+        let grown = self.take_items(change, &mut kept, &mut released, &mut pools)?;
+        let grows = !grown.is_empty();
+        if grows {
+            check_room(context)?;
+        }
+
+        let is_paid = matches!(view.state(), OrderState::Confirmed { .. });
+        let releases = !released.is_empty();
+        if is_paid && releases && !change.refund {
+            return reject(Code::OrderConfirmed, None);
+        }
+        let is_swap = change.options().keep_price;
+        if is_swap && (grows != releases || grows && !is_paid) {
+            return reject(Code::UnevenSwap, None);
+        }
+
+        let kept = with_pools(&kept, &pools);
+        let mut released = with_pools(&released, &pools);
+        released.retain(|line| line.quantity > 0);
+        Ok(ChangedLines { kept, released, grown, pools })
     }
 
     /// Checks the change's deadline and pin, and adds them to `changed` if they are new. A paid

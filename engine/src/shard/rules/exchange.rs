@@ -15,7 +15,8 @@ use crate::model::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::model::keys::OrderKey;
 use crate::model::order::pool::{PoolLink, units_from, units_in};
 use crate::model::order::{
-    Item, LineUnits, Order, OrderLine, OrderLines, OrderState, PricedUnits, SubOrder, line_of,
+    Item, LineUnits, Order, OrderExtras, OrderLine, OrderLines, OrderState, PricedUnits, SubOrder,
+    line_of,
 };
 use crate::model::promotion::Promotion;
 use crate::protocol;
@@ -31,6 +32,23 @@ pub(crate) struct TargetLines<'a> {
     pub(crate) withdrawn: &'a [Item],
     /// The requested items that get more units.
     pub(crate) grown: &'a [Item],
+}
+
+impl TargetLines<'_> {
+    /// The units of a line that the buyer requests directly, without those that members take.
+    fn requested_units(&self, id: &PromotionId) -> u32 {
+        let pooled = units_from(&self.pools, id, |member| units_in(self.lines, member));
+        units_in(self.lines, id).saturating_sub(pooled)
+    }
+}
+
+/// An order while its lines are exchanged. It gets `lines` and `extras` after the last line.
+struct Draft {
+    order: Order,
+    lines: OrderLines,
+    extras: OrderExtras,
+    /// In a swap, the prices of the released units. The new units take them over.
+    released_prices: PricedUnits,
 }
 
 impl ShardSet<'_> {
@@ -123,75 +141,30 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let now = context.now;
-        let mut order = with_new_terms(original, change, target.lines, now);
-        let mut lines = OrderLines::from(original.lines());
+        let order = with_new_terms(original, change, target.lines, now);
+        let lines = OrderLines::from(original.lines());
         let mut extras = original.extras().clone();
-        let units_of_item = |id: &PromotionId| {
-            let pooled = units_from(&target.pools, id, |member| units_in(target.lines, member));
-            units_in(target.lines, id).saturating_sub(pooled)
-        };
-
         extras.pools.clone_from(&target.pools);
         if let Some(listing) = &mut extras.listing {
             listing.is_offer &= target.grown.is_empty();
         }
 
         let is_swap = change.options().keep_price;
-        let mut released_prices =
-            if is_swap { original.released_prices(units_of_item) } else { PricedUnits::default() };
+        let released_prices = if is_swap {
+            original.released_prices(|id| target.requested_units(id))
+        } else {
+            PricedUnits::default()
+        };
+
+        let mut draft = Draft { order, lines, extras, released_prices };
         for item in target.grown {
-            self.apply_terms(&mut order, change, &item.promotion_id, now)?;
+            self.apply_terms(&mut draft.order, change, &item.promotion_id, now)?;
+        }
+        for position in 0..target.lines.len() {
+            self.exchange_line(&mut draft, position, original, change, target, now)?;
         }
 
-        for (position, wanted) in target.lines.iter().enumerate() {
-            let id = &wanted.promotion_id;
-            let shard = self.shard_of(id);
-            let number = known_promotion(&shard.promotions, id)?;
-
-            let old_quantity = lines.get(position).map_or(0, |line| line.quantity);
-            let added = wanted.quantity.saturating_sub(old_quantity);
-            if added > 0 {
-                self.check_growth(&order, change, wanted, added, &mut extras.keys, now)?;
-            }
-            // Units that are withdrawn from sale cannot be reused for another member of the pool.
-            let needed = wanted.quantity.saturating_add(units_in(target.withdrawn, id));
-            if needed > old_quantity {
-                self.check_stock(shard, number, needed - old_quantity, now)?;
-            }
-
-            let before = LineUnits {
-                all: old_quantity,
-                own: line_of(&original.items, id).map_or(0, |item| item.quantity),
-            };
-            let after = LineUnits { all: wanted.quantity, own: units_of_item(id) };
-            let prices = released_prices
-                .take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
-            let price = prices.first_price().or(shard.promotions.price_now(id));
-            extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
-
-            let promotion = &shard.promotions[number];
-            if position == lines.len() {
-                lines.push(OrderLine {
-                    promotion_id: id.clone(),
-                    quantity: 0,
-                    granted_quantity: 0,
-                    remaining: promotion.counters.remaining - u64::from(added),
-                    price,
-                });
-            }
-            lines[position].quantity = wanted.quantity;
-            if before.all == 0 && after.all > 0 || before.own == 0 && after.own > 0 {
-                lines[position].price = price;
-            }
-
-            if let (OrderState::Held, OrderState::Returned { reason, .. }) =
-                (original.state, order.state)
-                && promotion.is_abandoned_by(reason, 0)
-            {
-                extras.abandoned.push(id.clone());
-            }
-        }
-
+        let Draft { mut order, lines, mut extras, .. } = draft;
         let known_keys = original.extras().keys.len();
         note_key_owner(&order, &mut extras.keys, known_keys, context);
         order.extras = extras.boxed();
@@ -208,6 +181,67 @@ impl ShardSet<'_> {
             let taken = target.grown.first().map(|item| &item.promotion_id);
             reject(Code::TooManyItems, taken)
         }
+    }
+
+    /// Gives the line at `position` its target quantity, and checks the units that it gains.
+    fn exchange_line(
+        &self,
+        draft: &mut Draft,
+        position: usize,
+        original: &Order,
+        change: &OrderChange,
+        target: &TargetLines<'_>,
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
+        let Draft { order, lines, extras, released_prices } = draft;
+        let wanted = &target.lines[position];
+        let id = &wanted.promotion_id;
+        let shard = self.shard_of(id);
+        let number = known_promotion(&shard.promotions, id)?;
+
+        let old_quantity = lines.get(position).map_or(0, |line| line.quantity);
+        let added = wanted.quantity.saturating_sub(old_quantity);
+        if added > 0 {
+            self.check_growth(order, change, wanted, added, &mut extras.keys, now)?;
+        }
+        // Units that are withdrawn from sale cannot be reused for another member of the pool.
+        let needed = wanted.quantity.saturating_add(units_in(target.withdrawn, id));
+        if needed > old_quantity {
+            self.check_stock(shard, number, needed - old_quantity, now)?;
+        }
+
+        let before = LineUnits {
+            all: old_quantity,
+            own: line_of(&original.items, id).map_or(0, |item| item.quantity),
+        };
+        let after = LineUnits { all: wanted.quantity, own: target.requested_units(id) };
+        let prices = released_prices
+            .take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
+        let price = prices.first_price().or(shard.promotions.price_now(id));
+        extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
+
+        let promotion = &shard.promotions[number];
+        if position == lines.len() {
+            lines.push(OrderLine {
+                promotion_id: id.clone(),
+                quantity: 0,
+                granted_quantity: 0,
+                remaining: promotion.counters.remaining - u64::from(added),
+                price,
+            });
+        }
+        lines[position].quantity = wanted.quantity;
+        if before.all == 0 && after.all > 0 || before.own == 0 && after.own > 0 {
+            lines[position].price = price;
+        }
+
+        if let (OrderState::Held, OrderState::Returned { reason, .. }) =
+            (original.state, order.state)
+            && promotion.is_abandoned_by(reason, 0)
+        {
+            extras.abandoned.push(id.clone());
+        }
+        Ok(())
     }
 
     /// Whether an order may drop a promotion's line that has no units left. The line must stay if
