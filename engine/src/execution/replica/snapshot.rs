@@ -156,7 +156,7 @@ impl Replica {
     ) -> Result<Self, LoadError> {
         let mut replica = Replica::new(shards.end, hash_seed).shard_range(shards.clone());
         replica.last_change_set = head.last_change_set;
-        replica.skipped_entries = head.skipped_entries.clone();
+        replica.skipped_entries.clone_from(&head.skipped_entries);
         replica.audit = head.audit.clone();
         replica.sites = head.sites.clone();
 
