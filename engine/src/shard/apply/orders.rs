@@ -159,7 +159,7 @@ impl Shard {
         match state {
             OrderState::Waiting { ticket } => self.index_waiting(slot, ticket, add),
             OrderState::Returned { reason: ReturnReason::Expired, .. } => {
-                self.buyers.count_expired(slot, add, &self.orders)
+                self.buyers.count_expired(slot, add, &self.orders);
             }
             _ => {}
         }
