@@ -56,6 +56,7 @@ impl DiskBudget {
     pub fn record(&self, reading: DiskReading) {
         let DiskReading { free_bytes, needed_bytes, .. } = reading;
         let was_full = self.is_full();
+
         // Part of a claim may still be free. So a claim keeps a node from becoming full, but does
         // not give a full node room.
         let is_full = if was_full {
@@ -64,6 +65,7 @@ impl DiskBudget {
             free_bytes.saturating_add(reading.claimed_bytes) < needed_bytes + HEADROOM_BYTES
         };
         *self.lock() = Some(DiskStatus { free_bytes, is_full });
+
         match (was_full, is_full) {
             (false, true) => tracing::warn!(
                 free_bytes,
@@ -96,6 +98,7 @@ impl DiskBudget {
         let with_room = reports.iter().filter(|(_, is_full)| !**is_full);
         let with_room: BTreeSet<u64> = with_room.map(|(node, _)| *node).collect();
         let refuses = with_room.len() < reports.len() && !can_acknowledge(&with_room);
+
         match (self.refuses_grabs.swap(refuses, Ordering::Relaxed), refuses) {
             (false, true) => tracing::error!(
                 "the disks are full, so new grabs are refused: enlarge them, or lower flow_retention_ms"

@@ -163,15 +163,18 @@ impl MemoryBudget {
     pub fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
         let MemoryReading { used_bytes, budget_bytes } = reading;
         let mut state = self.lock();
+
         if state.copies == 0 {
             let overhead = used_bytes.saturating_sub(state.shards_bytes);
             state.overheads.truncate(OVERHEAD_READINGS - 1);
             state.overheads.push_front(overhead);
         }
+
         let overhead = state.overheads.iter().min().copied().unwrap_or(0);
         let caches_bytes = caches_bytes.min(share(budget_bytes, CACHES_PERCENT_MAX));
         let estimate = overhead + state.shards_bytes + state.copy_bytes() + caches_bytes;
         let needed_bytes = estimate.max(used_bytes);
+
         let was_full = state.status.is_some_and(|status| status.is_full);
         let percent = if was_full { RESUME_PERCENT } else { FULL_PERCENT };
         *state.status.insert(MemoryStatus {
@@ -194,6 +197,7 @@ impl MemoryBudget {
     /// Records the numbers of the nodes that are full, including this one. Logs a change.
     pub fn set_full_nodes(&self, nodes: &[u64]) {
         let is_full = !nodes.is_empty();
+
         let was_full = self.is_any_node_full.swap(is_full, Ordering::Relaxed);
         match (was_full, is_full) {
             (false, true) => tracing::error!(
@@ -221,6 +225,7 @@ impl MemoryBudget {
             let permit = self.try_begin_copy();
             let must_wait = permit.is_none();
             self.is_raft_waiting.store(must_wait, Ordering::Relaxed);
+
             if let Some(permit) = permit {
                 return permit;
             }

@@ -81,10 +81,12 @@ impl MetaState {
         let (config, cluster) = (self.document(), self.cluster.clone());
         let protocol = self.protocol;
         let lineage = self.lineage.clone();
+
         let outcome = self.execute(audited.command.clone());
         if !matches!(outcome, EntryOutcome::Done(_)) {
             return outcome;
         }
+
         let change = match (audited.request, audited.command) {
             (Some(request), _) => Some(MetaChange::Cluster {
                 request,
@@ -103,6 +105,7 @@ impl MetaState {
         let Some(change) = change else {
             return outcome;
         };
+
         let entry = AuditEntry {
             seq: self.audit.last_seq() + 1,
             at: audited.at,
@@ -126,6 +129,7 @@ fn take_over(before: &LineageRecord, after: &LineageRecord) -> Option<MetaChange
     let early = after.taken_over.0.as_ref();
     let early = early.filter(|_| before.taken_over.0.is_none());
     let winner = new.first().map(|it| it.winner.id()).or(early)?;
+
     Some(MetaChange::TakeOver {
         winner: winner.to_string(),
         losers: new.iter().map(|it| it.loser.id().to_string()).collect(),

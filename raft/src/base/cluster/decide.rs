@@ -21,6 +21,7 @@ impl Cluster {
             preferred_dc: first.map(|info| info.dc.clone()).unwrap_or_default(),
             ..Cluster::default()
         };
+
         for (node_id, info) in nodes {
             cluster.join(*node_id, info, Duty::Serves);
         }
@@ -41,6 +42,7 @@ impl Cluster {
         if self.revision == 0 && !matches!(change, ClusterChange::Found { .. }) {
             return Err(ClusterRefusal::NotFounded);
         }
+
         let mut next = self.clone();
         next.revision += 1;
         match change {
@@ -58,7 +60,9 @@ impl Cluster {
                     next.removed.insert(former);
                 }
                 next.join(*node_id, info, if *learner { Duty::Spare } else { Duty::Serves });
+
                 next.replan();
+
                 // Reject a replacement from another data centre if one data centre could then
                 // commit alone, or if there is a primary. For such a change, an operator must first
                 // remove the old node explicitly.
@@ -75,6 +79,7 @@ impl Cluster {
                         node_number(*node_id)
                     )));
                 }
+
                 // Placement depends on data centres. Only a single node, as after a restore, may
                 // change its data centre.
                 if member.info.dc != info.dc && self.nodes.len() > 1 {
@@ -83,6 +88,7 @@ impl Cluster {
                         dc: member.info.dc.clone(),
                     });
                 }
+
                 member.info = info.clone();
                 return Ok(next);
             }
@@ -90,10 +96,12 @@ impl Cluster {
             ClusterChange::Remove { node_id, force } => {
                 self.check_primary_spares(self.find(*node_id)?, *force)?;
                 next.member(self.find(*node_id)?)?.duty = Duty::Leaving;
+
                 let may_stay = |member: &Member| member.may_vote() && !member.is_witness();
                 if !next.nodes.values().any(may_stay) {
                     return Err(ClusterRefusal::LastNode(*node_id));
                 }
+
                 next.replan();
                 for new_node in next.voters().to_vec() {
                     // If a new voter is unreachable, pick another where possible.
@@ -101,6 +109,7 @@ impl Cluster {
                         let _ = next.replace(new_node, alive);
                     }
                 }
+
                 // The current voters must commit the change, and the new voters must have a quorum
                 // afterwards.
                 let goes_on = self.placement.has_quorum(alive) && next.placement.has_quorum(alive);
@@ -156,8 +165,10 @@ impl Cluster {
                 next.preferred_dc.clone_from(dc);
             }
         }
+
         next.replan();
         next.avoid_unreachable_leader(change, self.placement.leader, alive);
+
         let unchanged = Cluster { revision: next.revision, ..self.clone() };
         if matches!(change, ClusterChange::Rebalance | ClusterChange::PreferDc { .. })
             && next == unchanged
@@ -192,6 +203,7 @@ impl Cluster {
         if is_add || planned == before || planned.is_some_and(|planned| alive.contains(&planned)) {
             return;
         }
+
         let is_away = |id: &u64| self.nodes[id].info.dc != self.preferred_dc;
         let may_be_away = !matches!(change, ClusterChange::PreferDc { .. });
         let reachable = self.voters().iter().copied().filter(|id| {
@@ -222,6 +234,7 @@ impl Cluster {
         if self.removed.contains(&node_id) {
             return Err(ClusterRefusal::Removed(node_id));
         }
+
         match self.nodes.get(&node_id) {
             // A learner is promoted to a regular node.
             Some(known) if known.duty == Duty::Spare && known.info.dc == info.dc => {
@@ -230,10 +243,12 @@ impl Cluster {
             Some(_) => return Err(ClusterRefusal::Duplicate(node_id)),
             None => {}
         }
+
         let former = self.find(node_number(node_id)).ok();
         if former.is_some_and(|former| alive.contains(&former)) {
             return Err(ClusterRefusal::Duplicate(node_id));
         }
+
         let stays = |(id, _): &(&u64, &Member)| Some(**id) != former;
         let others = || self.nodes.iter().filter(stays);
         let taken = others().find(|(_, member)| member.info.peer_address == info.peer_address);
@@ -243,6 +258,7 @@ impl Cluster {
                 address: info.peer_address.clone(),
             });
         }
+
         if others().count() >= NODES_MAX {
             return Err(ClusterRefusal::TooManyNodes);
         }
@@ -285,6 +301,7 @@ impl Cluster {
             let number = node_number(node_id);
             return Err(ClusterRefusal::Nothing(format!("node {number} {state}")));
         }
+
         member.duty = to;
         Ok(())
     }
@@ -313,6 +330,7 @@ impl Cluster {
             is_free && alive.contains(id) && !self.voters().contains(id)
         };
         let next = self.nodes.keys().copied().find(can_take_over);
+
         let voters = &mut self.placement.voters;
         let place = voters.iter_mut().find(|voter| **voter == lost);
         match (place, next) {

@@ -171,6 +171,7 @@ impl Cluster {
         let ClusterChange::Add { node_id, learner, .. } = change else {
             return false;
         };
+
         self.nodes.get(node_id).is_some_and(|member| {
             member.duty != Duty::Leaving && (member.duty == Duty::Spare) == *learner
         })

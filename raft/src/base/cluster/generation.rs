@@ -233,6 +233,7 @@ impl LineageRecord {
         if id == Some(&GenerationId::default()) {
             return self.replaced.0.clone();
         }
+
         let mut replaced = self.replaced.0.clone().unwrap_or_default();
         replaced.nonces.push(id.map_or(0, |id| id.nonce));
         if replaced.nonces.len() > REPLACED_MAX {
@@ -253,10 +254,12 @@ impl LineageRecord {
                 }
             }
         }
+
         let own = self.generation.as_ref().map(|own| &own.id);
         if self.replaced.0.is_some() && own.is_some() && change.taken_over.0.as_ref() == own {
             self.taken_over = change.taken_over;
         }
+
         for verdict in change.verdicts {
             self.put(verdict, |next, known| next.round > known.round);
         }
@@ -269,11 +272,13 @@ impl LineageRecord {
         if all.any(|known| known.has_same_sides(&verdict) && !replaces(&verdict, known)) {
             return false;
         }
+
         self.verdicts.retain(|it| !it.has_same_sides(&verdict));
         self.verdicts.push(verdict);
         if self.verdicts.len() <= VERDICTS_MAX {
             return true;
         }
+
         // Every node drops the same one. Otherwise they would keep passing verdicts to each other.
         let own = self.generation.as_ref().map(|own| &own.id);
         let worth = |place: &usize| {

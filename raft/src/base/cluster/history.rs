@@ -29,6 +29,7 @@ impl HistoryChange {
             let why = "the history has been replaced already";
             return Err(ClusterRefusal::Nothing(why.to_owned()));
         }
+
         replaces.extend_from_slice(&self.replaces);
         replaces.drain(..replaces.len().saturating_sub(REPLACED_MAX));
         Ok(HistoryChange { replaces, ..self.clone() })

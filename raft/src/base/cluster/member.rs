@@ -108,6 +108,7 @@ pub enum DcError {
 pub fn check_dc<'a>(members: impl Iterator<Item = &'a Member>, dc: &str) -> Result<(), DcError> {
     qiang_engine::ids::check_name(dc)
         .map_err(|source| DcError::Malformed { dc: dc.to_owned(), source })?;
+
     let others = members.filter(|member| !member.is_witness());
     let known: BTreeSet<&str> = others.map(|member| member.info.dc.as_str()).collect();
     if dc == WITNESS_DC || known.len() < DCS_MAX || known.contains(dc) {

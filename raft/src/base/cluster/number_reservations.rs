@@ -22,15 +22,18 @@ impl NumberReservations {
         if let Some((id, _)) = members.find(|(_, member)| member.info.peer_address == address) {
             return node_number(*id);
         }
+
         let is_taken = |number: u64| number == node_number(asked) || cluster.find(number).is_ok();
         self.0.retain(|(_, number)| !is_taken(*number));
         if let Some((_, number)) = self.0.iter().find(|(known, _)| known == address) {
             return *number;
         }
+
         let mut number = 1;
         while is_taken(number) || self.0.iter().any(|(_, given)| *given == number) {
             number += 1;
         }
+
         if self.0.len() == NODES_MAX {
             self.0.pop_front();
         }

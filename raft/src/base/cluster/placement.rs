@@ -80,6 +80,7 @@ impl Placement {
             remove: without(&self.voters, &next.voters),
             lead: leader.map(|leader| (self.leader, leader)),
         };
+
         let changes = !change.add.is_empty() || !change.remove.is_empty() || change.lead.is_some();
         changes.then_some(change)
     }
@@ -114,11 +115,13 @@ pub fn plan(
     for (id, member) in others {
         centres.entry(&member.info.dc).or_default().push(*id);
     }
+
     let copies = match centres.len() {
         0 => return present.clone(),
         1 => VOTERS_ALONE,
         _ => VOTERS_PER_DC,
     };
+
     let drains = |id: &u64| nodes[id].duty == Duty::NoLeading;
     let mut voters = Vec::new();
     let in_primary = primary.and_then(|dc| centres.get(dc));
@@ -128,10 +131,12 @@ pub fn plan(
         centre.sort_by_key(|id| (!present.voters.contains(id), drains(id), *id));
         voters.extend(centre.into_iter().take(seats.unwrap_or(copies)));
     }
+
     let leader = voters.iter().copied().min_by_key(|id| {
         let is_away = nodes[id].info.dc != preferred_dc;
         (drains(id), is_away, present.leader != Some(*id), *id)
     });
+
     voters.extend(witnesses.into_iter().map(|(id, _)| *id));
     voters.sort_unstable();
     Placement { voters, leader }

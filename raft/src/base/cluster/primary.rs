@@ -81,6 +81,7 @@ impl Cluster {
         if let Some((id, _)) = self.nodes.iter().find(|(_, member)| member.is_witness()) {
             return Err(PrimaryRefusal::HasWitness(*id));
         }
+
         let dc = dc.to_owned();
         // The timeout of the current primary may be changed in any state of the cluster.
         if self.primary_dc() != Some(&dc) {
@@ -88,12 +89,15 @@ impl Cluster {
             if found < VOTERS_PER_DC {
                 return Err(PrimaryRefusal::TooSmall { dc, found });
             }
+
             let mut others = self.nodes.values().filter(|member| member.info.dc != dc);
             if !others.any(Member::may_vote) {
                 return Err(PrimaryRefusal::NoOtherDc(dc));
             }
+
             self.preferred_dc.clone_from(&dc);
         }
+
         let timeout_ms = timeout_ms.unwrap_or(self.primary_timeout_ms());
         self.primary = Since(Some(Primary { dc, timeout_ms }));
         Ok(())

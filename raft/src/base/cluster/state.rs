@@ -124,8 +124,10 @@ impl MetaState {
     /// fields come last, and are written only once all nodes support them.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&(&self.versions, &self.cluster));
+
         let has_lineage = self.lineage != LineageRecord::default();
         let has_audit = self.audit.last_seq() > 0 || has_lineage;
+
         if self.protocol > 0 || has_audit {
             codec::put(&self.protocol, &mut bytes);
         }
@@ -142,6 +144,7 @@ impl MetaState {
                 codec::put(taken_over, &mut bytes);
             }
         }
+
         bytes
     }
 
@@ -150,6 +153,7 @@ impl MetaState {
         let ((versions, cluster), mut rest) = codec::decode_front::<DECODED_BYTES_MAX, _>(bytes)?;
         let protocol = if rest.is_empty() { 0 } else { codec::take(&mut rest)? };
         let audit = if rest.is_empty() { EntryList::default() } else { codec::take(&mut rest)? };
+
         let mut lineage = LineageRecord::default();
         if !rest.is_empty() {
             (lineage.generation, lineage.verdicts) = codec::take(&mut rest)?;
@@ -160,6 +164,7 @@ impl MetaState {
         if !rest.is_empty() {
             lineage.taken_over.0 = Some(codec::take(&mut rest)?);
         }
+
         let state = MetaState { versions, cluster, protocol, audit, lineage };
         match rest.len() {
             0 => Ok(state),
@@ -187,6 +192,7 @@ impl MetaState {
                 if current != expected {
                     return EntryOutcome::Conflict(current);
                 }
+
                 next.version = current + 1;
                 Arc::make_mut(&mut self.versions).push(next);
                 self.trim_versions();
@@ -197,6 +203,7 @@ impl MetaState {
                 if next.revision != current + 1 {
                     return EntryOutcome::Conflict(current);
                 }
+
                 self.cluster = Arc::new(next);
                 EntryOutcome::Done(current + 1)
             }

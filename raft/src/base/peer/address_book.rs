@@ -42,6 +42,7 @@ impl AddressBook {
         let Some(entry) = entries.get_mut(&node).filter(|entry| entry.is_failing) else {
             return false;
         };
+
         let is_new = entry.discovered.as_ref().unwrap_or(&entry.registered) != address;
         if is_new {
             entry.discovered = Some(address.to_owned());

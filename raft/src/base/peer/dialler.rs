@@ -67,6 +67,7 @@ impl Dialler {
         let why: Arc<str> = error.to_string().into();
         self.link.record_failure(why.clone());
         self.link.mark_down(why);
+
         sleep(self.backoff + random_below(self.backoff)).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         self.link.mark_up();
@@ -75,12 +76,14 @@ impl Dialler {
     /// Sends requests and delivers responses until the connection ends.
     async fn exchange(&self, stream: Box<dyn Stream>, protocol: u16) {
         self.link.begin();
+
         let (reader, writer) = split(stream);
         let is_silent = tokio::select! {
             biased;
             () = read_responses(reader, &self.link) => false,
             is_silent = self.send_requests(writer, protocol) => is_silent,
         };
+
         self.link.disconnect();
         if is_silent {
             tracing::debug!(node = node_number(self.node), class = ?self.class, "closed a connection on which the peer stopped responding");
@@ -96,12 +99,14 @@ impl Dialler {
         let is_current = || self.peers.is_protocol_current(protocol);
         let mut ticker = interval(SILENCE_MAX / 4);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 biased;
                 open = link.wait_for_requests() => {
                     // Let other tasks queue their requests, so that one frame carries them all.
                     yield_to_others().await;
+
                     // After a protocol upgrade, the queued requests use a new connection.
                     if !open || !is_current() {
                         return false;
@@ -130,6 +135,7 @@ async fn send_frames(
         if !is_current() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
+
         while !frame.is_empty() {
             let mut write = pin!(writer.write(&frame));
             // A write that completes at once has only filled the kernel's buffer, and does not
@@ -141,12 +147,14 @@ async fn send_frames(
                 link.record_progress();
                 taken
             };
+
             if taken == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             frame.advance(taken);
         }
     }
+
     timeout(SILENCE_MAX, writer.flush()).await?
 }
 

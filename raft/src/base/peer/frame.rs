@@ -45,6 +45,7 @@ impl FrameWriter {
         if self.bytes.is_empty() {
             self.bytes.put_bytes(0, HEAD_BYTES);
         }
+
         self.bytes.put_u64_le(id);
         self.bytes.put_u8(kind);
         self.bytes.put_u32_le(
@@ -67,10 +68,12 @@ impl FrameWriter {
     /// Finishes the frame, which must hold at least one message. The writer is then empty.
     pub fn finish(&mut self) -> BytesMut {
         assert!(!self.is_empty(), "a frame holds at least one message");
+
         let mut frame = self.bytes.split();
         let body = frame.len() - HEAD_BYTES;
         let length = u32::try_from(body).expect("payloads are bounded by their senders");
         let crc = crc32c::crc32c(&frame[HEAD_BYTES..]);
+
         frame[0..4].copy_from_slice(&length.to_le_bytes());
         frame[4..8].copy_from_slice(&crc.to_le_bytes());
         frame
@@ -163,6 +166,7 @@ pub async fn read_frame(
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
         Err(error) => return Err(error),
     }
+
     let length = u32::from_le_bytes(head[0..4].try_into().expect("four bytes")) as usize;
     let crc = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     if length > bytes_max {
@@ -173,6 +177,7 @@ pub async fn read_frame(
             "a frame of {length} bytes is longer than the {bytes_max} allowed here: the sender is not a qiang node, or has an incompatible version"
         )));
     }
+
     // Unlike `read_exact`, this need not fill the buffer with zeros first.
     let mut body = BytesMut::with_capacity(length).limit(length);
     while body.has_remaining_mut() {
@@ -181,15 +186,18 @@ pub async fn read_frame(
         }
     }
     let body = body.into_inner();
+
     if crc32c::crc32c(&body) != crc {
         return Err(to_error(format!("a frame of {length} bytes fails its checksum")));
     }
+
     let mut body = body.freeze();
     while !body.is_empty() {
         if body.len() < MESSAGE_HEAD_BYTES {
             return Err(to_error("a frame ends within a message's head".to_owned()));
         }
         let (id, kind, length) = (body.get_u64_le(), body.get_u8(), body.get_u32_le() as usize);
+
         if body.len() < length {
             return Err(to_error("a frame ends within a message".to_owned()));
         }

@@ -94,10 +94,12 @@ impl Link {
             let _ = caller.send(Err(CallError::NotSent(why)));
             return;
         }
+
         let is_first = state.outbox.is_empty();
         if state.callers.is_empty() {
             state.last_activity = Some(Instant::now());
         }
+
         state.enqueued += 1;
         let id = state.enqueued;
         state.callers.insert(id, caller);
@@ -106,6 +108,7 @@ impl Link {
         }
         state.outbox.push(id, kind, payload);
         drop(state);
+
         if is_first {
             self.wakeup.notify_one();
         }
@@ -129,6 +132,7 @@ impl Link {
             let state = self.lock();
             !state.closed && state.outbox.is_empty()
         };
+
         while waits() {
             self.wakeup.notified().await;
         }
@@ -173,11 +177,13 @@ impl Link {
     pub fn deliver_responses(&self, responses: &mut Vec<PeerMessage>) {
         let mut state = self.lock();
         state.last_activity = Some(Instant::now());
+
         let caller =
             |answer: PeerMessage| Some((state.callers.remove(&answer.id)?, answer.payload));
         let answered: Vec<_> = responses.drain(..).filter_map(caller).collect();
         state.forget_large();
         drop(state);
+
         for (caller, payload) in answered {
             // The caller may have stopped waiting.
             let _ = caller.send(Ok(payload));
@@ -257,6 +263,7 @@ fn end(mut state: MutexGuard<'_, LinkState>, which: impl Fn(u64) -> bool, error:
     let mut ended: Vec<_> = state.callers.extract_if(|id, _| which(*id)).collect();
     state.forget_large();
     drop(state);
+
     // Fail them in request order, so that a simulation is deterministic.
     ended.sort_unstable_by_key(|(id, _)| *id);
     for (_, caller) in ended {

@@ -34,6 +34,7 @@ pub(crate) async fn accept_peers<F: Future<Output = ()> + Send>(
                     tracing::debug!(%error, "a peer's connection ended");
                     continue;
                 }
+
                 let (tls, serve) = (tls.clone(), serve.clone());
                 spawn(async move {
                     match secure(stream, tls).await {

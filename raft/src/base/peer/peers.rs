@@ -150,6 +150,7 @@ impl Peers {
         if let Some(link) = known {
             return link.clone();
         }
+
         let link = Arc::new(Link::default());
         let peers = WeakPeers(Arc::downgrade(&self.0));
         let dialler = Dialler::new(peers, node, class, link.clone());
@@ -172,6 +173,7 @@ impl Peers {
         } else {
             TrafficClass::Control
         };
+
         let response = async {
             let stream = self.0.dial.dial(address, class).await?;
             let probe = ProbeConnection::open(stream, &self.0.credentials, class).await?;
@@ -208,6 +210,7 @@ impl WeakPeers {
             .addresses()
             .address(node)
             .ok_or_else(|| io::Error::other("its address is not known"))?;
+
         let connected = async {
             let mut stream = peers.0.dial.dial(&address, class).await?;
             let introduced =
@@ -215,6 +218,7 @@ impl WeakPeers {
             let (_, protocol) = introduced.await?;
             Ok((stream, protocol))
         };
+
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
         timeout(CONNECT_TIMEOUT, connected)
             .await

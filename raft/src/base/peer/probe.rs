@@ -38,6 +38,7 @@ impl ProbeConnection {
         frame.push(1, kind, payload);
         self.stream.write_all(&frame.finish()).await?;
         self.stream.flush().await?;
+
         let mut response = None;
         read_frame(&mut self.stream, FRAME_BYTES_MAX, |message| {
             response = Some(message.payload);

@@ -29,6 +29,7 @@ impl RejectionLog {
         if logged.contains_key(&message) {
             return false;
         }
+
         if logged.len() < MESSAGES_MAX {
             logged.insert(message, Instant::now());
         }

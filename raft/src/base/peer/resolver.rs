@@ -54,17 +54,20 @@ impl Resolver {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
+
         let mut name = self.refresh(address);
         let deadline = {
             let state = name.borrow();
             let since = state.running_since.filter(|_| !state.addresses.is_empty());
             since.map(|since| since + FRESH_WAIT)
         };
+
         let finished = async { drop(name.wait_for(|state| state.running_since.is_none()).await) };
         match deadline {
             Some(deadline) => drop(timeout_at(deadline, finished).await),
             None => finished.await,
         }
+
         let state = name.borrow();
         if state.addresses.is_empty() {
             let why = format!("cannot resolve {address}: {}", state.error);
@@ -79,16 +82,19 @@ impl Resolver {
         if names.len() >= NAMES_MAX && !names.contains_key(address) {
             names.pop_first();
         }
+
         let name = names.entry(address.to_owned()).or_default();
         if name.borrow().running_since.is_none() {
             name.send_modify(|state| state.running_since = Some(Instant::now()));
             let (lookup, address, result) = (self.lookup, address.to_owned(), name.clone());
+
             // Use a plain thread. A blocking task with a hung lookup would delay tokio's shutdown.
             let thread = std::thread::Builder::new().name("resolver".to_owned());
             if let Err(error) = thread.spawn(move || finish(&result, lookup(&address))) {
                 finish(name, Err(error));
             }
         }
+
         name.subscribe()
     }
 }

@@ -102,6 +102,7 @@ pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
     if fits(&encoded) {
         return encoded.into();
     }
+
     let refused: Result<T, String> = Err("the response exceeds the maximum frame size".to_owned());
     codec::encode(&refused).into()
 }

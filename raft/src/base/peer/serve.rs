@@ -75,6 +75,7 @@ impl Responder {
         let is_first = outbox.is_empty();
         outbox.push(self.id, 0, payload);
         drop(outbox);
+
         if is_first {
             self.connection.response_ready.notify_one();
         }
@@ -156,6 +157,7 @@ pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: A
     let Err(error) = serve_connection(stream, credentials.clone(), handler).await else {
         return;
     };
+
     let is_rejection = error.kind() == io::ErrorKind::PermissionDenied;
     if is_rejection && !credentials.rejection_log().should_log(error.to_string()) {
         tracing::debug!(%error, "a peer was rejected again");
@@ -187,6 +189,7 @@ async fn serve_connection(
     let Some(request) = introduced.map_err(late)?? else {
         return Ok(());
     };
+
     let incoming = Incoming {
         from: request.identity.node_id,
         is_member: !request.identity.cluster_id.is_empty(),
@@ -199,6 +202,7 @@ async fn serve_connection(
     } else {
         credentials.identity().incarnation
     };
+
     let (reader, writer) = split(stream);
     let connection = Arc::new(InboundState::default());
     let is_current =
@@ -207,6 +211,7 @@ async fn serve_connection(
         let lives = || credentials.identity().incarnation == incarnation;
         is_current() && (incoming.class == TrafficClass::Recovery || lives())
     };
+
     // Writing responses has priority over reading requests.
     tokio::select! {
         biased;
@@ -228,6 +233,7 @@ async fn read_requests(
     let mut has_asked = false;
     let mut requests: Vec<PeerMessage> = Vec::new();
     let mut idle = pin!(connection.idle());
+
     loop {
         let read = async {
             connection.wait_for_capacity().await;
@@ -242,6 +248,7 @@ async fn read_requests(
             more = read => more?,
             () = &mut idle => return Ok(()),
         };
+
         // A connection ends when its incarnation or protocol is superseded.
         if !more || !still_ours() {
             return Ok(());
@@ -250,6 +257,7 @@ async fn read_requests(
             let what = "a non-member sent more than one request";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
+
         has_asked = true;
         connection.had_request.store(true, Ordering::Relaxed);
         for (count, PeerMessage { id, kind, payload }) in (1..).zip(requests.drain(..)) {
@@ -280,6 +288,7 @@ async fn write_responses(
                 connection.lock().push(KEEPALIVE_ID, 0, &[]);
             }
         }
+
         // Let other tasks queue their responses, so that one frame carries them all.
         yield_to_others().await;
         loop {

@@ -91,6 +91,7 @@ impl Tls {
             path: files.certificate.clone(),
             why: error.to_string(),
         };
+
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(|error| unusable(&files.authority, &error))?;
@@ -100,18 +101,21 @@ impl Tls {
             .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| to_error(&error))?;
+
         let mut unnamed = client.clone();
         // A session without a name check must not be resumed by a connection that needs one.
         unnamed.resumption = Resumption::disabled();
         let algorithms = provider.signature_verification_algorithms;
         let any_name = Arc::new(AnyNameVerifier { roots: Some(roots), algorithms });
         unnamed.dangerous().set_certificate_verifier(any_name.clone());
+
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key)
             .map_err(|error| to_error(&error))?;
+
         let loaded = LoadedFiles {
             own_authorities: issuers_of(&chain, certificates(&files.authority)?),
             chain,
@@ -135,6 +139,7 @@ impl Tls {
         let as_server = (next.server_verifier).verify(own, intermediates, UnixTime::now());
         let verified = as_client.and(as_server);
         verified.map_err(|error| format!("the other nodes would reject it: {error}"))?;
+
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
     }
@@ -177,9 +182,11 @@ impl Tls {
         let connecting = self.tcp.dial(&address, class);
         Box::pin(async move {
             let stream = connecting.await?;
+
             let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
             let host = host.trim_matches(['[', ']']).to_owned();
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
+
             let secured = connector.connect(name, stream).await;
             Ok(Box::new(secured.map_err(explain_handshake)?) as Box<dyn Stream>)
         })
@@ -207,6 +214,7 @@ fn explain_handshake(error: io::Error) -> io::Error {
     if !matches!(cause, Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
         return error;
     }
+
     let text = format!(
         "its response is not TLS ({error}), so this is probably an HTTP address: use the node's peer address, whose default port is 7500"
     );
@@ -228,6 +236,7 @@ fn issuers_of(
         let verified = verifier.verify(&chain[0], &chain[1..], UnixTime::now());
         verified.is_ok()
     };
+
     if authorities.iter().any(has_issued) {
         authorities.retain(has_issued);
     }

@@ -80,10 +80,12 @@ impl<T: OptionalSend> MpscReceiver<T> for DelayedReceiver<T> {
         let Some(held_back) = &mut self.held_back else {
             return self.inner.recv().await;
         };
+
         if held_back.next.is_none() {
             let message = self.inner.recv().await?;
             held_back.hold_back(message);
         }
+
         let (_, comes_at) = held_back.next.as_ref()?;
         if *comes_at > Instant::now() {
             sleep_until(*comes_at).await;
@@ -95,10 +97,12 @@ impl<T: OptionalSend> MpscReceiver<T> for DelayedReceiver<T> {
         let Some(held_back) = &mut self.held_back else {
             return self.inner.try_recv().map_err(to_recv_error);
         };
+
         if held_back.next.is_none() {
             let message = self.inner.try_recv().map_err(to_recv_error)?;
             held_back.hold_back(message);
         }
+
         let now = Instant::now();
         let come = held_back.next.take_if(|(_, comes_at)| *comes_at <= now);
         come.map(|(message, _)| message).ok_or(TryRecvError::Empty)

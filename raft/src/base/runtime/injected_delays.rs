@@ -51,6 +51,7 @@ impl ThreadDelay {
         if self.period.1 <= now {
             self.period = period_after(now);
         }
+
         let resumed_at = self.process.as_ref().and_then(SimProcess::last_resumed_at);
         let comes_back = resumed_at.is_some_and(|at| now < at + RESUME_WINDOW);
         let in_period = self.period.0 <= now || comes_back;
@@ -97,6 +98,7 @@ impl InjectedDelays {
                 delay.draw()
             };
         }
+
         if self.next.is_zero() {
             tokio::task::yield_now().await;
         }

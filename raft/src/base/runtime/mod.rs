@@ -135,6 +135,7 @@ pub(crate) async fn blocking_in_place<T>(work: impl FnOnce() -> T) -> T {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
+
     let result = tokio::task::block_in_place(work);
     // Return to the runtime's thread, so that only `work` runs in parallel with the other tasks.
     tokio::task::yield_now().await;
@@ -189,6 +190,7 @@ impl Clock {
         let Some(simulated) = &self.0 else {
             return wall_clock();
         };
+
         let elapsed = u64::try_from(simulated.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let ahead_ms = simulated.ahead_ms.load(Ordering::Relaxed);
         UnixMs((simulated.began_at.0 + elapsed).saturating_add_signed(ahead_ms))

@@ -48,6 +48,7 @@ impl SimProcess {
             future: Box::pin(CURRENT.scope(self.clone(), future)),
         };
         let task = tokio::spawn(lived);
+
         if self.0.dead.load(Ordering::Acquire) {
             task.abort();
         } else {

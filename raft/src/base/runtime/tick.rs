@@ -22,6 +22,7 @@ fn until_tick(passed: Duration, wait: Duration) -> Duration {
     if wait < TICK / 2 {
         return wait;
     }
+
     let ticks = (passed + wait).as_micros().div_ceil(TICK.as_micros());
     let micros = u64::try_from(ticks * TICK.as_micros()).unwrap_or(u64::MAX);
     Duration::from_micros(micros).saturating_sub(passed)

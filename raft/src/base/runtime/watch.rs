@@ -61,6 +61,7 @@ impl<T> WatchState<T> {
             self.version.fetch_add(1, Ordering::Release);
         }
         drop(value);
+
         if modified {
             self.wake_receivers();
         }
@@ -172,6 +173,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> 
         if self.0.receivers.load(Ordering::Relaxed) == 0 {
             return Err(SendError(value));
         }
+
         self.0.change(|current| {
             *current = value;
             true
@@ -204,6 +206,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
             tokio::pin!(notified);
             // Register before checking, so that no change is missed in between.
             notified.as_mut().enable();
+
             let gone = shared.senders.load(Ordering::Acquire) == 0;
             if self.take_change() {
                 return Ok(());

@@ -74,6 +74,7 @@ impl Credentials {
                 tracing::error!(%error, "cannot record that a newer incarnation has superseded this node");
             }
         };
+
         let (incarnation, node_id) = (identity.incarnation, identity.node_id);
         Self::with_persistence(
             &identity.cluster_id,
@@ -102,6 +103,7 @@ impl Credentials {
             exclusion: None,
             overruled: 0,
         });
+
         Credentials(Arc::new(SharedCredentials {
             state,
             persist,
@@ -151,6 +153,7 @@ impl Credentials {
         if protocol <= self.active_protocol() {
             return Ok(());
         }
+
         if let Some(store) = self.0.store.clone() {
             let raise = move || {
                 let raised = store.raise_format(protocol.into());
@@ -158,6 +161,7 @@ impl Credentials {
             };
             blocking(raise).await?.map_err(io::Error::other)?;
         }
+
         let raise = |state: &mut CredentialsState| {
             let before = state.active;
             state.active = before.max(protocol);
@@ -169,6 +173,7 @@ impl Credentials {
                 "this node has switched to a newer protocol; older binaries can no longer open its data"
             );
         }
+
         Ok(())
     }
 
@@ -263,6 +268,7 @@ impl Credentials {
             }
             is_news
         });
+
         if is_news {
             tracing::error!(reason, "this node is fenced: the cluster continues without it");
             if let Exclusion::SupersededBy(by) = exclusion {
@@ -277,6 +283,7 @@ impl Credentials {
             let own = &state.identity;
             let number = node_number(own.node_id);
             let no = |reason: String, exclusion: Option<Exclusion>| HandshakeResponse::Rejected { reason, exclusion };
+
             if !state.protocols.contains(&request.protocol) {
                 let newest = state.protocols.end();
                 return no(
@@ -287,9 +294,11 @@ impl Credentials {
                     None,
                 );
             }
+
             if own.cluster_id.is_empty() && !request.identity.cluster_id.is_empty() {
                 return no("the node at this address has no data, and waits for its cluster".to_owned(), None);
             }
+
             if let Some(to) = request.to.filter(|to| *to != own.node_id) {
                 return no(
                     if node_number(to) == number {
@@ -300,6 +309,7 @@ impl Credentials {
                     None,
                 );
             }
+
             if request.identity.cluster_id.is_empty() {
                 return HandshakeResponse::Accepted(own.clone());
             }
@@ -312,6 +322,7 @@ impl Credentials {
                     None,
                 );
             }
+
             let if_understood = || {
                 if !request.is_member_connection() || knows >= state.active {
                     return HandshakeResponse::Accepted(own.clone());
@@ -325,6 +336,7 @@ impl Credentials {
             if request.class == TrafficClass::Recovery {
                 return if_understood();
             }
+
             if request.identity.incarnation != own.incarnation {
                 return no(
                     format!(
@@ -335,10 +347,12 @@ impl Credentials {
                         .then_some(Exclusion::SupersededBy(own.incarnation)),
                 );
             }
+
             if state.removed.contains(&request.identity.node_id) {
                 let reason = removal_message(request.identity.node_id, &state.members);
                 return no(reason, Some(Exclusion::Removed));
             }
+
             if_understood()
         })
     }

@@ -125,6 +125,7 @@ pub async fn send_handshake(
         to,
         class,
     };
+
     send(stream, &request, credentials.newest_protocol()).await?;
     match receive(stream).await? {
         Some((HandshakeResponse::Accepted(identity), agreed)) => {
@@ -157,6 +158,7 @@ pub async fn receive_handshake(
             "the received data is not a valid handshake",
         ));
     }
+
     let knows = knows.max(request.protocol);
     let answer = credentials.respond_to(&request, knows);
     if request.is_member_connection() && matches!(answer, HandshakeResponse::Accepted(_)) {
@@ -164,6 +166,7 @@ pub async fn receive_handshake(
         // If a newer protocol became active meanwhile, the connection is closed at once.
         request.protocol = credentials.active_protocol().min(knows);
     }
+
     let own = credentials.identity();
     if let Some(to) = request.to
         && request.is_member_connection()
@@ -172,6 +175,7 @@ pub async fn receive_handshake(
         let from = request.identity.clone();
         credentials.record_foreign_call(ForeignCall { from, to });
     }
+
     if request.identity.cluster_id == own.cluster_id
         && request.identity.incarnation > own.incarnation
         && request.class != TrafficClass::Recovery
@@ -185,6 +189,7 @@ pub async fn receive_handshake(
         credentials
             .set_exclusion(Exclusion::SupersededBy(request.identity.incarnation), &explanation);
     }
+
     send(stream, &answer, request.protocol).await?;
     match answer {
         HandshakeResponse::Accepted(_) => Ok(Some(request)),
@@ -218,6 +223,7 @@ async fn receive<T: serde::de::DeserializeOwned>(
     if !more {
         return Ok(None);
     }
+
     let said =
         said.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
     let what = codec::decode_within::<HANDSHAKE_BYTES_MAX, T>(&said.payload).map_err(|error| {
