@@ -95,9 +95,9 @@ impl DiskBudget {
         reports: &BTreeMap<u64, bool>,
         can_acknowledge: impl FnOnce(&BTreeSet<u64>) -> bool,
     ) {
-        let with_room = reports.iter().filter(|(_, is_full)| !**is_full);
-        let with_room: BTreeSet<u64> = with_room.map(|(node, _)| *node).collect();
-        let refuses = with_room.len() < reports.len() && !can_acknowledge(&with_room);
+        let nodes_with_room: BTreeSet<u64> =
+            reports.iter().filter(|(_, is_full)| !**is_full).map(|(node, _)| *node).collect();
+        let refuses = nodes_with_room.len() < reports.len() && !can_acknowledge(&nodes_with_room);
 
         match (self.refuses_grabs.swap(refuses, Ordering::Relaxed), refuses) {
             (false, true) => tracing::error!(

@@ -235,10 +235,12 @@ impl MemoryBudget {
 
     fn try_begin_copy(self: &Arc<Self>) -> Option<CopyPermit> {
         let mut state = self.lock();
-        state.has_room_for_copy().then(|| {
-            state.copies += 1;
-            CopyPermit(self.clone())
-        })
+        if !state.has_room_for_copy() {
+            return None;
+        }
+
+        state.copies += 1;
+        Some(CopyPermit(self.clone()))
     }
 }
 

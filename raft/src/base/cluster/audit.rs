@@ -78,7 +78,8 @@ pub enum MetaChange {
 impl MetaState {
     /// Executes an audited command, and records it if it takes effect.
     pub(super) fn execute_audited(&mut self, audited: AuditedMetaCommand) -> EntryOutcome {
-        let (config, cluster) = (self.document(), self.cluster.clone());
+        let config = self.document();
+        let cluster = self.cluster.clone();
         let protocol = self.protocol;
         let lineage = self.lineage.clone();
 
@@ -117,22 +118,21 @@ impl MetaState {
     }
 
     fn document(&self) -> String {
-        let current = self.versions.last().map(|last| last.document.clone());
-        current.unwrap_or_default()
+        self.versions.last().map(|last| last.document.clone()).unwrap_or_default()
     }
 }
 
 /// The take-over that changed the record from `before` to `after`. `None` if nothing is new.
 fn take_over(before: &LineageRecord, after: &LineageRecord) -> Option<MetaChange> {
     let is_new = |verdict: &&Verdict| !before.verdicts.contains(verdict);
-    let new: Vec<&Verdict> = after.verdicts.iter().filter(is_new).collect();
-    let early = after.taken_over.0.as_ref();
-    let early = early.filter(|_| before.taken_over.0.is_none());
-    let winner = new.first().map(|it| it.winner.id()).or(early)?;
+    let new_verdicts: Vec<&Verdict> = after.verdicts.iter().filter(is_new).collect();
+    let early_winner =
+        if before.taken_over.0.is_none() { after.taken_over.0.as_ref() } else { None };
+    let winner = new_verdicts.first().map(|verdict| verdict.winner.id()).or(early_winner)?;
 
     Some(MetaChange::TakeOver {
         winner: winner.to_string(),
-        losers: new.iter().map(|it| it.loser.id().to_string()).collect(),
+        losers: new_verdicts.iter().map(|verdict| verdict.loser.id().to_string()).collect(),
     })
 }
 

@@ -45,91 +45,26 @@ impl Cluster {
 
         let mut next = self.clone();
         next.revision += 1;
+
+        // An arm that returns early skips the new plan below.
         match change {
-            ClusterChange::Found { node_id, info } => {
-                if !self.nodes.is_empty() {
-                    return Err(ClusterRefusal::Nothing("the cluster exists already".to_owned()));
-                }
-                next.preferred_dc.clone_from(&info.dc);
-                next.join(*node_id, info, Duty::Serves);
-            }
+            ClusterChange::Found { node_id, info } => next.add_founder(*node_id, info)?,
             ClusterChange::Add { node_id, info, learner } => {
-                let former = self.check_new_node(*node_id, info, alive)?;
-                if let Some(former) = former {
-                    next.nodes.remove(&former);
-                    next.removed.insert(former);
-                }
-                next.join(*node_id, info, if *learner { Duty::Spare } else { Duty::Serves });
-
-                next.replan();
-
-                // Reject a replacement from another data centre if one data centre could then
-                // commit alone, or if there is a primary. For such a change, an operator must first
-                // remove the old node explicitly.
-                let must_keep_dc = self.primary.0.is_some() || next.is_less_spread_than(self);
-                if let Some(former) = former.filter(|_| must_keep_dc) {
-                    self.check_same_dc(former, info)?;
-                }
+                next.add(self, *node_id, info, *learner, alive)?;
             }
             ClusterChange::Readdress { node_id, info } => {
-                let member = next.member(*node_id)?;
-                if member.info == *info {
-                    return Err(ClusterRefusal::Nothing(format!(
-                        "node {} already has these addresses",
-                        node_number(*node_id)
-                    )));
-                }
-
-                // Placement depends on data centres. Only a single node, as after a restore, may
-                // change its data centre.
-                if member.info.dc != info.dc && self.nodes.len() > 1 {
-                    return Err(ClusterRefusal::OtherDc {
-                        node_id: *node_id,
-                        dc: member.info.dc.clone(),
-                    });
-                }
-
-                member.info = info.clone();
+                next.readdress(*node_id, info)?;
                 return Ok(next);
             }
             ClusterChange::Drain { node_id, drain } => next.drain(self.find(*node_id)?, *drain)?,
             ClusterChange::Remove { node_id, force } => {
-                self.check_primary_spares(self.find(*node_id)?, *force)?;
-                next.member(self.find(*node_id)?)?.duty = Duty::Leaving;
-
-                let may_stay = |member: &Member| member.may_vote() && !member.is_witness();
-                if !next.nodes.values().any(may_stay) {
-                    return Err(ClusterRefusal::LastNode(*node_id));
-                }
-
-                next.replan();
-                for new_node in next.voters().to_vec() {
-                    // If a new voter is unreachable, pick another where possible.
-                    if !self.voters().contains(&new_node) && !alive.contains(&new_node) {
-                        let _ = next.replace(new_node, alive);
-                    }
-                }
-
-                // The current voters must commit the change, and the new voters must have a quorum
-                // afterwards.
-                let goes_on = self.placement.has_quorum(alive) && next.placement.has_quorum(alive);
-                if !goes_on && !force {
-                    return Err(ClusterRefusal::LosesQuorum(*node_id));
-                }
+                next.begin_removal(self, *node_id, *force, alive)?;
             }
             ClusterChange::Retire { node_id } => {
-                next.member(*node_id)?;
-                next.nodes.remove(node_id);
-                next.removed.insert(*node_id);
+                next.retire(*node_id)?;
                 return Ok(next);
             }
-            ClusterChange::PreferDc { dc } => {
-                let leads = |member: &Member| member.info.dc == *dc && member.duty == Duty::Serves;
-                if dc == WITNESS_DC || !self.nodes.values().any(leads) {
-                    return Err(ClusterRefusal::NoLeaders(dc.clone()));
-                }
-                next.preferred_dc.clone_from(dc);
-            }
+            ClusterChange::PreferDc { dc } => next.prefer_dc(dc)?,
             ClusterChange::Lead { node_id } => {
                 next.lead(self.find(*node_id)?)?;
                 return Ok(next);
@@ -149,21 +84,14 @@ impl Cluster {
             ClusterChange::SetPrimary { dc, timeout_ms } => {
                 next.set_primary(dc, *timeout_ms, alive)?;
                 next.replan();
+
                 // The other data centre has only one voter, so prefer a reachable node for it.
                 for voter in next.voters().to_vec() {
                     let _ = next.replace(voter, alive);
                 }
             }
             ClusterChange::ClearPrimary => next.primary = Since(None),
-            ClusterChange::Recovered { dc } => {
-                let nodes = self.nodes.clone().into_iter();
-                let (kept, lost): (BTreeMap<_, _>, BTreeMap<_, _>) =
-                    nodes.partition(|(_, member)| member.info.dc == *dc);
-                next.nodes = kept;
-                next.removed.extend(lost.keys());
-                next.primary = Since(None);
-                next.preferred_dc.clone_from(dc);
-            }
+            ClusterChange::Recovered { dc } => next.keep_only_dc(dc),
         }
 
         next.replan();
@@ -180,8 +108,129 @@ impl Cluster {
 
     /// What a rebalance would move while the nodes in `alive` are reachable.
     pub fn planned_move(&self, alive: &BTreeSet<u64>) -> Option<Move> {
-        let next = self.decide(&ClusterChange::Rebalance, alive);
-        self.placement.move_to(&next.ok()?.placement)
+        let next = self.decide(&ClusterChange::Rebalance, alive).ok()?;
+        self.placement.move_to(&next.placement)
+    }
+
+    fn add_founder(&mut self, node_id: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
+        if !self.nodes.is_empty() {
+            return Err(ClusterRefusal::Nothing("the cluster exists already".to_owned()));
+        }
+
+        self.preferred_dc.clone_from(&info.dc);
+        self.join(node_id, info, Duty::Serves);
+        Ok(())
+    }
+
+    /// Adds a node to this copy of the `current` revision. The node replaces an unreachable member
+    /// with the same number.
+    fn add(
+        &mut self,
+        current: &Cluster,
+        node_id: u64,
+        info: &NodeInfo,
+        learner: bool,
+        alive: &BTreeSet<u64>,
+    ) -> Result<(), ClusterRefusal> {
+        let former = current.check_new_node(node_id, info, alive)?;
+        if let Some(former) = former {
+            self.nodes.remove(&former);
+            self.removed.insert(former);
+        }
+
+        self.join(node_id, info, if learner { Duty::Spare } else { Duty::Serves });
+        self.replan();
+
+        // Reject a replacement from another data centre if one data centre could then commit alone,
+        // or if there is a primary. For such a change, an operator must first remove the old node
+        // explicitly.
+        let must_keep_dc = current.primary.0.is_some() || self.is_less_spread_than(current);
+        if must_keep_dc && let Some(former) = former {
+            current.check_same_dc(former, info)?;
+        }
+        Ok(())
+    }
+
+    fn readdress(&mut self, node_id: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
+        let node_count = self.nodes.len();
+        let member = self.member(node_id)?;
+        if member.info == *info {
+            return Err(ClusterRefusal::Nothing(format!(
+                "node {} already has these addresses",
+                node_number(node_id)
+            )));
+        }
+
+        // Placement depends on data centres. Only a single node, as after a restore, may change its
+        // data centre.
+        if member.info.dc != info.dc && node_count > 1 {
+            return Err(ClusterRefusal::OtherDc { node_id, dc: member.info.dc.clone() });
+        }
+
+        member.info = info.clone();
+        Ok(())
+    }
+
+    /// Marks a node as leaving in this copy of the `current` revision, and plans the voters without
+    /// it. `node` is its number or its id.
+    fn begin_removal(
+        &mut self,
+        current: &Cluster,
+        node: u64,
+        force: bool,
+        alive: &BTreeSet<u64>,
+    ) -> Result<(), ClusterRefusal> {
+        let node_id = current.find(node)?;
+        current.check_primary_spares(node_id, force)?;
+
+        self.member(node_id)?.duty = Duty::Leaving;
+        if !self.nodes.values().any(|member| member.may_vote() && !member.is_witness()) {
+            return Err(ClusterRefusal::LastNode(node));
+        }
+
+        self.replan();
+        for voter in self.voters().to_vec() {
+            // If a new voter is unreachable, pick another where possible.
+            if !current.voters().contains(&voter) && !alive.contains(&voter) {
+                let _ = self.replace(voter, alive);
+            }
+        }
+
+        // The current voters must commit the change, and the new voters must have a quorum
+        // afterwards.
+        let keeps_quorum = current.placement.has_quorum(alive) && self.placement.has_quorum(alive);
+        if !keeps_quorum && !force {
+            return Err(ClusterRefusal::LosesQuorum(node));
+        }
+        Ok(())
+    }
+
+    fn retire(&mut self, node_id: u64) -> Result<(), ClusterRefusal> {
+        self.member(node_id)?;
+        self.nodes.remove(&node_id);
+        self.removed.insert(node_id);
+        Ok(())
+    }
+
+    fn prefer_dc(&mut self, dc: &str) -> Result<(), ClusterRefusal> {
+        let can_lead = |member: &Member| member.info.dc == dc && member.duty == Duty::Serves;
+        if dc == WITNESS_DC || !self.nodes.values().any(can_lead) {
+            return Err(ClusterRefusal::NoLeaders(dc.to_owned()));
+        }
+
+        dc.clone_into(&mut self.preferred_dc);
+        Ok(())
+    }
+
+    /// Removes the nodes outside `dc`, the only data centre that is left after a recovery.
+    fn keep_only_dc(&mut self, dc: &str) {
+        let (survivors, lost_nodes): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            self.nodes.clone().into_iter().partition(|(_, member)| member.info.dc == dc);
+        self.nodes = survivors;
+        self.removed.extend(lost_nodes.keys());
+
+        self.primary = Since(None);
+        dc.clone_into(&mut self.preferred_dc);
     }
 
     fn replan(&mut self) {
@@ -237,7 +286,7 @@ impl Cluster {
 
         match self.nodes.get(&node_id) {
             // A learner is promoted to a regular node.
-            Some(known) if known.duty == Duty::Spare && known.info.dc == info.dc => {
+            Some(member) if member.duty == Duty::Spare && member.info.dc == info.dc => {
                 return Ok(None);
             }
             Some(_) => return Err(ClusterRefusal::Duplicate(node_id)),
@@ -251,8 +300,9 @@ impl Cluster {
 
         let stays = |(id, _): &(&u64, &Member)| Some(**id) != former;
         let others = || self.nodes.iter().filter(stays);
-        let taken = others().find(|(_, member)| member.info.peer_address == info.peer_address);
-        if let Some((other, _)) = taken {
+        let address_owner =
+            others().find(|(_, member)| member.info.peer_address == info.peer_address);
+        if let Some((other, _)) = address_owner {
             return Err(ClusterRefusal::AddressTaken {
                 node_id: *other,
                 address: info.peer_address.clone(),
@@ -329,13 +379,13 @@ impl Cluster {
             let is_free = member.info.dc == dc && member.duty == Duty::Serves;
             is_free && alive.contains(id) && !self.voters().contains(id)
         };
-        let next = self.nodes.keys().copied().find(can_take_over);
+        let successor = self.nodes.keys().copied().find(can_take_over);
 
         let voters = &mut self.placement.voters;
-        let place = voters.iter_mut().find(|voter| **voter == lost);
-        match (place, next) {
-            (Some(place), Some(next)) if !alive.contains(&lost) => {
-                *place = next;
+        let seat = voters.iter_mut().find(|voter| **voter == lost);
+        match (seat, successor) {
+            (Some(seat), Some(successor)) if !alive.contains(&lost) => {
+                *seat = successor;
                 voters.sort_unstable();
                 Ok(())
             }

@@ -182,9 +182,11 @@ impl Cluster {
     /// # Errors
     /// If there is no such node.
     pub fn find(&self, node: u64) -> Result<u64, ClusterRefusal> {
-        let is_it = |id: &u64| *id == node || node_number(*id) == node;
-        let found = self.nodes.keys().copied().find(is_it);
-        found.ok_or(ClusterRefusal::UnknownNode(node))
+        self.nodes
+            .keys()
+            .copied()
+            .find(|id| *id == node || node_number(*id) == node)
+            .ok_or(ClusterRefusal::UnknownNode(node))
     }
 
     /// How many of `voters` each data centre has. It lists every data centre with a member.
@@ -201,8 +203,11 @@ impl Cluster {
     pub fn dc_with_majority(&self, voters: &[u64]) -> Option<&str> {
         let mut counts = self.voters_by_dc(voters);
         counts.remove(WITNESS_DC);
-        let majority = counts.iter().find(|(_, count)| 2 * **count > voters.len());
-        majority.filter(|_| counts.len() > 1).map(|(dc, _)| *dc)
+        if counts.len() <= 1 {
+            return None;
+        }
+
+        counts.iter().find(|(_, count)| 2 * **count > voters.len()).map(|(dc, _)| *dc)
     }
 
     /// The nodes that should vote, in both groups.

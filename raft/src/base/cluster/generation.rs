@@ -187,12 +187,12 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// The side that `own` is not. `None` if the verdict is between two other generations.
-    pub fn opponent_of(&self, own: &GenerationId) -> Option<&Side> {
-        if self.winner.id() == own {
+    /// The side that `local_id` is not. `None` if the verdict is between two other generations.
+    pub fn opponent_of(&self, local_id: &GenerationId) -> Option<&Side> {
+        if self.winner.id() == local_id {
             return Some(&self.loser);
         }
-        (self.loser.id() == own).then_some(&self.winner)
+        (self.loser.id() == local_id).then_some(&self.winner)
     }
 
     fn has_same_sides(&self, other: &Verdict) -> bool {
@@ -220,8 +220,7 @@ impl LineageRecord {
     /// takes it for its own.
     #[must_use]
     pub fn restored(&self, replaced: Option<Replaced>) -> Self {
-        let parent = self.generation.clone();
-        let parent = parent.unwrap_or_else(|| Generation::implicit("", 0));
+        let parent = self.generation.clone().unwrap_or_else(|| Generation::implicit("", 0));
         let id = GenerationId::default();
         LineageRecord { replaced: Since(replaced), ..Generation { id, ..parent }.into() }
     }
@@ -229,7 +228,7 @@ impl LineageRecord {
     /// What the next generation replaces. A restore has already decided that, and any other
     /// successor replaces this generation.
     pub fn replaced_by_child(&self) -> Option<Replaced> {
-        let id = self.generation.as_ref().map(|own| &own.id);
+        let id = self.generation.as_ref().map(|generation| &generation.id);
         if id == Some(&GenerationId::default()) {
             return self.replaced.0.clone();
         }
@@ -246,48 +245,55 @@ impl LineageRecord {
     pub fn apply(&mut self, change: LineageRecord) {
         if let Some(next) = change.generation {
             match &self.generation {
-                Some(known) if next.updates(known) => self.generation = Some(next),
-                Some(known) if known.id.incarnation >= next.id.incarnation => {}
+                Some(current) if next.updates(current) => self.generation = Some(next),
+                Some(current) if current.id.incarnation >= next.id.incarnation => {}
                 _ => {
-                    (self.generation, self.replaced) = (Some(next), change.replaced);
+                    self.generation = Some(next);
+                    self.replaced = change.replaced;
                     self.taken_over = Since(None);
                 }
             }
         }
 
-        let own = self.generation.as_ref().map(|own| &own.id);
-        if self.replaced.0.is_some() && own.is_some() && change.taken_over.0.as_ref() == own {
+        let local_id = self.generation.as_ref().map(|generation| &generation.id);
+        if self.replaced.0.is_some()
+            && local_id.is_some()
+            && change.taken_over.0.as_ref() == local_id
+        {
             self.taken_over = change.taken_over;
         }
 
         for verdict in change.verdicts {
-            self.put(verdict, |next, known| next.round > known.round);
+            self.put(verdict, |next, current| next.round > current.round);
         }
     }
 
     /// Stores `verdict`, unless its two sides have a verdict that it does not replace. Returns
     /// whether it was stored.
     pub fn put(&mut self, verdict: Verdict, replaces: fn(&Verdict, &Verdict) -> bool) -> bool {
-        let mut all = self.verdicts.iter();
-        if all.any(|known| known.has_same_sides(&verdict) && !replaces(&verdict, known)) {
+        let is_settled = self
+            .verdicts
+            .iter()
+            .any(|stored| stored.has_same_sides(&verdict) && !replaces(&verdict, stored));
+        if is_settled {
             return false;
         }
 
-        self.verdicts.retain(|it| !it.has_same_sides(&verdict));
+        self.verdicts.retain(|stored| !stored.has_same_sides(&verdict));
         self.verdicts.push(verdict);
         if self.verdicts.len() <= VERDICTS_MAX {
             return true;
         }
 
         // Every node drops the same one. Otherwise they would keep passing verdicts to each other.
-        let own = self.generation.as_ref().map(|own| &own.id);
-        let worth = |place: &usize| {
-            let loser = &self.verdicts[*place].loser.generation;
-            (Some(&loser.id) == own, loser.created_at, &loser.id)
+        let local_id = self.generation.as_ref().map(|generation| &generation.id);
+        let worth = |position: &usize| {
+            let loser = &self.verdicts[*position].loser.generation;
+            (Some(&loser.id) == local_id, loser.created_at, &loser.id)
         };
-        let least = (0..=VERDICTS_MAX).min_by_key(worth).unwrap_or_default();
-        self.verdicts.remove(least);
-        least != VERDICTS_MAX
+        let dropped_position = (0..=VERDICTS_MAX).min_by_key(worth).unwrap_or_default();
+        self.verdicts.remove(dropped_position);
+        dropped_position != VERDICTS_MAX
     }
 }
 
@@ -367,12 +373,12 @@ pub(crate) mod tests {
 
     #[test]
     fn a_defeat_is_kept_however_many_verdicts_follow() {
-        let own = child("own", 1);
-        let defeat = verdict(0, &child("winner", 2), &own);
-        let mut record = LineageRecord::from(own.clone());
+        let local_id = child("own", 1);
+        let defeat = verdict(0, &child("winner", 2), &local_id);
+        let mut record = LineageRecord::from(local_id.clone());
         record.apply(vec![defeat.clone()].into());
         for number in 0..2 * VERDICTS_MAX {
-            record.apply(vec![verdict(0, &own, &child(&number.to_string(), 3))].into());
+            record.apply(vec![verdict(0, &local_id, &child(&number.to_string(), 3))].into());
         }
         assert_eq!(record.verdicts.len(), VERDICTS_MAX);
         assert!(record.verdicts.contains(&defeat));

@@ -24,7 +24,7 @@ pub struct HistoryChange {
 impl HistoryChange {
     /// The record that follows `current` when this change is made.
     pub(super) fn after(&self, current: Option<&Self>) -> Result<Self, ClusterRefusal> {
-        let mut replaces = current.map_or_else(Vec::new, |it| it.replaces.clone());
+        let mut replaces = current.map_or_else(Vec::new, |change| change.replaces.clone());
         if self.replaces.iter().any(|id| replaces.contains(id)) {
             let why = "the history has been replaced already";
             return Err(ClusterRefusal::Nothing(why.to_owned()));

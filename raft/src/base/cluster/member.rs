@@ -109,10 +109,15 @@ pub fn check_dc<'a>(members: impl Iterator<Item = &'a Member>, dc: &str) -> Resu
     qiang_engine::ids::check_name(dc)
         .map_err(|source| DcError::Malformed { dc: dc.to_owned(), source })?;
 
-    let others = members.filter(|member| !member.is_witness());
-    let known: BTreeSet<&str> = others.map(|member| member.info.dc.as_str()).collect();
-    if dc == WITNESS_DC || known.len() < DCS_MAX || known.contains(dc) {
+    let known_dcs: BTreeSet<&str> = members
+        .filter(|member| !member.is_witness())
+        .map(|member| member.info.dc.as_str())
+        .collect();
+    if dc == WITNESS_DC || known_dcs.len() < DCS_MAX || known_dcs.contains(dc) {
         return Ok(());
     }
-    Err(DcError::Third { dc: dc.to_owned(), known: known.into_iter().map(str::to_owned).collect() })
+    Err(DcError::Third {
+        dc: dc.to_owned(),
+        known: known_dcs.into_iter().map(str::to_owned).collect(),
+    })
 }

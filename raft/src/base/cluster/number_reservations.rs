@@ -14,23 +14,26 @@ use crate::base::cluster::desired_state::{Cluster, NODES_MAX};
 pub struct NumberReservations(VecDeque<(String, u64)>);
 
 impl NumberReservations {
-    /// Returns the number for the node at `address`. `asked` is the id of the node that received
+    /// Returns the number for the node at `address`. `local_node_id` is the id of the node that received
     /// the request. A known address gets its previous number, because the node there is retrying or
     /// has lost its disk. Any other address gets the lowest free number.
-    pub fn number_for(&mut self, address: &str, cluster: &Cluster, asked: u64) -> u64 {
-        let mut members = cluster.nodes.iter();
-        if let Some((id, _)) = members.find(|(_, member)| member.info.peer_address == address) {
+    pub fn number_for(&mut self, address: &str, cluster: &Cluster, local_node_id: u64) -> u64 {
+        let member = cluster.nodes.iter().find(|(_, member)| member.info.peer_address == address);
+        if let Some((id, _)) = member {
             return node_number(*id);
         }
 
-        let is_taken = |number: u64| number == node_number(asked) || cluster.find(number).is_ok();
+        let is_taken =
+            |number: u64| number == node_number(local_node_id) || cluster.find(number).is_ok();
         self.0.retain(|(_, number)| !is_taken(*number));
-        if let Some((_, number)) = self.0.iter().find(|(known, _)| known == address) {
+        if let Some((_, number)) = self.0.iter().find(|(holder, _)| holder == address) {
             return *number;
         }
 
         let mut number = 1;
-        while is_taken(number) || self.0.iter().any(|(_, given)| *given == number) {
+        while is_taken(number)
+            || self.0.iter().any(|(_, reserved_number)| *reserved_number == number)
+        {
             number += 1;
         }
 

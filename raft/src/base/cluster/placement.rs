@@ -41,8 +41,7 @@ struct StoredPlacement {
 
 impl From<StoredPlacement> for Placement {
     fn from(stored: StoredPlacement) -> Self {
-        let first = stored.logs.into_iter().next();
-        let (voters, leader) = first.unwrap_or_default();
+        let (voters, leader) = stored.logs.into_iter().next().unwrap_or_default();
         Placement { voters, leader }
     }
 }
@@ -70,25 +69,25 @@ pub struct Move {
 impl Placement {
     /// The difference between this placement and `next`. `None` if there is none.
     pub fn move_to(&self, next: &Placement) -> Option<Move> {
-        let without = |all: &[u64], those: &[u64]| -> Vec<u64> {
-            let kept = all.iter().copied().filter(|node| !those.contains(node));
-            kept.collect()
+        let without = |nodes: &[u64], excluded: &[u64]| -> Vec<u64> {
+            nodes.iter().copied().filter(|node| !excluded.contains(node)).collect()
         };
-        let leader = next.leader.filter(|_| self.leader != next.leader);
+        let new_leader = if self.leader == next.leader { None } else { next.leader };
         let change = Move {
             add: without(&next.voters, &self.voters),
             remove: without(&self.voters, &next.voters),
-            lead: leader.map(|leader| (self.leader, leader)),
+            lead: new_leader.map(|leader| (self.leader, leader)),
         };
 
-        let changes = !change.add.is_empty() || !change.remove.is_empty() || change.lead.is_some();
-        changes.then_some(change)
+        let has_changes =
+            !change.add.is_empty() || !change.remove.is_empty() || change.lead.is_some();
+        has_changes.then_some(change)
     }
 
     /// Whether a majority of the voters is among these nodes.
     pub fn has_quorum(&self, alive: &BTreeSet<u64>) -> bool {
-        let living = self.voters.iter().filter(|node| alive.contains(node));
-        living.count() * 2 > self.voters.len()
+        let alive_voters = self.voters.iter().filter(|node| alive.contains(node)).count();
+        alive_voters * 2 > self.voters.len()
     }
 }
 
@@ -116,7 +115,7 @@ pub fn plan(
         centres.entry(&member.info.dc).or_default().push(*id);
     }
 
-    let copies = match centres.len() {
+    let seats_per_dc = match centres.len() {
         0 => return present.clone(),
         1 => VOTERS_ALONE,
         _ => VOTERS_PER_DC,
@@ -124,12 +123,16 @@ pub fn plan(
 
     let drains = |id: &u64| nodes[id].duty == Duty::NoLeading;
     let mut voters = Vec::new();
-    let in_primary = primary.and_then(|dc| centres.get(dc));
-    let beside_primary = in_primary.map(|centre| centre.len().min(copies) - 1);
+    let primary_nodes = primary.and_then(|dc| centres.get(dc));
+    let seats_beside_primary = primary_nodes.map(|centre| centre.len().min(seats_per_dc) - 1);
     for (dc, mut centre) in centres {
-        let seats = beside_primary.filter(|_| Some(dc) != primary);
+        let seats = if Some(dc) == primary {
+            seats_per_dc
+        } else {
+            seats_beside_primary.unwrap_or(seats_per_dc)
+        };
         centre.sort_by_key(|id| (!present.voters.contains(id), drains(id), *id));
-        voters.extend(centre.into_iter().take(seats.unwrap_or(copies)));
+        voters.extend(centre.into_iter().take(seats));
     }
 
     let leader = voters.iter().copied().min_by_key(|id| {

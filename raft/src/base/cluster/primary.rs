@@ -67,8 +67,7 @@ impl Cluster {
 
     /// The primary's timeout, or the default if there is no primary.
     pub fn primary_timeout_ms(&self) -> u64 {
-        let primary = self.primary.0.as_ref();
-        primary.map_or(PRIMARY_TIMEOUT_MS_DEFAULT, |primary| primary.timeout_ms)
+        self.primary.0.as_ref().map_or(PRIMARY_TIMEOUT_MS_DEFAULT, |primary| primary.timeout_ms)
     }
 
     /// Makes `dc` the primary, which then also leads. Without `timeout_ms`, the timeout stays.
@@ -90,8 +89,9 @@ impl Cluster {
                 return Err(PrimaryRefusal::TooSmall { dc, found });
             }
 
-            let mut others = self.nodes.values().filter(|member| member.info.dc != dc);
-            if !others.any(Member::may_vote) {
+            let has_other_dc =
+                self.nodes.values().filter(|member| member.info.dc != dc).any(Member::may_vote);
+            if !has_other_dc {
                 return Err(PrimaryRefusal::NoOtherDc(dc));
             }
 
@@ -117,9 +117,12 @@ impl Cluster {
         leaving: u64,
         force: bool,
     ) -> Result<(), PrimaryRefusal> {
-        let nodes = self.primary_dc().map(|dc| self.may_vote_in(dc));
-        let nodes = nodes.filter(|nodes| nodes.contains(&leaving));
-        match nodes.map(|nodes| nodes.len() - 1) {
+        let nodes_left = self
+            .primary_dc()
+            .map(|dc| self.may_vote_in(dc))
+            .filter(|nodes| nodes.contains(&leaving))
+            .map(|nodes| nodes.len() - 1);
+        match nodes_left {
             Some(0) => Err(PrimaryRefusal::LastNode(leaving)),
             Some(1) if !force => Err(PrimaryRefusal::LeavesOneNode(leaving)),
             _ => Ok(()),
@@ -127,8 +130,10 @@ impl Cluster {
     }
 
     fn may_vote_in(&self, dc: &str) -> BTreeSet<u64> {
-        let nodes = self.nodes.iter();
-        let there = nodes.filter(|(_, member)| member.info.dc == dc && member.may_vote());
-        there.map(|(id, _)| *id).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, member)| member.info.dc == dc && member.may_vote())
+            .map(|(id, _)| *id)
+            .collect()
     }
 }

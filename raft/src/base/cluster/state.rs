@@ -108,9 +108,9 @@ pub struct MetaState {
 
 impl Default for MetaState {
     fn default() -> Self {
-        let before_the_first = ConfigVersion { version: 0, at: UnixMs(0), document: String::new() };
+        let default_config = ConfigVersion { version: 0, at: UnixMs(0), document: String::new() };
         MetaState {
-            versions: Arc::new(vec![before_the_first]),
+            versions: Arc::new(vec![default_config]),
             cluster: Arc::default(),
             protocol: 0,
             audit: EntryList::default(),

@@ -103,12 +103,12 @@ impl Dialler {
         loop {
             tokio::select! {
                 biased;
-                open = link.wait_for_requests() => {
+                is_open = link.wait_for_requests() => {
                     // Let other tasks queue their requests, so that one frame carries them all.
                     yield_to_others().await;
 
                     // After a protocol upgrade, the queued requests use a new connection.
-                    if !open || !is_current() {
+                    if !is_open || !is_current() {
                         return false;
                     }
                     if let Err(error) = send_frames(link, &mut writer, is_current).await {
@@ -140,18 +140,18 @@ async fn send_frames(
             let mut write = pin!(writer.write(&frame));
             // A write that completes at once has only filled the kernel's buffer, and does not
             // prove that the peer is alive. So only a write that had to wait counts as progress.
-            let taken = if let Some(taken) = write.as_mut().now_or_never() {
-                taken?
+            let written_bytes = if let Some(written_bytes) = write.as_mut().now_or_never() {
+                written_bytes?
             } else {
-                let taken = timeout(SILENCE_MAX, write).await??;
+                let written_bytes = timeout(SILENCE_MAX, write).await??;
                 link.record_progress();
-                taken
+                written_bytes
             };
 
-            if taken == 0 {
+            if written_bytes == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            frame.advance(taken);
+            frame.advance(written_bytes);
         }
     }
 

@@ -57,8 +57,9 @@ impl FrameWriter {
 
     /// Whether the frame must be finished before this payload is added.
     fn is_full_for(&self, payload: &[u8]) -> bool {
-        let outgrown = self.bytes.len() + MESSAGE_HEAD_BYTES + payload.len() > FRAME_BYTES_MAX;
-        self.bytes.len() >= FRAME_BYTES_FULL || !self.is_empty() && outgrown
+        let would_overflow =
+            self.bytes.len() + MESSAGE_HEAD_BYTES + payload.len() > FRAME_BYTES_MAX;
+        self.bytes.len() >= FRAME_BYTES_FULL || !self.is_empty() && would_overflow
     }
 
     fn is_empty(&self) -> bool {
@@ -113,14 +114,16 @@ impl Outbox {
 
     /// The approximate number of queued bytes.
     pub fn bytes(&self) -> usize {
-        let full = self.full.iter().map(|frame| frame.bytes.len());
-        full.sum::<usize>() + self.open.bytes.len()
+        let full_bytes: usize = self.full.iter().map(|frame| frame.bytes.len()).sum();
+        full_bytes + self.open.bytes.len()
     }
 
     /// Takes the next frame to send.
     pub fn take(&mut self) -> Option<Frame> {
-        let open = |outbox: &mut Self| (!outbox.open.is_empty()).then(|| outbox.finish_open());
-        self.full.pop_front().or_else(|| open(self))
+        if let Some(frame) = self.full.pop_front() {
+            return Some(frame);
+        }
+        if self.open.is_empty() { None } else { Some(self.finish_open()) }
     }
 
     fn finish_open(&mut self) -> Frame {
@@ -135,8 +138,8 @@ pub fn fits(payload: &[u8]) -> bool {
     payload.len() + MESSAGE_HEAD_BYTES <= FRAME_BYTES_MAX
 }
 
-fn to_error(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn to_error(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Names the mistake if `start` is the beginning of an HTTP message. As a length, it is too large
@@ -196,7 +199,9 @@ pub async fn read_frame(
         if body.len() < MESSAGE_HEAD_BYTES {
             return Err(to_error("a frame ends within a message's head".to_owned()));
         }
-        let (id, kind, length) = (body.get_u64_le(), body.get_u8(), body.get_u32_le() as usize);
+        let id = body.get_u64_le();
+        let kind = body.get_u8();
+        let length = body.get_u32_le() as usize;
 
         if body.len() < length {
             return Err(to_error("a frame ends within a message".to_owned()));

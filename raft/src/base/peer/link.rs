@@ -128,12 +128,12 @@ impl Link {
 
     /// Waits until a request is queued. Returns false if the link was closed.
     pub async fn wait_for_requests(&self) -> bool {
-        let waits = || {
+        let must_wait = || {
             let state = self.lock();
             !state.closed && state.outbox.is_empty()
         };
 
-        while waits() {
+        while must_wait() {
             self.wakeup.notified().await;
         }
         !self.is_closed()
@@ -178,13 +178,14 @@ impl Link {
         let mut state = self.lock();
         state.last_activity = Some(Instant::now());
 
-        let caller =
-            |answer: PeerMessage| Some((state.callers.remove(&answer.id)?, answer.payload));
-        let answered: Vec<_> = responses.drain(..).filter_map(caller).collect();
+        let deliveries: Vec<_> = responses
+            .drain(..)
+            .filter_map(|response| Some((state.callers.remove(&response.id)?, response.payload)))
+            .collect();
         state.forget_large();
         drop(state);
 
-        for (caller, payload) in answered {
+        for (caller, payload) in deliveries {
             // The caller may have stopped waiting.
             let _ = caller.send(Ok(payload));
         }
@@ -207,7 +208,7 @@ impl Link {
     pub fn disconnect(&self) {
         let state = self.lock();
         let sent = state.sent;
-        end(state, |id| id <= sent, &CallError::Broken);
+        fail_requests(state, |id| id <= sent, &CallError::Broken);
     }
 
     /// Fails all queued requests, and all new ones until [`Link::mark_up`].
@@ -222,7 +223,7 @@ impl Link {
         state.outbox = Outbox::default();
         let sent = state.sent;
         state.sent = state.enqueued;
-        end(state, |id| id > sent, &CallError::NotSent(why));
+        fail_requests(state, |id| id > sent, &CallError::NotSent(why));
     }
 
     /// Accepts requests again.
@@ -259,14 +260,18 @@ impl LinkState {
 }
 
 /// Fails the requests whose ids match `which`.
-fn end(mut state: MutexGuard<'_, LinkState>, which: impl Fn(u64) -> bool, error: &CallError) {
-    let mut ended: Vec<_> = state.callers.extract_if(|id, _| which(*id)).collect();
+fn fail_requests(
+    mut state: MutexGuard<'_, LinkState>,
+    which: impl Fn(u64) -> bool,
+    error: &CallError,
+) {
+    let mut failed_callers: Vec<_> = state.callers.extract_if(|id, _| which(*id)).collect();
     state.forget_large();
     drop(state);
 
     // Fail them in request order, so that a simulation is deterministic.
-    ended.sort_unstable_by_key(|(id, _)| *id);
-    for (_, caller) in ended {
+    failed_callers.sort_unstable_by_key(|(id, _)| *id);
+    for (_, caller) in failed_callers {
         // The caller may have stopped waiting.
         let _ = caller.send(Err(error.clone()));
     }

@@ -35,7 +35,8 @@ pub(crate) async fn accept_peers<F: Future<Output = ()> + Send>(
                     continue;
                 }
 
-                let (tls, serve) = (tls.clone(), serve.clone());
+                let tls = tls.clone();
+                let serve = serve.clone();
                 spawn(async move {
                     match secure(stream, tls).await {
                         Ok(stream) => serve(stream).await,

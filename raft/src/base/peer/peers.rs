@@ -146,8 +146,8 @@ impl Peers {
 
     fn link(&self, node: u64, class: TrafficClass) -> Arc<Link> {
         let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = links.get(&(node, class)).filter(|link| !link.is_closed());
-        if let Some(link) = known {
+        let open_link = links.get(&(node, class)).filter(|link| !link.is_closed());
+        if let Some(link) = open_link {
             return link.clone();
         }
 
@@ -194,8 +194,7 @@ pub struct WeakPeers(Weak<PeersState>);
 impl WeakPeers {
     /// Whether the node has not upgraded beyond `protocol`.
     pub fn is_protocol_current(&self, protocol: u16) -> bool {
-        let inner = self.0.upgrade();
-        inner.is_some_and(|inner| inner.credentials.active_protocol() <= protocol)
+        self.0.upgrade().is_some_and(|state| state.credentials.active_protocol() <= protocol)
     }
 
     /// Connects to `node` and performs the handshake. Returns the stream and its protocol.
@@ -204,25 +203,24 @@ impl WeakPeers {
         node: u64,
         class: TrafficClass,
     ) -> io::Result<(Box<dyn Stream>, u16)> {
-        let inner = self.0.upgrade();
-        let peers = Peers(inner.ok_or(io::ErrorKind::ConnectionAborted)?);
+        let peers = Peers(self.0.upgrade().ok_or(io::ErrorKind::ConnectionAborted)?);
         let address = peers
             .addresses()
             .address(node)
             .ok_or_else(|| io::Error::other("its address is not known"))?;
 
-        let connected = async {
+        let connection = async {
             let mut stream = peers.0.dial.dial(&address, class).await?;
-            let introduced =
-                send_handshake(stream.as_mut(), peers.credentials(), Some(node), class);
-            let (_, protocol) = introduced.await?;
+            let (_, protocol) =
+                send_handshake(stream.as_mut(), peers.credentials(), Some(node), class).await?;
             Ok((stream, protocol))
         };
 
-        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
-        timeout(CONNECT_TIMEOUT, connected)
+        let timeout_error =
+            || io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
+        timeout(CONNECT_TIMEOUT, connection)
             .await
-            .unwrap_or_else(|_| Err(late()))
+            .unwrap_or_else(|_| Err(timeout_error()))
             .inspect(|_| peers.addresses().record_success(node))
             .inspect_err(|_| peers.addresses().record_failure(node, &address))
     }

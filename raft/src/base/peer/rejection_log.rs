@@ -24,14 +24,14 @@ pub(super) struct RejectionLog(Mutex<BTreeMap<String, Instant>>);
 impl RejectionLog {
     /// Whether `message` should be logged now. If so, it counts as logged.
     pub(super) fn should_log(&self, message: String) -> bool {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        logged.retain(|_, at| at.elapsed() < REPEAT_INTERVAL);
-        if logged.contains_key(&message) {
+        let mut recent_messages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent_messages.retain(|_, at| at.elapsed() < REPEAT_INTERVAL);
+        if recent_messages.contains_key(&message) {
             return false;
         }
 
-        if logged.len() < MESSAGES_MAX {
-            logged.insert(message, Instant::now());
+        if recent_messages.len() < MESSAGES_MAX {
+            recent_messages.insert(message, Instant::now());
         }
         true
     }

@@ -58,8 +58,11 @@ impl Resolver {
         let mut name = self.refresh(address);
         let deadline = {
             let state = name.borrow();
-            let since = state.running_since.filter(|_| !state.addresses.is_empty());
-            since.map(|since| since + FRESH_WAIT)
+            if state.addresses.is_empty() {
+                None
+            } else {
+                state.running_since.map(|since| since + FRESH_WAIT)
+            }
         };
 
         let finished = async { drop(name.wait_for(|state| state.running_since.is_none()).await) };
@@ -86,11 +89,13 @@ impl Resolver {
         let name = names.entry(address.to_owned()).or_default();
         if name.borrow().running_since.is_none() {
             name.send_modify(|state| state.running_since = Some(Instant::now()));
-            let (lookup, address, result) = (self.lookup, address.to_owned(), name.clone());
+            let lookup = self.lookup;
+            let address = address.to_owned();
+            let sender = name.clone();
 
             // Use a plain thread. A blocking task with a hung lookup would delay tokio's shutdown.
             let thread = std::thread::Builder::new().name("resolver".to_owned());
-            if let Err(error) = thread.spawn(move || finish(&result, lookup(&address))) {
+            if let Err(error) = thread.spawn(move || finish(&sender, lookup(&address))) {
                 finish(name, Err(error));
             }
         }

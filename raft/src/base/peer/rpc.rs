@@ -103,8 +103,8 @@ pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
         return encoded.into();
     }
 
-    let refused: Result<T, String> = Err("the response exceeds the maximum frame size".to_owned());
-    codec::encode(&refused).into()
+    let refusal: Result<T, String> = Err("the response exceeds the maximum frame size".to_owned());
+    codec::encode(&refusal).into()
 }
 
 pub fn decode_response<T: DeserializeOwned>(
@@ -121,10 +121,10 @@ impl Peers {
         &self,
         node: u64,
         kind: MessageKind,
-        what: &impl Serialize,
+        request: &impl Serialize,
         timeout: Duration,
     ) -> Result<T, RpcError> {
-        let payload = codec::encode(what);
+        let payload = codec::encode(request);
         let call = self.call(node, TrafficClass::Control, kind as u8, &payload);
         decode_response(call.with_timeout(timeout).await)
     }

@@ -183,10 +183,11 @@ async fn serve_connection(
     credentials: Credentials,
     handler: Arc<dyn Handler>,
 ) -> io::Result<()> {
-    let introduced =
+    let handshake =
         timeout(HANDSHAKE_TIMEOUT, receive_handshake(stream.as_mut(), &credentials)).await;
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the client sent no handshake in time");
-    let Some(request) = introduced.map_err(late)?? else {
+    let timeout_error =
+        |_| io::Error::new(io::ErrorKind::TimedOut, "the client sent no handshake in time");
+    let Some(request) = handshake.map_err(timeout_error)?? else {
         return Ok(());
     };
 
@@ -207,16 +208,16 @@ async fn serve_connection(
     let connection = Arc::new(InboundState::default());
     let is_current =
         || !request.is_member_connection() || credentials.active_protocol() <= request.protocol;
-    let still_ours = || {
-        let lives = || credentials.identity().incarnation == incarnation;
-        is_current() && (incoming.class == TrafficClass::Recovery || lives())
+    let is_still_valid = || {
+        let is_same_incarnation = || credentials.identity().incarnation == incarnation;
+        is_current() && (incoming.class == TrafficClass::Recovery || is_same_incarnation())
     };
 
     // Writing responses has priority over reading requests.
     tokio::select! {
         biased;
         written = write_responses(writer, incoming.class, &connection, is_current) => written,
-        read = read_requests(reader, incoming, handler, &connection, still_ours) => read,
+        read = read_requests(reader, incoming, handler, &connection, is_still_valid) => read,
     }
 }
 
@@ -225,7 +226,7 @@ async fn read_requests(
     incoming: Incoming,
     handler: Arc<dyn Handler>,
     connection: &Arc<InboundState>,
-    still_ours: impl Fn() -> bool,
+    is_still_valid: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     // A non-member may send one small request.
@@ -242,20 +243,20 @@ async fn read_requests(
             })
             .await
         };
-        let more = tokio::select! {
+        let has_frame = tokio::select! {
             biased;
             () = connection.closed.notified() => return Ok(()),
-            more = read => more?,
+            has_frame = read => has_frame?,
             () = &mut idle => return Ok(()),
         };
 
         // A connection ends when its incarnation or protocol is superseded.
-        if !more || !still_ours() {
+        if !has_frame || !is_still_valid() {
             return Ok(());
         }
         if !incoming.is_member && (has_asked || requests.len() > 1) {
-            let what = "a non-member sent more than one request";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            let message = "a non-member sent more than one request";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
 
         has_asked = true;

@@ -27,7 +27,8 @@ pub struct Tcp {
 
 impl Dial for Tcp {
     fn dial(&self, address: &str, _: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (resolver, address) = (self.resolver.clone(), address.to_owned());
+        let resolver = self.resolver.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             let stream = connect_to_any(resolver.resolve(&address).await?).await?;
             stream.set_nodelay(true)?;
@@ -36,7 +37,8 @@ impl Dial for Tcp {
     }
 
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
-        let (resolver, address) = (self.resolver.clone(), address.to_owned());
+        let resolver = self.resolver.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             let addresses = resolver.resolve(&address).await?;
             Ok(addresses.iter().map(ToString::to_string).collect())

@@ -102,12 +102,12 @@ impl Tls {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| to_error(&error))?;
 
-        let mut unnamed = client.clone();
+        let mut unnamed_client = client.clone();
         // A session without a name check must not be resumed by a connection that needs one.
-        unnamed.resumption = Resumption::disabled();
+        unnamed_client.resumption = Resumption::disabled();
         let algorithms = provider.signature_verification_algorithms;
         let any_name = Arc::new(AnyNameVerifier { roots: Some(roots), algorithms });
-        unnamed.dangerous().set_certificate_verifier(any_name.clone());
+        unnamed_client.dangerous().set_certificate_verifier(any_name.clone());
 
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
@@ -122,7 +122,7 @@ impl Tls {
             client_verifier: verifier,
             server_verifier: any_name,
             connector: Arc::new(client).into(),
-            unnamed_connector: Arc::new(unnamed).into(),
+            unnamed_connector: Arc::new(unnamed_client).into(),
             acceptor: Arc::new(server).into(),
         };
         Ok(Tls { tcp: Tcp::default(), current: Arc::new(RwLock::new(Arc::new(loaded))) })
@@ -133,12 +133,13 @@ impl Tls {
     /// or as that of a server.
     pub fn replace_with(&self, next: &Tls) -> Result<(), String> {
         let next = next.current();
-        let (own, intermediates) = (&next.chain[0], &next.chain[1..]);
+        let (certificate, intermediates) = (&next.chain[0], &next.chain[1..]);
         let as_client =
-            (next.client_verifier).verify_client_cert(own, intermediates, UnixTime::now());
-        let as_server = (next.server_verifier).verify(own, intermediates, UnixTime::now());
-        let verified = as_client.and(as_server);
-        verified.map_err(|error| format!("the other nodes would reject it: {error}"))?;
+            next.client_verifier.verify_client_cert(certificate, intermediates, UnixTime::now());
+        let as_server = next.server_verifier.verify(certificate, intermediates, UnixTime::now());
+        as_client
+            .and(as_server)
+            .map_err(|error| format!("the other nodes would reject it: {error}"))?;
 
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
@@ -156,20 +157,19 @@ impl Tls {
     }
 
     fn current(&self) -> Arc<LoadedFiles> {
-        let current = self.current.read();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Performs the server side of the TLS handshake, which verifies the client's certificate.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let accepting = timeout(HANDSHAKE_TIMEOUT, self.current().acceptor.accept(stream));
-        let late = |_| {
+        let timeout_error = |_| {
             io::Error::new(
                 io::ErrorKind::TimedOut,
                 "the client did not complete the TLS handshake in time",
             )
         };
-        Ok(Box::new(accepting.await.map_err(late)??))
+        Ok(Box::new(accepting.await.map_err(timeout_error)??))
     }
 
     fn connect(
@@ -178,7 +178,8 @@ impl Tls {
         address: &str,
         class: TrafficClass,
     ) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (connector, address) = (connector.clone(), address.to_owned());
+        let connector = connector.clone();
+        let address = address.to_owned();
         let connecting = self.tcp.dial(&address, class);
         Box::pin(async move {
             let stream = connecting.await?;
@@ -187,8 +188,8 @@ impl Tls {
             let host = host.trim_matches(['[', ']']).to_owned();
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
 
-            let secured = connector.connect(name, stream).await;
-            Ok(Box::new(secured.map_err(explain_handshake)?) as Box<dyn Stream>)
+            let tls_stream = connector.connect(name, stream).await.map_err(explain_handshake)?;
+            Ok(Box::new(tls_stream) as Box<dyn Stream>)
         })
     }
 }
@@ -233,8 +234,7 @@ fn issuers_of(
             roots: Some(Arc::new(roots)),
             algorithms: ring::default_provider().signature_verification_algorithms,
         };
-        let verified = verifier.verify(&chain[0], &chain[1..], UnixTime::now());
-        verified.is_ok()
+        verifier.verify(&chain[0], &chain[1..], UnixTime::now()).is_ok()
     };
 
     if authorities.iter().any(has_issued) {
@@ -245,8 +245,9 @@ fn issuers_of(
 
 /// Reads the certificates of a PEM file. Fails if there is none.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let certificates: Vec<_> = read.map_err(|error| unusable(path, &error))?;
+    let certificates: Vec<_> = CertificateDer::pem_file_iter(path)
+        .and_then(Iterator::collect)
+        .map_err(|error| unusable(path, &error))?;
     if certificates.is_empty() {
         return Err(unusable(path, &"it holds no certificate in PEM form"));
     }
@@ -257,8 +258,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(path)? {
-        let added = roots.add(authority);
-        added.map_err(|error| unusable(path, &error))?;
+        roots.add(authority).map_err(|error| unusable(path, &error))?;
     }
     Ok(roots)
 }

@@ -86,9 +86,9 @@ impl<T: OptionalSend> MpscReceiver<T> for DelayedReceiver<T> {
             held_back.hold_back(message);
         }
 
-        let (_, comes_at) = held_back.next.as_ref()?;
-        if *comes_at > Instant::now() {
-            sleep_until(*comes_at).await;
+        let (_, due_at) = held_back.next.as_ref()?;
+        if *due_at > Instant::now() {
+            sleep_until(*due_at).await;
         }
         held_back.next.take().map(|(message, _)| message)
     }
@@ -104,8 +104,11 @@ impl<T: OptionalSend> MpscReceiver<T> for DelayedReceiver<T> {
         }
 
         let now = Instant::now();
-        let come = held_back.next.take_if(|(_, comes_at)| *comes_at <= now);
-        come.map(|(message, _)| message).ok_or(TryRecvError::Empty)
+        held_back
+            .next
+            .take_if(|(_, due_at)| *due_at <= now)
+            .map(|(message, _)| message)
+            .ok_or(TryRecvError::Empty)
     }
 }
 

@@ -53,8 +53,8 @@ impl ThreadDelay {
         }
 
         let resumed_at = self.process.as_ref().and_then(SimProcess::last_resumed_at);
-        let comes_back = resumed_at.is_some_and(|at| now < at + RESUME_WINDOW);
-        let in_period = self.period.0 <= now || comes_back;
+        let has_just_resumed = resumed_at.is_some_and(|at| now < at + RESUME_WINDOW);
+        let in_period = self.period.0 <= now || has_just_resumed;
         if in_period && Random.random_range(0..DELAY_ONE_IN) == 0 {
             random_below(DELAY_MAX)
         } else {
@@ -64,9 +64,9 @@ impl ThreadDelay {
 }
 
 fn period_after(now: Instant) -> (Instant, Instant) {
-    let begins = now + Duration::from_millis(Random.random_range(0..PERIOD_GAP_MS_MAX));
-    let lasts = Duration::from_millis(Random.random_range(0..PERIOD_MS_MAX));
-    (begins, begins + lasts)
+    let start = now + Duration::from_millis(Random.random_range(0..PERIOD_GAP_MS_MAX));
+    let duration = Duration::from_millis(Random.random_range(0..PERIOD_MS_MAX));
+    (start, start + duration)
 }
 
 /// The delays of the sequencer's thread in a simulation.
@@ -117,8 +117,8 @@ impl InjectedDelays {
     }
 }
 
-async fn wait_for(held_up: Duration) {
-    if !held_up.is_zero() {
-        sleep(held_up).await;
+async fn wait_for(delay: Duration) {
+    if !delay.is_zero() {
+        sleep(delay).await;
     }
 }

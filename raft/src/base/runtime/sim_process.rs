@@ -43,11 +43,11 @@ impl SimProcess {
     }
 
     fn spawn_boxed<T: Send + 'static>(&self, future: Boxed<T>) -> JoinHandle<T> {
-        let lived = ProcessTask {
+        let process_task = ProcessTask {
             process: self.clone(),
             future: Box::pin(CURRENT.scope(self.clone(), future)),
         };
-        let task = tokio::spawn(lived);
+        let task = tokio::spawn(process_task);
 
         if self.0.dead.load(Ordering::Acquire) {
             task.abort();
@@ -79,8 +79,8 @@ impl SimProcess {
     pub fn resume(&self) {
         self.0.paused.store(false, Ordering::Release);
         *lock(&self.0.resumed_at) = Some(Instant::now());
-        let waiting = std::mem::take(&mut *lock(&self.0.waiting));
-        waiting.into_iter().for_each(Waker::wake);
+        let wakers = std::mem::take(&mut *lock(&self.0.waiting));
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// When the last pause ended, if there was one.

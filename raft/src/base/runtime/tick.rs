@@ -13,19 +13,19 @@ const TICK: Duration = Duration::from_millis(25);
 /// Extends `wait` so that it ends on a tick.
 pub fn align_to_tick(wait: Duration) -> Duration {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
-    let passed = BEGAN.get_or_init(Instant::now).elapsed();
-    until_tick(passed, wait)
+    let elapsed = BEGAN.get_or_init(Instant::now).elapsed();
+    until_tick(elapsed, wait)
 }
 
-/// Like [`align_to_tick`]. `passed` is the time since the first tick.
-fn until_tick(passed: Duration, wait: Duration) -> Duration {
+/// Like [`align_to_tick`]. `elapsed` is the time since the first tick.
+fn until_tick(elapsed: Duration, wait: Duration) -> Duration {
     if wait < TICK / 2 {
         return wait;
     }
 
-    let ticks = (passed + wait).as_micros().div_ceil(TICK.as_micros());
+    let ticks = (elapsed + wait).as_micros().div_ceil(TICK.as_micros());
     let micros = u64::try_from(ticks * TICK.as_micros()).unwrap_or(u64::MAX);
-    Duration::from_micros(micros).saturating_sub(passed)
+    Duration::from_micros(micros).saturating_sub(elapsed)
 }
 
 #[cfg(test)]

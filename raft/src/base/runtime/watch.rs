@@ -207,11 +207,11 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
             // Register before checking, so that no change is missed in between.
             notified.as_mut().enable();
 
-            let gone = shared.senders.load(Ordering::Acquire) == 0;
+            let is_closed = shared.senders.load(Ordering::Acquire) == 0;
             if self.take_change() {
                 return Ok(());
             }
-            if gone {
+            if is_closed {
                 return Err(RecvError(()));
             }
             notified.await;

@@ -68,18 +68,18 @@ impl Credentials {
     /// The credentials of the node that owns `store`. They persist two things in that store: the
     /// active protocol, and any incarnation that supersedes the node's own.
     pub fn of(store: &Store) -> Self {
-        let (identity, written) = (store.identity(), store.clone());
+        let identity = store.identity();
+        let store_handle = store.clone();
         let persist = move |by| {
-            if let Err(error) = written.set_outlived_by(by) {
+            if let Err(error) = store_handle.set_outlived_by(by) {
                 tracing::error!(%error, "cannot record that a newer incarnation has superseded this node");
             }
         };
 
-        let (incarnation, node_id) = (identity.incarnation, identity.node_id);
         Self::with_persistence(
             &identity.cluster_id,
-            incarnation,
-            node_id,
+            identity.incarnation,
+            identity.node_id,
             Box::new(persist),
             Some(store.clone()),
         )
@@ -114,13 +114,13 @@ impl Credentials {
     }
 
     fn read<T>(&self, inspect: impl FnOnce(&CredentialsState) -> T) -> T {
-        let state = self.0.state.read();
-        inspect(&state.unwrap_or_else(PoisonError::into_inner))
+        let state = self.0.state.read().unwrap_or_else(PoisonError::into_inner);
+        inspect(&state)
     }
 
     fn write<T>(&self, change: impl FnOnce(&mut CredentialsState) -> T) -> T {
-        let state = self.0.state.write();
-        change(&mut state.unwrap_or_else(PoisonError::into_inner))
+        let mut state = self.0.state.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut state)
     }
 
     pub fn identity(&self) -> PeerIdentity {
@@ -156,8 +156,9 @@ impl Credentials {
 
         if let Some(store) = self.0.store.clone() {
             let raise = move || {
-                let raised = store.raise_format(protocol.into());
-                raised.inspect_err(|error| store.stop_writing(&error.to_string()))
+                store
+                    .raise_format(protocol.into())
+                    .inspect_err(|error| store.stop_writing(&error.to_string()))
             };
             blocking(raise).await?.map_err(io::Error::other)?;
         }
@@ -182,9 +183,9 @@ impl Credentials {
     pub fn with_newest_protocol(&self) -> Self {
         let protocol = self.newest_protocol();
         let identity = self.identity();
-        let same = Self::new(&identity.cluster_id, identity.incarnation, identity.node_id);
-        same.set_protocols(protocol..=protocol);
-        same
+        let credentials = Self::new(&identity.cluster_id, identity.incarnation, identity.node_id);
+        credentials.set_protocols(protocol..=protocol);
+        credentials
     }
 
     /// Switches to a new incarnation and clears any exclusion.
@@ -201,7 +202,7 @@ impl Credentials {
         self.write(|state| {
             state.overruled = incarnation;
             let overruled = Exclusion::SupersededBy(incarnation);
-            state.exclusion.take_if(|(known, _)| *known <= overruled);
+            state.exclusion.take_if(|(current, _)| *current <= overruled);
         });
     }
 
@@ -223,8 +224,8 @@ impl Credentials {
     /// node may be running on a copy of its data that was made before `node` joined.
     pub fn is_member(&self, node: u64) -> bool {
         self.read(|state| {
-            let known = state.members.iter().chain(&state.known);
-            known.into_iter().any(|known| *known == node) && !state.removed.contains(&node)
+            let is_listed = state.members.iter().chain(&state.known).any(|id| *id == node);
+            is_listed && !state.removed.contains(&node)
         })
     }
 
@@ -261,8 +262,8 @@ impl Credentials {
             // This node may have entered the superseding incarnation meanwhile, or defeated it.
             let void_up_to = state.identity.incarnation.max(state.overruled);
             let is_void = exclusion <= Exclusion::SupersededBy(void_up_to);
-            let known = state.exclusion.as_ref().map(|(known, _)| *known);
-            let is_news = !is_void && Some(exclusion) > known;
+            let current = state.exclusion.as_ref().map(|(current, _)| *current);
+            let is_news = !is_void && Some(exclusion) > current;
             if is_news {
                 state.exclusion = Some((exclusion, reason.to_owned()));
             }
@@ -277,16 +278,20 @@ impl Credentials {
         }
     }
 
-    /// The response to a handshake from a node whose newest protocol is `knows`.
-    pub(super) fn respond_to(&self, request: &HandshakeRequest, knows: u16) -> HandshakeResponse {
+    /// The response to a handshake from a node whose newest protocol is `peer_protocol_max`.
+    pub(super) fn respond_to(
+        &self,
+        request: &HandshakeRequest,
+        peer_protocol_max: u16,
+    ) -> HandshakeResponse {
         self.read(|state| {
-            let own = &state.identity;
-            let number = node_number(own.node_id);
-            let no = |reason: String, exclusion: Option<Exclusion>| HandshakeResponse::Rejected { reason, exclusion };
+            let local = &state.identity;
+            let number = node_number(local.node_id);
+            let reject = |reason: String, exclusion: Option<Exclusion>| HandshakeResponse::Rejected { reason, exclusion };
 
             if !state.protocols.contains(&request.protocol) {
                 let newest = state.protocols.end();
-                return no(
+                return reject(
                     format!(
                         "node {number} speaks protocol {newest}, not {}",
                         request.protocol
@@ -295,12 +300,12 @@ impl Credentials {
                 );
             }
 
-            if own.cluster_id.is_empty() && !request.identity.cluster_id.is_empty() {
-                return no("the node at this address has no data, and waits for its cluster".to_owned(), None);
+            if local.cluster_id.is_empty() && !request.identity.cluster_id.is_empty() {
+                return reject("the node at this address has no data, and waits for its cluster".to_owned(), None);
             }
 
-            if let Some(to) = request.to.filter(|to| *to != own.node_id) {
-                return no(
+            if let Some(to) = request.to.filter(|to| *to != local.node_id) {
+                return reject(
                     if node_number(to) == number {
                         format!("this is another node {number}, with a different data directory")
                     } else {
@@ -311,49 +316,50 @@ impl Credentials {
             }
 
             if request.identity.cluster_id.is_empty() {
-                return HandshakeResponse::Accepted(own.clone());
+                return HandshakeResponse::Accepted(local.clone());
             }
-            if request.identity.cluster_id != own.cluster_id {
-                return no(
+            if request.identity.cluster_id != local.cluster_id {
+                return reject(
                     format!(
                         "node {number} belongs to cluster {}, not {}",
-                        own.cluster_id, request.identity.cluster_id
+                        local.cluster_id, request.identity.cluster_id
                     ),
                     None,
                 );
             }
 
-            let if_understood = || {
-                if !request.is_member_connection() || knows >= state.active {
-                    return HandshakeResponse::Accepted(own.clone());
+            let accept_if_compatible = || {
+                if !request.is_member_connection() || peer_protocol_max >= state.active {
+                    return HandshakeResponse::Accepted(local.clone());
                 }
-                let (active, other) = (state.active, node_number(request.identity.node_id));
+                let active = state.active;
+                let peer_number = node_number(request.identity.node_id);
                 let reason = format!(
-                    "the cluster speaks protocol {active}, but node {other} supports only protocols up to {knows}: run a newer binary there"
+                    "the cluster speaks protocol {active}, but node {peer_number} supports only protocols up to {peer_protocol_max}: run a newer binary there"
                 );
-                no(reason, None)
+                reject(reason, None)
             };
             if request.class == TrafficClass::Recovery {
-                return if_understood();
+                return accept_if_compatible();
             }
 
-            if request.identity.incarnation != own.incarnation {
-                return no(
+            if request.identity.incarnation != local.incarnation {
+                return reject(
                     format!(
                         "node {number} is in incarnation {} of the cluster, not {}",
-                        own.incarnation, request.identity.incarnation
+                        local.incarnation, request.identity.incarnation
                     ),
-                    (request.identity.incarnation < own.incarnation)
-                        .then_some(Exclusion::SupersededBy(own.incarnation)),
+                    (request.identity.incarnation < local.incarnation)
+                        .then_some(Exclusion::SupersededBy(local.incarnation)),
                 );
             }
 
             if state.removed.contains(&request.identity.node_id) {
                 let reason = removal_message(request.identity.node_id, &state.members);
-                return no(reason, Some(Exclusion::Removed));
+                return reject(reason, Some(Exclusion::Removed));
             }
 
-            if_understood()
+            accept_if_compatible()
         })
     }
 }

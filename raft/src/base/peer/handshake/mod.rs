@@ -97,7 +97,8 @@ pub struct ForeignCall {
 
 impl fmt::Display for ForeignCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (node_number(self.from.node_id), node_number(self.to));
+        let from = node_number(self.from.node_id);
+        let to = node_number(self.to);
         let cluster = &self.from.cluster_id;
         write!(f, "node {from} of cluster {cluster} calls this node as its node {to}")
     }
@@ -128,10 +129,10 @@ pub async fn send_handshake(
 
     send(stream, &request, credentials.newest_protocol()).await?;
     match receive(stream).await? {
-        Some((HandshakeResponse::Accepted(identity), agreed)) => {
-            let agreed = agreed.max(request.protocol);
-            credentials.upgrade_protocol(agreed).await?;
-            Ok((identity, agreed))
+        Some((HandshakeResponse::Accepted(identity), agreed_protocol)) => {
+            let agreed_protocol = agreed_protocol.max(request.protocol);
+            credentials.upgrade_protocol(agreed_protocol).await?;
+            Ok((identity, agreed_protocol))
         }
         Some((HandshakeResponse::Rejected { reason, exclusion }, _)) => {
             if let Some(exclusion) = exclusion {
@@ -149,7 +150,7 @@ pub async fn receive_handshake(
     stream: &mut dyn Stream,
     credentials: &Credentials,
 ) -> io::Result<Option<HandshakeRequest>> {
-    let Some((mut request, knows)) = receive::<HandshakeRequest>(stream).await? else {
+    let Some((mut request, peer_protocol_max)) = receive::<HandshakeRequest>(stream).await? else {
         return Ok(None);
     };
     if request.magic != MAGIC {
@@ -159,39 +160,39 @@ pub async fn receive_handshake(
         ));
     }
 
-    let knows = knows.max(request.protocol);
-    let answer = credentials.respond_to(&request, knows);
-    if request.is_member_connection() && matches!(answer, HandshakeResponse::Accepted(_)) {
+    let peer_protocol_max = peer_protocol_max.max(request.protocol);
+    let response = credentials.respond_to(&request, peer_protocol_max);
+    if request.is_member_connection() && matches!(response, HandshakeResponse::Accepted(_)) {
         credentials.upgrade_protocol(request.protocol).await?;
         // If a newer protocol became active meanwhile, the connection is closed at once.
-        request.protocol = credentials.active_protocol().min(knows);
+        request.protocol = credentials.active_protocol().min(peer_protocol_max);
     }
 
-    let own = credentials.identity();
+    let local_identity = credentials.identity();
     if let Some(to) = request.to
         && request.is_member_connection()
-        && request.identity.cluster_id != own.cluster_id
+        && request.identity.cluster_id != local_identity.cluster_id
     {
         let from = request.identity.clone();
         credentials.record_foreign_call(ForeignCall { from, to });
     }
 
-    if request.identity.cluster_id == own.cluster_id
-        && request.identity.incarnation > own.incarnation
+    if request.identity.cluster_id == local_identity.cluster_id
+        && request.identity.incarnation > local_identity.incarnation
         && request.class != TrafficClass::Recovery
     {
         let explanation = format!(
             "node {} is in incarnation {} of the cluster, but this node is in {}",
             node_number(request.identity.node_id),
             request.identity.incarnation,
-            own.incarnation
+            local_identity.incarnation
         );
         credentials
             .set_exclusion(Exclusion::SupersededBy(request.identity.incarnation), &explanation);
     }
 
-    send(stream, &answer, request.protocol).await?;
-    match answer {
+    send(stream, &response, request.protocol).await?;
+    match response {
         HandshakeResponse::Accepted(_) => Ok(Some(request)),
         HandshakeResponse::Rejected { reason, .. } => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
@@ -202,11 +203,11 @@ pub async fn receive_handshake(
 
 async fn send(
     stream: &mut (impl AsyncWrite + Unpin + ?Sized),
-    what: &impl Serialize,
+    message: &impl Serialize,
     protocol: u16,
 ) -> io::Result<()> {
     let mut frame = FrameWriter::default();
-    frame.push(protocol.into(), 0, &codec::encode(what));
+    frame.push(protocol.into(), 0, &codec::encode(message));
     stream.write_all(&frame.finish()).await?;
     stream.flush().await
 }
@@ -215,22 +216,23 @@ async fn send(
 async fn receive<T: serde::de::DeserializeOwned>(
     mut stream: &mut dyn Stream,
 ) -> io::Result<Option<(T, u16)>> {
-    let mut said = None;
-    let more = read_frame(&mut stream, HANDSHAKE_BYTES_MAX, |message| {
-        said = Some(message);
+    let mut last_message = None;
+    let has_frame = read_frame(&mut stream, HANDSHAKE_BYTES_MAX, |message| {
+        last_message = Some(message);
     })
     .await?;
-    if !more {
+    if !has_frame {
         return Ok(None);
     }
 
-    let said =
-        said.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
-    let what = codec::decode_within::<HANDSHAKE_BYTES_MAX, T>(&said.payload).map_err(|error| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("the received data is not a valid handshake: {error}"),
-        )
-    })?;
-    Ok(Some((what, u16::try_from(said.id).unwrap_or(0))))
+    let last_message = last_message
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an empty handshake"))?;
+    let decoded_message = codec::decode_within::<HANDSHAKE_BYTES_MAX, T>(&last_message.payload)
+        .map_err(|error| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the received data is not a valid handshake: {error}"),
+            )
+        })?;
+    Ok(Some((decoded_message, u16::try_from(last_message.id).unwrap_or(0))))
 }
