@@ -97,6 +97,7 @@ impl AgreedTime {
         let wall = self.wall();
         let agreed = self.0.agreed.load(Ordering::Relaxed);
         let agreed = agreed.saturating_add(self.age_ms(Instant::now()));
+
         if agree(wall.0.cast_signed(), agreed) {
             wall
         } else {
@@ -117,6 +118,7 @@ impl AgreedTime {
         let origin_if = |moment| reported.0.cast_signed().saturating_sub(self.age_ms(moment));
         let agreed = self.0.agreed.load(Ordering::Relaxed);
         let origin = agreed.clamp(origin_if(at), origin_if(requested_at));
+
         let mut clocks = self.lock();
         clocks.others.insert(node, Reading { origin, at });
         self.0.agreed.store(clocks.median(), Ordering::Relaxed);
@@ -125,15 +127,18 @@ impl AgreedTime {
     /// Checks the wall clock for jumps and logs clock skew. Called on every heartbeat interval.
     pub fn compare(&self) {
         let mut clocks = self.lock();
+
         // It takes two other clocks to overrule the local clock. So keep the stale readings unless
         // two are fresh. Otherwise, while another node is down, this node would trust its own clock
         // again even though that clock is known to be wrong.
         if clocks.others.values().filter(|reading| reading.is_fresh()).count() >= 2 {
             clocks.others.retain(|_, reading| reading.is_fresh());
         }
+
         let wall = self.wall_origin();
         clocks.follow(wall);
         self.0.agreed.store(clocks.median(), Ordering::Relaxed);
+
         let offsets = self.offsets_of(&clocks, wall);
         clocks.log_skew(&offsets);
     }
@@ -204,6 +209,7 @@ impl Clocks {
             self.jump = Some(Reading { origin: wall, at });
             return;
         }
+
         if !agree(wall, self.own) {
             tracing::warn!(by_ms = wall - self.own, "this node's wall clock has jumped");
         }

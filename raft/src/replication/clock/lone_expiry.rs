@@ -83,18 +83,22 @@ impl LoneExpiry {
         if hold_ms == 0 || !(is_alone || rejoined_at.is_some_and(awaits_payments)) {
             return 0;
         }
+
         if now < self.cleared_at {
             // The clock was wrong, and so are the times of the contacts.
             *self = Self::default();
         }
+
         if buyers.0.swap(false, Ordering::Relaxed) {
             self.add(self.cleared_at, hold_ms);
         }
         self.cleared_at = now;
+
         if let Some(at) = rejoined_at.filter(|at| *at <= now && self.rejoined_at != Some(*at)) {
             self.rejoined_at = rejoined_at;
             self.add(at, hold_ms);
         }
+
         while let Some((_, last)) = self.recent.pop_front_if(|it| it.1.plus_ms(hold_ms) <= now) {
             self.due_by = self.due_by.max(last);
         }

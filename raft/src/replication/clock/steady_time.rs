@@ -98,6 +98,7 @@ impl SteadyTimeUpdater {
             saved_at: None,
         };
         updater.compare(wall);
+
         let ahead_ms = updater.time.ahead_ms(wall);
         if ahead_ms > ms(TOLERANCE) {
             tracing::warn!(
@@ -121,6 +122,7 @@ impl SteadyTimeUpdater {
         if self.saved_at.is_some_and(|at| at.elapsed() < SAVE_EVERY) {
             return;
         }
+
         self.saved_at = Some(Instant::now());
         let (dir, now) = (self.dir.clone(), self.time.now());
         let save = move || replace_file(&dir, FILE, format!("{}\n", now.0));
@@ -136,6 +138,7 @@ impl SteadyTimeUpdater {
         let behind_since = (wall < known && !is_right)
             .then(|| *self.behind_since.get_or_insert_with(Instant::now));
         self.behind_since = behind_since;
+
         if is_right || behind_since.is_some_and(|since| since.elapsed() >= BEHIND_ACCEPTED_AFTER) {
             self.time.set(wall);
         }
@@ -154,6 +157,7 @@ pub fn latest_run(dir: &Path, now: UnixMs) -> Option<UnixMs> {
     let stored = stored_steady_time(dir)?;
     let modified = fs::metadata(dir.join(FILE)).and_then(|file| file.modified());
     let modified = modified.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+
     let written_at = stored.max(UnixMs(modified.map_or(0, ms)));
     Some(written_at.plus_ms(ms(SAVE_EVERY)).min(now))
 }

@@ -106,6 +106,7 @@ impl Uptime {
         if serving.policy.is_none() && serving.has_unpaid_orders {
             return false;
         }
+
         self.lock().record_serving(serving);
         let is_free = |policy| self.hold(policy, serving.now).is_none();
         serving.policy.is_some_and(is_free)
@@ -147,6 +148,7 @@ impl Uptime {
                     tracing::debug!(%error, "cannot write the file `uptime`");
                 }
             }
+
             sleep_to_tick(SAVE_INTERVAL).await;
         }
     }
@@ -166,8 +168,10 @@ impl UptimeState {
         if self.served_here_at.is_some_and(|at| at > quorum_at) {
             return;
         }
+
         let quorum_age_ms = u64::try_from(quorum_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let served_at = UnixMs(now.0.saturating_sub(quorum_age_ms));
+
         let limit_ms = serving.policy.map_or(0, |policy| policy.outage_hold_ms_max);
         let mut held_until = self.held_until().min(now.plus_ms(limit_ms));
         let outage_ms = self.outage_ms(served_at, &serving);
@@ -175,6 +179,7 @@ impl UptimeState {
         if hold_ms > 0 && serving.has_unpaid_orders {
             held_until = held_until.max(now.plus_ms(hold_ms));
         }
+
         self.served_here_at = Some(quorum_at);
         self.record = Some(UptimeRecord { served_at, held_until });
     }
@@ -188,6 +193,7 @@ impl UptimeState {
         if self.served_here_at.is_some_and(is_recent) {
             return Some(0);
         }
+
         let last = self.record.filter(|last| !last.is_ahead_of(served_at))?;
         let gap_ms = served_at.ms_since(last.served_at);
         // If nobody has served since this process started, all nodes may have been restarted.

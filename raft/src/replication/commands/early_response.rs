@@ -121,6 +121,7 @@ impl EarlyResponder {
         if !group.is_read_view_current() {
             return None;
         }
+
         let only_reads = commands.first()?.is_read();
         let mut attempts = Vec::new();
         let mut results = PerCommand::new();
@@ -138,9 +139,11 @@ impl EarlyResponder {
                 _ => return None,
             });
         }
+
         if revealed_index() != revealed_before {
             return None;
         }
+
         // Only now is it certain that no actor will count these attempts too.
         for (grab, now) in attempts {
             let count = |promotion: &PublishedPromotion| promotion.count_early_attempt(grab, now);
@@ -156,6 +159,7 @@ impl EarlyResponder {
         if !group.is_read_view_current() {
             return None;
         }
+
         let context = self.decision_context(group);
         let view = self.read_view.with_promotion(promotion_id, |published| {
             let mut view = published.view(published.attempts().at(published.terms(), &context));
@@ -164,6 +168,7 @@ impl EarlyResponder {
             view
         });
         let view = view.map(|view| self.read_view.with_pools(view));
+
         // A promotion's waiting list and pools are read in separate steps. The results are
         // consistent only if no entry was published between those steps.
         let has_parts = view
@@ -172,10 +177,12 @@ impl EarlyResponder {
         if has_parts && revealed_index() != revealed_before {
             return None;
         }
+
         // As for a refusal, the lease is checked after reading the view.
         if !group.is_confirmed_leader(term, self.lease.get()) {
             return None;
         }
+
         let not_found = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
         let answer = view.map(|view| Answer::Promotion { view: Box::new(view), created: false });
         Some(answer.ok_or_else(|| Refusal::Rejected(not_found())))
@@ -195,6 +202,7 @@ impl EarlyResponder {
         let term = group.leader_term()?;
         let overtaken =
             group.mailbox.overtaken_by(&grab.order_id)? + (unsubmitted.len() + uncounted) as u64;
+
         let item = grab.items.first()?;
         let context = self.decision_context(group);
         let (mut rejection, has_pools) =
@@ -208,17 +216,20 @@ impl EarlyResponder {
                 if overtaken > refused.overtakes_max || !may_overtake(&grab.order_id, unsubmitted) {
                     return None;
                 }
+
                 // The order matters: `term` was read first, then the view, and the lease is
                 // checked last. A valid lease for `term` then proves that no other node was
                 // leader in between.
                 if !group.is_confirmed_leader(term, self.lease.get()) {
                     return None;
                 }
+
                 if refused.counts_as_attempt {
                     on_attempt(published, context.now);
                 }
                 Some((refused.rejection, !published.terms().pools.is_empty()))
             })??;
+
         if has_pools
             && matches!(rejection.code, Code::RateLimited { .. })
             && let Some(view) = self.read_view.view(&item.promotion_id)
@@ -226,6 +237,7 @@ impl EarlyResponder {
             let terms = &view.promotion.terms;
             rejection.note_sell_out(grab, terms, view.available(), context.protocol_version);
         }
+
         group.buyer_contact.record();
         Some(rejection)
     }

@@ -41,6 +41,7 @@ impl Router {
         } else {
             self.forward_chunks(target, kind, commands, deadline).await
         };
+
         if let (None, AttemptResult::Completed(outcomes)) = (kind.shard_index(), &mut result)
             && self.groups.shards.protocol_version() < protocol::READS_ON_ANY_SHARD
         {
@@ -64,6 +65,7 @@ impl Router {
             };
             command.is_read() && rejection.code == Code::PromotionNotFound
         });
+
         let repeated = missed.map(|(read, outcome)| async move {
             let kind = ListKind::Shard(own_shard(read));
             let sent = self.forward_chunk(target, kind, from_ref(read), deadline);
@@ -100,6 +102,7 @@ impl Router {
             Target::Leader(leader) => (leader, 0),
             Target::Relay(node) => (node, RELAY_FLAG),
         };
+
         // Never send a command that an older leader cannot decode. Normally the server has already
         // refused it.
         let active = self.groups.peers.credentials().active_protocol();
@@ -107,6 +110,7 @@ impl Router {
         if active < protocol::NEWEST && commands.iter().any(is_too_new) {
             return AttemptResult::NotLeader { leader: None };
         }
+
         let payload = encode_request(kind.encode(active) | flag, commands, active);
         let call = self.groups.peers.call(
             node,
@@ -115,6 +119,7 @@ impl Router {
             &payload,
         );
         let response = self.await_response(call, target, commands, deadline).await;
+
         match rpc::decode_response::<ForwardResponse>(response) {
             Ok(ForwardResponse::Decided(outcomes)) if outcomes.len() == commands.len() => {
                 AttemptResult::Completed(outcomes)
@@ -147,11 +152,13 @@ impl Router {
         // The target may be a newer leader than the one that this node's replica knows.
         let leader_before = self.groups.shards.leader();
         let mut was_replaced = false;
+
         loop {
             let check_at = deadline.min(Instant::now() + LEADER_CHECK_INTERVAL);
             if let Ok(response) = timeout_at(check_at, &mut call).await {
                 return response;
             }
+
             let leader = self.groups.shards.leader();
             let is_replaced = leader != leader_before && leader.is_some_and(|new| new != node);
             // Giving up early helps only if the commands can be retried.

@@ -80,6 +80,7 @@ fn scan<Guard: Deref<Target = ById>>(
         let (range, tree) = ((start.take()?, Bound::Unbounded), lock_tree()?);
         let page = tree.range(range).take(PAGE_PROMOTIONS);
         let page: Vec<_> = page.map(|(_, published)| published.clone()).collect();
+
         let last = page.get(PAGE_PROMOTIONS - 1);
         start = last.map(|last| Bound::Excluded(last.id().clone()));
         Some(page)
@@ -110,11 +111,13 @@ impl ReadView {
             Some((id, false)) => drop(lock(&self.keeping).remove(id)),
             None => {}
         }
+
         let id = change.promotion().0.id().clone();
         change.publish(|published, visibility| match visibility {
             Visibility::Begins => self.put(published),
             Visibility::Ends => self.take(published),
         });
+
         if self.changes.is_tracked.load(Ordering::SeqCst) {
             lock(&self.changes.ids).insert(id);
         }
@@ -138,10 +141,12 @@ impl ReadView {
         for number in self.bucket_numbers() {
             self.buckets.remove(&number);
         }
+
         self.count.store(0, Ordering::Relaxed);
         self.by_sku.clear();
         lock(&self.closed_last).clear();
         lock(&self.keeping).clear();
+
         let open = std::mem::take(&mut *lock(&self.open));
         drop(open);
         self.stop_tracking();
@@ -261,18 +266,22 @@ impl ReadView {
         let mut bucket = self.buckets.entry(bucket_of(id)).or_default();
         let before = bucket.insert(id.clone(), published.clone());
         drop(bucket);
+
         let old = before.as_deref().map(indexed);
         self.by_sku.replace(id, old, Some(indexed(published)));
         let added = usize::from(before.is_none());
         self.count.fetch_add(added, Ordering::Relaxed);
+
         let mut closed_last = lock(&self.closed_last);
         if let Some((_, at)) = before.and_then(|before| before.closed()) {
             closed_last.remove(&(at, id.clone()));
         }
+
         let Some((_, at)) = published.closed() else {
             lock(&self.open).insert(id.clone(), published.clone());
             return;
         };
+
         lock(&self.open).remove(id);
         closed_last.insert((at, id.clone()), published.clone());
         if closed_last.len() > CLOSED_LAST_MAX {
@@ -288,8 +297,10 @@ impl ReadView {
         else {
             return;
         };
+
         bucket.remove(id);
         drop(bucket);
+
         self.by_sku.replace(id, Some(indexed(published)), None);
         self.count.fetch_sub(1, Ordering::Relaxed);
         lock(&self.open).remove(id);

@@ -59,6 +59,7 @@ impl Relay {
                 known.node.store(found, Ordering::Relaxed);
             });
         }
+
         self.current()
     }
 }
@@ -68,6 +69,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
     let cluster = groups.meta_state.borrow().cluster.clone();
     let others = cluster.nodes.keys().copied();
     let others = others.filter(|id| *id != groups.node_id);
+
     let nothing: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
     let nothing = codec::encode(&nothing);
     let probes = others.map(|id| {
@@ -80,6 +82,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
             }
         }
     });
+
     let mut probes: FuturesUnordered<_> = probes.collect();
     while let Some(answer) = probes.next().await {
         if answer.is_some() {

@@ -37,6 +37,7 @@ impl AttemptResult {
         if chunks.iter().all(|(_, result)| is_undone(result)) {
             return chunks.pop().map_or(AttemptResult::NotSent, |(_, result)| result);
         }
+
         let outcomes = chunks.into_iter().flat_map(|(count, result)| match result {
             AttemptResult::Completed(outcomes) => outcomes,
             AttemptResult::NotLeader { .. } | AttemptResult::NotSent => {
@@ -71,6 +72,7 @@ fn may_have_cancelled(command: &Command, order: &Order) -> bool {
         let mut items = order.items.iter();
         items.any(|item| item.promotion_id == *id && item.quantity > 0)
     };
+
     *order_id == order.order_id && !(order.state.live() && promotion_ids.iter().all(has_units))
 }
 
@@ -117,6 +119,7 @@ impl<'a> RetryState<'a> {
             AttemptResult::NotSent => return None,
             AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); unresolved.len()],
         };
+
         for (position, outcome) in unresolved.into_iter().zip(outcomes) {
             if self.is_transaction && self.may_show_later_cancel(position, &outcome) {
                 self.fail(position);
@@ -133,6 +136,7 @@ impl<'a> RetryState<'a> {
         let Ok(Answer::Order(order)) = outcome else {
             return false;
         };
+
         let has_overtaken = |later: usize| {
             (self.unknown[later] || matches!(self.outcomes[later], Some(Ok(_))))
                 && may_have_cancelled(&self.commands[later], order)

@@ -76,6 +76,7 @@ impl Listings {
     /// Adds a listing, in place of any other with its id.
     fn insert(&mut self, new: &Arc<Listing>) {
         self.remove(&new.id);
+
         let at = self.all.partition_point(|other| other.id < new.id);
         self.all.insert(at, new.clone());
         if !new.is_closed {
@@ -102,6 +103,7 @@ impl Listings {
             SkuSelection::Current { now, starts_by, limit } => {
                 let split = self.open.partition_point(|one| one.starts_at <= Some(*now));
                 let (started, later) = self.open.split_at(split);
+
                 // The record that closes a promotion is written shortly after its end time.
                 let is_current = |one: &&Arc<Listing>| one.ends_at.is_none_or(|end| *now < end);
                 let running = started.iter().rev().filter(is_current).take(*limit);
@@ -137,6 +139,7 @@ impl SkuIndex {
         {
             return;
         }
+
         if let Some(new) = new.filter(|new| !new.terms.sku_ids.is_empty()) {
             let listing = Arc::new(Listing {
                 id: id.clone(),
@@ -149,6 +152,7 @@ impl SkuIndex {
                 listings.insert(&listing);
             }
         }
+
         let Some(old) = old else {
             return;
         };

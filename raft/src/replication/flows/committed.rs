@@ -69,6 +69,7 @@ impl CommittedLog {
                 from = self.resumes_after(from);
                 continue;
             };
+
             if let Some(bytes) = &entry.change_set {
                 let ids = ChangeSet::peek(bytes).map_err(|error| FlowError::in_entry(from, error));
                 return ids.map(|(_, previous)| Some(previous));
@@ -90,6 +91,7 @@ impl CommittedLog {
                 change_set: change_set.filter(|_| !self.is_skipped(index)),
             });
         }
+
         self.check_not_reset()?;
         Ok(entries)
     }

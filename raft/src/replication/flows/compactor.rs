@@ -86,15 +86,19 @@ pub async fn run_compactor(
 ) {
     let mut failures: BTreeMap<GroupId, SnapshotFailure> = BTreeMap::new();
     let mut old: BTreeMap<GroupId, FlowRetention> = BTreeMap::new();
+
     loop {
         time_updater.update(clock.now()).await;
         tokio::time::sleep(ROUND_INTERVAL).await;
+
+        // Build the snapshots that are due.
         for group in GROUPS {
             let runs =
                 |raft: &GroupRaft| raft.with_metrics(|metrics| metrics.running_state.is_ok());
             let Some(raft) = groups.raft(group).filter(runs) else {
                 continue;
             };
+
             let before = failures.get(&group);
             if before.is_none_or(|before| before.at.elapsed() >= RETRY_AFTER) {
                 let replays = before.map_or(0, |before| before.replays);
@@ -103,6 +107,7 @@ pub async fn run_compactor(
                 {
                     made = release_old_entries(&groups, &raft, old.end()).await;
                 }
+
                 match made {
                     Ok(()) => drop(failures.remove(&group)),
                     Err(error) => {
@@ -115,6 +120,7 @@ pub async fn run_compactor(
                     }
                 }
             }
+
             if group == SALES_GROUP
                 && failures.contains_key(&group)
                 && let Some(old) = old.get(&group)
@@ -122,6 +128,8 @@ pub async fn run_compactor(
                 release_covered_entries(&groups, &raft, old.end()).await;
             }
         }
+
+        // Delete expired flows. This also finds the entries that the next round must release.
         for group in flow_groups(&groups.store) {
             let now = clock.now();
             let retention_ms = policy.get().flow_retention_ms;
@@ -149,6 +157,7 @@ async fn snapshot_if_due(
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
     let due = SnapshotThreshold::after(newest_bytes, snapshot_entries);
+
     // The snapshot that Raft relies on was damaged and has been quarantined.
     let is_lost = newest.map_or(0, |newest| newest.index) < snapshot;
     let is_due = applied >= snapshot + due.entries
@@ -157,6 +166,7 @@ async fn snapshot_if_due(
     if !(is_lost || applied > snapshot && is_due) {
         return Ok(());
     }
+
     let bytes = snapshot_bytes_after(newest_bytes, grown.min(due.bytes));
     make_snapshot(groups, group, raft, bytes).await
 }
@@ -175,10 +185,12 @@ async fn release_old_entries(
     let Some(last_old) = end.checked_sub(1) else {
         return Ok(());
     };
+
     let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
     let (applied, snapshot, purged) = raft
         .with_metrics(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
         .into();
+
     let kept = groups.store.snapshots(SALES_GROUP).list();
     let kept = kept.map_err(|error| fail(error.to_string()))?;
     let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
@@ -192,12 +204,14 @@ async fn release_old_entries(
             if before_last.is_none() {
                 return Ok(());
             }
+
             let shards = &groups.shards;
             let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
             write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
             // Otherwise the disk budget would count this log again, on top of the new snapshot.
             shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
         }
+
         make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
     } else if !is_held {
         write_blank_if_idle(groups, raft);
@@ -207,6 +221,7 @@ async fn release_old_entries(
             return Ok(());
         }
     }
+
     if purged < last_old {
         let triggered = raft.trigger().purge_log(last_old).await;
         triggered.map_err(|error| fail(error.to_string()))?;
@@ -258,12 +273,14 @@ impl DiskNeed {
 /// Estimates this node's need. Blocks on the disk.
 pub fn disk_need(groups: &Groups) -> DiskNeed {
     let next_bytes = next_snapshot_bytes(groups);
+
     // The first new snapshot replaces the older of two existing ones.
     let kept = groups.store.snapshots(SALES_GROUP).list();
     let replaced_bytes = match kept.as_deref() {
         Ok([oldest, _, ..]) => oldest.bytes,
         _ => 0,
     };
+
     let log_bytes = groups.store.log_needed_bytes(next_bytes);
     DiskNeed {
         log_bytes,
@@ -313,6 +330,7 @@ fn check_space(groups: &Groups, group: GroupId, bytes: u64) -> io::Result<()> {
         SALES_GROUP => bytes + disk_need(groups).log_bytes / 2,
         _ => bytes + SNAPSHOT_MARGIN_BYTES,
     };
+
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
         return Err(io::Error::other(format!(
@@ -338,6 +356,7 @@ async fn write_snapshot(
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     check_space(groups, group, bytes).map_err(BuildError::Write)?;
+
     let log = groups.store.log(group);
     let log = log.map_err(|error| fail(error.to_string()))?;
     let (snapshots, threads) = (groups.store.snapshots(group), groups.shards.threads.clone());
@@ -347,6 +366,7 @@ async fn write_snapshot(
         let builder = SnapshotBuilder { log, snapshots, executor, last_log_id, is_written: false };
         builder.build()
     };
+
     let _copy = match groups.shard_group(group) {
         Some(shards) => Some(shards.memory.wait_for_copy().await),
         None => None,
@@ -368,8 +388,10 @@ pub async fn make_snapshot(
     let log_bytes = shards.map_or(0, |shards| shards.log_bytes.load(Ordering::Relaxed));
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
     write_snapshot(groups, group, applied, bytes).await?;
+
     let triggered = raft.trigger().snapshot().await;
     triggered.map_err(|error| fail(error.to_string()))?;
+
     let mut triggered_at = Instant::now();
     let until = triggered_at + SNAPSHOT_WAIT;
     while raft.with_metrics(|metrics| metrics.snapshot < applied) {
@@ -379,6 +401,7 @@ pub async fn make_snapshot(
         if Instant::now() >= until {
             return Err(fail(format!("Raft did not adopt the snapshot within {SNAPSHOT_WAIT:?}")));
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
         // Raft ignores the trigger while it is still adopting the previous snapshot.
         if triggered_at.elapsed() > RENOTIFY_AFTER {
@@ -387,6 +410,7 @@ pub async fn make_snapshot(
             triggered.map_err(|error| fail(error.to_string()))?;
         }
     }
+
     if let Some(shards) = shards {
         shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
     }
@@ -399,10 +423,12 @@ async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
     if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
         return;
     }
+
     tracing::error!(group = group.0, why, "a group stopped: its log is damaged");
     if let Some(shard) = groups.shard_group(group) {
         shard.set_stopped(Some(why.to_owned()));
     }
+
     // It may already have stopped because of a fault.
     let _ = raft.shutdown().await;
 }

@@ -65,6 +65,7 @@ pub fn flows_of(
         flows.map(move |record| (record, booking.take()))
     };
     let records: Vec<_> = with_bookings(records).flat_map(flows).collect();
+
     let last = records.len().saturating_sub(1) as u64;
     records.into_iter().zip(0..).map(move |((record, booking), position)| {
         let position = if position == last { LAST } else { position };

@@ -41,6 +41,7 @@ impl ExpiryScan {
         if let Some((first, _)) = self.ahead.take_if(|(_, earliest)| *earliest <= now) {
             self.next = first;
         }
+
         // Start small: usually the first entry has not expired.
         let mut bytes_max = SCAN_BYTES_MIN;
         for run in log.runs().into_iter().take_while(|run| run.start < to) {
@@ -49,6 +50,7 @@ impl ExpiryScan {
                 if bytes_max > SCAN_BYTES_MAX {
                     return end;
                 }
+
                 let many = log.read(self.next, run.end.min(to), bytes_max);
                 bytes_max *= 4;
                 let values = match many.or_else(|_| log.read(self.next, self.next + 1, 1)) {
@@ -59,6 +61,7 @@ impl ExpiryScan {
                         return end;
                     }
                 };
+
                 for value in values {
                     match decided_at(self.next, &value) {
                         Ok(Some(at)) if at < EARLIEST => {}
@@ -76,6 +79,7 @@ impl ExpiryScan {
                 }
             }
         }
+
         end
     }
 }
@@ -88,6 +92,7 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
     let change_set = ChangeSet::decode(&bytes);
     let change_set =
         change_set.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+
     let mut records = change_set.sections.iter().flat_map(|section| &section.records);
     Ok(records.next().map(FlowRecord::at))
 }

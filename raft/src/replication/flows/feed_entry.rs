@@ -50,9 +50,11 @@ impl FeedEntry {
             let found = attributed_events_in(change_set);
             events.append(&mut found.map_err(|error| FlowError::in_entry(self.index, error))?);
         }
+
         for (event, _) in &mut events {
             self.erased_pins.redact_event(self.index, event);
         }
+
         let (first, end) = cursors_of(self.index).into_inner();
         let last = first + events.len().saturating_sub(1) as u64;
         let cursors = (first..last).map(move |cursor| cursor.min(end));
@@ -70,6 +72,7 @@ impl FeedEntry {
                 flows.extend(flows_of(shard, self.index, part.records));
             }
         }
+
         redact(&mut flows, &self.erased_pins);
         Ok(flows)
     }

@@ -125,26 +125,31 @@ impl FlowReader {
         let (read_bytes, page_bytes) = (capacity(READ_BYTES), capacity(PAGE_BYTES));
         let is_full = |page: &Page| page.flows.len() >= limit || page.bytes >= page_bytes;
         let mut unscanned_bytes = capacity(SCAN_BYTES_MAX);
+
         while next < current.end && !is_full(&page) {
             if unscanned_bytes == 0 {
                 page.scanned_to = Some(before(next));
                 break;
             }
+
             let (log, shard_index) = self.log_at(next, &current);
             let entries = log.read(next, read_bytes)?;
             if entries.is_empty() {
                 page.gap = Some(next);
                 break;
             }
+
             for entry in entries {
                 if is_full(&page) {
                     break;
                 }
+
                 next = self.next_of(entry.index + 1);
                 unscanned_bytes = unscanned_bytes.saturating_sub(entry.stored.len());
                 let Some(change_set) = entry.change_set else {
                     continue;
                 };
+
                 let records = ChangeSet::records_of(shard_index, &change_set)
                     .map_err(|error| FlowError::in_entry(entry.index, error))?;
                 let all = flows_of(self.shard, entry.index, records).zip(0_u64..);
@@ -156,6 +161,7 @@ impl FlowReader {
                 }
             }
         }
+
         current.check_not_reset()?;
         page.flows.truncate(limit);
         Ok(page)
@@ -176,12 +182,14 @@ impl FlowReader {
     pub(crate) fn start(&self, after: u64) -> Result<u64, FlowError> {
         let applied = *self.group.applied.borrow();
         let next = self.next_of(next_entry(after));
+
         // Retention trims the legacy log and the current log separately.
         let boundary = self.old.as_ref().map(|old| old.next_index);
         let begins_at = boundary.filter(|boundary| next >= *boundary).unwrap_or(0);
         let mut runs = self.runs().into_iter();
         let first = runs.find(|run| run.start >= begins_at);
         let first = first.map_or(applied + 1, |run| run.start);
+
         if next < first && !self.group.deleted().had_no_flows(self.shard, next, first) {
             return Err(FlowError::Forgotten { oldest: before(first) });
         }
@@ -201,6 +209,7 @@ impl FlowReader {
     fn runs(&self) -> Vec<Range<u64>> {
         let runs = self.log.runs();
         let Some(old) = &self.old else { return runs };
+
         let later = runs.into_iter().map(|run| run.start.max(old.next_index)..run.end);
         let earlier = old.log.runs().into_iter();
         let earlier = earlier.map(|run| run.start..run.end.min(old.last_index + 1));
@@ -235,16 +244,19 @@ impl FlowReader {
         let until = Instant::now() + query.wait;
         let query = Arc::new(query.clone());
         let mut after = query.after;
+
         loop {
             let read_at = Instant::now();
             // Subscribe before reading, so that no flow is missed.
             let mut notifier = self.group.notifier.next(self.shard);
             let applied = *self.group.applied.borrow();
             let page = self.read_available(after, &query, scan_limit).await?;
+
             let waiting = page == Page::default() && !stop();
             if !waiting || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
                 return Ok(page);
             }
+
             // Advance past the entries that were just scanned, and past those that concern only
             // other shards. Then sleep, so that a reader with a filter does not scan after every
             // commit.
@@ -268,6 +280,7 @@ impl FlowReader {
             let scan = move || reader.scan(page, after, query.limit, |it| query.matches(it));
             let scanned = blocking(scan).await;
             page = scanned.map_err(|error| FlowError::Storage(error.to_string()))??;
+
             let continues = scan_limit == ScanLimit::Continue;
             let Some(cursor) = page.scanned_to.take_if(|_| continues) else {
                 break;

@@ -74,6 +74,7 @@ impl FlowRetention {
             groups.shards.deleted().reset_unless_history(&inputs.history);
             (self.inputs, self.old, self.end) = (inputs, ExpiryScan::default(), 0);
         }
+
         let may_go = deletable_end(groups, &log)?;
         let applied = groups.shard_group(id).map(|shards| *shards.applied.borrow());
         let to = applied.map_or(may_go, |applied| may_go.max(applied + 1));
@@ -83,10 +84,12 @@ impl FlowRetention {
             };
             self.end = end;
         }
+
         let end = self.end.min(may_go);
         if log.first_index().is_none_or(|first| first >= end) {
             return Ok(());
         }
+
         if id == SALES_GROUP {
             record_deleted(groups, &log, end);
         }
@@ -99,16 +102,19 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     let Some((floor, _)) = log.floor() else {
         return Ok(0);
     };
+
     // Only flow readers need a legacy log.
     if log.group() != SALES_GROUP {
         return Ok(floor + 1);
     }
+
     let kept = groups.store.snapshots(SALES_GROUP).list();
     let follows_at = groups.shards.with_metrics(|metrics| {
         let follows = metrics.current_leader.is_some_and(|id| id != metrics.id);
         metrics.last_applied.filter(|_| follows)
     });
     let follows_at = follows_at.flatten().map(|applied| applied.index);
+
     let end = match kept.map_err(io::Error::other)?.as_slice() {
         [.., newest] if Some(newest.index) == follows_at => newest.index.min(floor) + 1,
         [oldest, _, ..] => oldest.index.min(floor) + 1,
@@ -122,6 +128,7 @@ fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     let (shards, store) = (&groups.shards, &groups.store);
     let mut deleted = shards.deleted().clone();
     deleted.scan(log, end, |index| shards.is_skipped(index));
+
     // If saving fails, still delete the entries. They may be the reason why the disk is full.
     if let Err(error) = deleted.save(store) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");

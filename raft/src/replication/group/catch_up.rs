@@ -57,6 +57,7 @@ pub async fn wait_for_current_config(groups: Arc<Groups>) {
     while !has_caught_up() {
         sleep_to_tick(CONFIG_POLL_INTERVAL).await;
     }
+
     let shards = &groups.shards;
     shards.has_current_config.store(true, Ordering::Release);
     shards.mailbox.wake();
@@ -106,8 +107,10 @@ impl Groups {
         let contact_timeout = 2 * self.liveness.liveness_timeout();
         let since_contact = self.since_leader_contact(group);
         let follows = since_contact.is_some_and(|elapsed| elapsed < contact_timeout);
+
         // For the sales group, Raft counts an entry as applied once it is queued for the sequencer.
         let applied = self.shard_group(group).map(|it| *it.applied.borrow());
+
         let mut lags = self.lags.lock();
         let (lags, now) = (lags.entry(group).or_default(), Instant::now());
         raft.with_metrics(|metrics| {
@@ -133,6 +136,7 @@ impl GroupLags {
         let Some(progress) = &metrics.replication else {
             return self.followers.clear();
         };
+
         self.followers.retain(|node, _| progress.contains_key(node));
         let committed = metrics.cluster_committed.map(|it| it.index);
         for (node, matched) in progress {

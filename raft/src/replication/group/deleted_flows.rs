@@ -75,11 +75,13 @@ impl DeletedFlows {
         // before the merge, because those entries number their shards differently.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
         self.skip_unread(log.first_index().unwrap_or(end).max(joined).min(end));
+
         while self.end < end {
             let values = log.read(self.end, end, READ_BYTES).unwrap_or_default();
             if values.is_empty() {
                 return self.skip_unread(end);
             }
+
             for value in values {
                 let Ok(change_set) = change_set_in(self.end, &value) else {
                     return self.skip_unread(end);
@@ -118,6 +120,7 @@ impl DeletedFlows {
         for last in &mut known.last {
             *last = words.next()?.parse().ok()?;
         }
+
         // Encoding it again verifies the format and the checksum.
         (known.text() == text).then_some(known)
     }

@@ -65,9 +65,11 @@ impl Groups {
                 "this node is the only voter according to its log".to_owned()
             });
         }
+
         let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
+
         let candidate = request.vote.leader_id.node_id;
         let has_all =
             |last: LogId| last.index >= committed.index && can_share_log(&last, &committed);
@@ -77,6 +79,7 @@ impl Groups {
         if request.last_log_id.is_some_and(has_all) && !is_rejected {
             return Ok(());
         }
+
         // Log only a contradiction. A candidate that merely lags has no entries of later terms.
         let is_later = |last: LogId| last.leader_id.term > committed.leader_id.term;
         if request.last_log_id.is_some_and(is_later) {
@@ -99,13 +102,16 @@ impl Groups {
         {
             return Err(self.stop_permanently(&name(group), node));
         }
+
         let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
+
         let agrees = |it: LogId| log.is_compatible(&it, &committed);
         let vote = log.vote().map_err(error_text)?;
         let is_deposed = vote.is_some_and(|vote| *leader < vote);
         let state = self.divergence(group);
+
         if commit.is_none_or(agrees) && (is_deposed || theirs.all(agrees)) {
             // This message shows no contradiction, but a diverged leader's heartbeat may show none
             // either. So if the leader is already rejected, reject this message too. Otherwise this
@@ -155,6 +161,7 @@ impl Groups {
         let (log, committed) = self.committed_log(group)?;
         let last =
             if committed.index <= index_max { committed } else { log.id_at(index_max).ok()?? };
+
         // Before the legacy logs were merged, the same index named a different entry in each log.
         let merged_at = self.store.log(group).ok()?.joined_up_to();
         (Some(last.index) > merged_at).then_some(last)

@@ -61,6 +61,7 @@ impl FlowNotifier {
             if shard.first_unnotified.load(Ordering::Relaxed) == NONE {
                 continue;
             }
+
             let first = shard.first_unnotified.swap(NONE, Ordering::Relaxed);
             let waiting = shard.lock().take();
             // The readers may be gone.

@@ -198,6 +198,7 @@ impl Groups {
         if !identity.has_history {
             return Ok(());
         }
+
         let mut expected: Vec<GroupId> = vec![META_GROUP];
         if identity.joined {
             expected.push(SALES_GROUP);
@@ -209,6 +210,7 @@ impl Groups {
                 return Ok(());
             }
         }
+
         Err(StartError::Open(OpenError::Corrupt {
             file: self.store.dir().to_path_buf(),
             detail: format!(
@@ -225,6 +227,7 @@ impl Groups {
         if self.store.identity().has_history {
             return Ok(());
         }
+
         let log = self.store.log(META_GROUP);
         let log = log.map_err(|error| group_error(&name(META_GROUP), &error))?;
         let store = self.store.clone();
@@ -254,10 +257,12 @@ impl Groups {
         if !open.is_open || !GROUPS.contains(&group) {
             return Err(group_error(&name(group), &"it does not run on this node"));
         }
+
         self.clear_orphans(group).await.map_err(|error| group_error(&name(group), &error))?;
         let (alive_guard, end) = AliveGuard::new();
         let raft = self.node_runtime.enter_async(self.start_instance(group, alive_guard)).await?;
         open.ends.insert(group, end);
+
         if self.info.dc == WITNESS_DC {
             raft.runtime_config().elect(false);
         }
@@ -278,6 +283,7 @@ impl Groups {
         if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
             return Ok(());
         }
+
         let to_error = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
         if raft.is_initialized().await.map_err(|error| to_error(&error))? {
             if self.is_sole_voter(group) {
@@ -299,6 +305,7 @@ impl Groups {
         if LogStore::new(log).last()?.is_some() {
             return Ok(());
         }
+
         let snapshots = self.store.snapshots(group);
         blocking(move || snapshots.clear().map_err(io::Error::other)).await?
     }
@@ -312,8 +319,10 @@ impl Groups {
         let log = self.store.log(group).map_err(|error| to_error(&error))?;
         let election_hold = ElectionHold::default();
         let log_store = LogStore::new(log.clone()).with_election_hold(election_hold.clone());
+
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
+
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
         let shards = self.shard_group(group);
         let state = if let Some(shards) = shards {
@@ -333,6 +342,7 @@ impl Groups {
         } else {
             Machine::Meta(Box::new(MetaMachine::new(self.meta_state.clone())))
         };
+
         let machine = StateMachine {
             state,
             log,
@@ -342,17 +352,20 @@ impl Groups {
             membership: StoredMembership::default(),
             alive_guard,
         };
+
         let network = Network {
             group,
             peers: self.peers.clone(),
             sites: shards.map(|own| own.sites.clone()),
             election_hold: election_hold.clone(),
         };
+
         let config = self.config.clone();
         #[cfg(test)]
         validit::enable();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
         let raft = GroupRaft::new(raft.map_err(|error| to_error(&error))?, election_hold);
+
         // Wait until Raft has published its membership. The result can be ignored: if Raft cannot
         // read the log, its metrics report the error.
         let _ = raft.is_initialized().await;
@@ -370,6 +383,7 @@ impl Groups {
         let Some(floor) = log_store.floor()? else {
             return Ok(());
         };
+
         let (log, snapshots) = (log.clone(), self.store.snapshots(group));
         let executor = self.shards.threads.snapshots.clone();
         blocking(move || snapshot::repair(&log, &snapshots, floor, executor)).await?
@@ -380,11 +394,13 @@ impl Groups {
         let Some(raft) = self.raft(group) else {
             return;
         };
+
         // Remove the shared handle before stopping the instance. Otherwise a caller could find the
         // stopped instance, and would treat that as a fault.
         self.set_raft(group, None);
         // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
+
         if let Some(end) = open.ends.remove(&group) {
             let _ = end.await;
         }

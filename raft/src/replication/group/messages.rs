@@ -45,6 +45,7 @@ impl Append {
             entry_count: request.entries.len() as u64,
         };
         let mut out = codec::encode(&GroupMessage { group, what });
+
         let entries: Vec<_> = request.entries.iter().map(entry_parts).collect();
         let sizes =
             entries.iter().map(|(header, payload)| LENGTH_BYTES_MAX + header.len() + payload.len());
@@ -63,6 +64,7 @@ impl Append {
         let (GroupMessage { group, what }, mut rest) = head.map_err(io::Error::other)?;
         let end = what.first_index.checked_add(what.entry_count);
         let end = end.ok_or_else(|| io::Error::other("an entry's index is too large"))?;
+
         let take_entry = |index| {
             let length: usize = codec::take(&mut rest).map_err(io::Error::other)?;
             let entry = rest.split_off(..length);
@@ -70,12 +72,14 @@ impl Append {
                 entry.ok_or_else(|| io::Error::other("the message ends within an entry"))?;
             decode_entry(index, &message.slice_ref(entry))
         };
+
         let request = AppendEntriesRequest {
             vote: what.vote,
             prev_log_id: what.prev_log_id,
             leader_commit: what.leader_commit,
             entries: (what.first_index..end).map(take_entry).collect::<io::Result<_>>()?,
         };
+
         match rest.len() {
             0 => Ok((group, request)),
             bytes => Err(io::Error::other(DecodeError::Trailing { bytes })),

@@ -58,6 +58,7 @@ impl Groups {
         if node != self.node_id {
             return self.liveness.health_of(node, self.lost_after());
         }
+
         let own = *self.shards.health();
         PeerHealth {
             disk: own.disk,

@@ -62,10 +62,12 @@ impl GroupRaft {
                     return;
                 };
                 tracing::debug!(%error, "cannot write a no-op entry");
+
                 let reason = error.forward_to_leader().map(|refusal| refusal.reason);
                 if reason != Some(ForwardReason::LeaseExpired) {
                     return;
                 }
+
                 let changed = metrics.wait_until(|metrics| lease_of(metrics) != lease);
                 if changed.await.is_err() {
                     return;

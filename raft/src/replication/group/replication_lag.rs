@@ -43,6 +43,7 @@ impl ReplicationLag {
             }
             self.samples.push_back((now, committed));
         }
+
         while let Some(&(at, index)) = self.samples.front() {
             if Some(index) <= reached {
                 self.complete_at = Some(at);
@@ -52,6 +53,7 @@ impl ReplicationLag {
             }
             self.samples.pop_front();
         }
+
         self.has_caught_up =
             self.is_current(now) || self.has_caught_up && self.is_within(BEHIND_LAG, now);
     }

@@ -78,6 +78,7 @@ impl SalesPermit {
                 Permission::Sell { .. } => {}
                 Permission::Wait | Permission::Refuse => return false,
             }
+
             let deadline = *deadline.get_or_insert_with(|| {
                 self.beginning_wanted.notify_one();
                 Instant::now() + BEGINNING_TIMEOUT

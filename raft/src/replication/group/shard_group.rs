@@ -244,6 +244,7 @@ impl ShardGroup {
         if is_paused || self.revoked_term.load(Ordering::Acquire) == term {
             return false;
         }
+
         self.with_metrics(|metrics| {
             metrics.current_term == term && Leadership(metrics).has_recent_quorum(lease)
         }) == Some(true)
@@ -293,6 +294,7 @@ impl ShardGroup {
         let publish_applied = || {
             self.applied.send_if_modified(|published| std::mem::replace(published, index) != index)
         };
+
         // Readers rely on `skipped_entries` being complete up to the applied index. So when the
         // group is reset, lower the applied index before clearing `skipped_entries`.
         if index < *self.applied.borrow() {
@@ -307,12 +309,15 @@ impl ShardGroup {
                 &mut self.skipped_entries.write().unwrap_or_else(PoisonError::into_inner),
             );
         }
+
         self.publish_erased_pins(sequencer.replica().shard(ERASED_PINS_SHARD).erased_pins());
         self.publish_audit_trail(&sequencer.replica().audit);
         let client_changes = sequencer.replica().last_change_set.client_changes();
         self.client_changes.store(client_changes, Ordering::Release);
+
         publish_applied();
         self.notifier.notify();
+
         let mut next_due_at = u64::MAX;
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
             if sequencer.pending() == 0 {
@@ -323,11 +328,13 @@ impl ShardGroup {
             next_due_at = next_due_at.min(shard.next_due_at().map_or(u64::MAX, |at| at.0));
         }
         self.next_due_at.store(next_due_at, Ordering::Relaxed);
+
         for (published, count) in self.shards.iter().zip(sequencer.take_decision_counts()) {
             if count > 0 {
                 published.decisions.fetch_add(count, Ordering::Relaxed);
             }
         }
+
         if !may_sell && self.deciding.load(Ordering::Relaxed) {
             let ended_at = self.write_session_ended_at.lock();
             *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -344,6 +351,7 @@ impl ShardGroup {
             let mut published = published.unwrap_or_else(PoisonError::into_inner);
             let old = std::mem::replace(&mut *published, erased_pins.clone());
             drop(published);
+
             // If the shards had stopped, this is the last reference to the whole list.
             in_background(|| drop(old));
         }
@@ -419,6 +427,7 @@ impl ShardGroup {
         status.pending_entries = self.pending.load(Ordering::Relaxed);
         status.mailbox_depth = self.mailbox.depth();
         status.stopped = self.stopped().or(status.stopped);
+
         let shards = self.shards.iter().enumerate();
         shards.map(move |(shard, stats)| GroupStatus {
             group: shard.to_string(),

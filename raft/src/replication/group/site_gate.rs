@@ -77,10 +77,12 @@ impl SiteGate {
             state.mode = switch.mode.clone();
             state.mode_index = *index;
         }
+
         let must_wait = is_own && state.mode != SiteMode::Quorum;
         if !must_wait && state.held.is_empty() {
             return self.pass(&mut state, log_id, event);
         }
+
         state.held.push_back(HeldEntry { log_id, event, is_own, since: Instant::now() });
         self.wake();
     }
@@ -89,6 +91,7 @@ impl SiteGate {
     /// be delivered next.
     pub async fn unload(&self) {
         self.lock().held.clear();
+
         let (freed, dropped) = oneshot::channel();
         self.mailbox.push_log(LogEvent::Deposed);
         self.mailbox.push_log(LogEvent::Unload { freed });
@@ -145,6 +148,7 @@ impl SiteGate {
         if !self.lock().mode.requires_both() {
             return None;
         }
+
         let members = || metrics.membership_config.nodes();
         let (_, own) = members().find(|(id, _)| **id == metrics.id)?;
         let silence =
@@ -210,6 +214,7 @@ impl SiteGate {
         let is_deposed = |entry: &HeldEntry| entry.log_id.leader_id < metrics.vote.leader_id;
         let may_pass =
             |entry: &mut HeldEntry| !entry.is_own || is_stored(entry) || is_deposed(entry);
+
         while let Some(mut entry) = state.held.pop_front_if(may_pass) {
             if entry.is_own && !is_stored(&entry) {
                 self.mailbox.push_log(LogEvent::Deposed);
@@ -252,6 +257,7 @@ pub fn stored_index(metrics: &Metrics, mode: &SiteMode) -> Option<u64> {
             .map(|last| last.index)
             .max()
     };
+
     let committed = metrics.local_committed.map(|committed| committed.index);
     members()
         .map(|(_, info)| info.dc.as_str())

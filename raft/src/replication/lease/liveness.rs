@@ -122,6 +122,7 @@ impl Liveness {
     pub fn record(&self, node: u64, heartbeat: &NodeHeartbeat, at: Instant) {
         let mut last_seen = self.lock();
         last_seen.insert(node, (heartbeat.clone(), at));
+
         let others = last_seen.values().map(|(last, _)| last.lease_ms);
         let least = others.fold(self.timing.election_ms_min, u64::min);
         self.lease.set(least);

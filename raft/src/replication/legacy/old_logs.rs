@@ -43,6 +43,7 @@ pub fn check(dir: &Path) -> Result<(), StartError> {
     if identity.logs == 1 || identity.old_logs.is_some() {
         return Ok(());
     }
+
     let replayed = replay_if_alone(&store, &identity);
     replayed.map_or_else(|error| Err(StartError::Logs(error.to_string())), |_| Ok(()))
 }
@@ -93,6 +94,7 @@ fn continue_first_log(
     let end = LogStore::new(log.clone()).last()?;
     let end = end.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
     let last = LogId { index: old.last_index(), ..end };
+
     if let Some(replayed) = replayed {
         write_snapshot(store, replayed, last)?;
         // Verify the new snapshot, because the older snapshots are deleted next.
@@ -101,17 +103,21 @@ fn continue_first_log(
             return Err(io::Error::other(unread));
         }
     }
+
     // The whole log is committed, because this node is the only voter.
     log.save_committed(end.index, encode_log_id(&end));
     let purged = log.purge(last.index, encode_log_id(&last));
     purged.map_err(io::Error::other)?;
     // This call waits until all earlier writes are durable.
     log.durable_gaps().map_err(io::Error::other)?;
+
     // Older snapshots contain only some of the shards.
     store.snapshots(SALES_GROUP).keep_newest(1).map_err(io::Error::other)?;
+
     for (number, end) in (0..).zip(&old.logs).skip(1) {
         let group = GroupId(number);
         store.snapshots(group).clear().map_err(io::Error::other)?;
+
         // Only flow readers still need this log.
         let log = store.log(group).map_err(io::Error::other)?;
         log.save_committed(end.last_index, Bytes::new());
@@ -119,6 +125,7 @@ fn continue_first_log(
         purged.map_err(io::Error::other)?;
         log.durable_gaps().map_err(io::Error::other)?;
     }
+
     let joined = OldLogs { is_joined: true, ..old };
     store.set_old_logs(joined).map_err(io::Error::other)
 }
@@ -129,6 +136,7 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
     let Some(mut newest) = newest.map_err(io::Error::other)? else {
         return Ok(false);
     };
+
     let head = Head::read(&mut newest).map_err(io::Error::other)?;
     Ok(head.shards == usize::from(SHARDS))
 }
@@ -136,6 +144,7 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
 fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io::Result<()> {
     let meta = codec::encode(&(Some(last), &replayed[0].membership));
     let mut all = joined(replayed.into_iter().map(|replayed| replayed.replica).collect())?;
+
     let writer = store.snapshots(SALES_GROUP).create(last.index, &meta);
     let mut writer = writer.map_err(io::Error::other)?;
     all.save(&mut writer, &SingleThread)?;
@@ -150,6 +159,7 @@ pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
     for (log, replica) in (0..).zip(logs) {
         shards.extend(log_layout.shards_of(log).zip(replica.into_shards()));
     }
+
     shards.sort_by_key(|(number, _)| *number);
     Ok(Replica::from_shards(shards.into_iter().map(|(_, shard)| shard)))
 }
@@ -168,6 +178,7 @@ fn replay_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<Replaye
     if !nodes.all(|id| *id == identity.node_id) {
         return Err(io::Error::other(NOT_ALONE));
     }
+
     let replayed = replay_all(store, identity.logs, identity.node_id)?;
     // A node that never finished joining a cluster also looks like a single node, but has no data.
     if replayed.iter().any(|log| log.last.is_none()) {
@@ -195,11 +206,13 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     let newest = store.snapshots(group).newest_good();
     let newest = newest.map_err(io::Error::other)?;
     let from = replay_start(&log, newest.as_ref().map(SnapshotReader::index))?;
+
     let mut state = ReplayState::new(usize::from(SHARDS / logs));
     if let Some(mut reader) = newest {
         state.membership = snapshot::read_meta(&reader)?.last_membership;
         state.replica = snapshot::load(&mut reader, &SingleThread)?;
     }
+
     if let Some(last) = last {
         snapshot::replay(&mut state, &log, from, last.index, &SingleThread)?;
     }
@@ -233,6 +246,7 @@ impl LegacyShardLog {
         let Some(old) = store.identity().old_logs else {
             return Ok(None);
         };
+
         let log_layout = log_layout_of(old.logs.len())?;
         let number = log_layout.log_of(shard);
         let log = store.log(GroupId(number)).map_err(io::Error::other)?;
@@ -265,6 +279,7 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     let Some(old) = store.identity().old_logs else {
         return Ok(());
     };
+
     for (number, end) in (0..).zip(&old.logs).skip(1) {
         let log = store.log(GroupId(number))?;
         if log.is_empty()
@@ -282,6 +297,7 @@ pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
     let old = store.identity().old_logs.filter(|_| log.group() == SALES_GROUP);
     let Some(old) = old else { return gaps };
+
     let hole = old.logs[0].last_index + 1..old.last_index() + 1;
     let split = |gap: Range<u64>| {
         let before = gap.start..gap.end.min(hole.start);

@@ -23,6 +23,7 @@ pub fn restore(store: &Store) {
     if store.format() >= u64::from(protocol::EXACT_MONEY) || identity.old_logs.is_some() {
         return;
     }
+
     for group in (0..identity.logs).map(GroupId) {
         if let Err(error) = restore_in(store, group) {
             tracing::warn!(%error, "cannot restore the prices of older orders from the log; they may stay without prices");
@@ -35,11 +36,13 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
     let Some(mut reader) = snapshots.newest().map_err(io::Error::other)? else {
         return Ok(());
     };
+
     let (log, index) = (store.log(group).map_err(io::Error::other)?, reader.index());
     let is_whole = log.runs().first().is_some_and(|run| run.end > index);
     let (true, Ok(from)) = (is_whole, replay_start(&log, None)) else {
         return Ok(());
     };
+
     // From format 8 on, an unpriced order is usually correct: its promotion had no price when the
     // order was granted.
     let is_converted_now = store.format() <= FIRST_START_FORMAT;
@@ -50,14 +53,17 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
     if !(saved.shards()).any(|shard| shard.lacks_prices(expects_price)) {
         return Ok(());
     }
+
     let expected = digests(&saved);
     drop(saved);
+
     tracing::info!(index, "replaying the log to restore the prices of older orders");
     let mut state = ReplayState::new(expected.len());
     snapshot::replay(&mut state, &log, from, index, &SingleThread)?;
     if digests(&state.replica) != expected {
         return Err(io::Error::other("the log and the snapshot differ"));
     }
+
     let writer = snapshots.create(index, reader.meta());
     let mut writer = writer.map_err(io::Error::other)?;
     state.replica.save(&mut writer, &SingleThread)?;

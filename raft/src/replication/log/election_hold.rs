@@ -54,6 +54,7 @@ impl ElectionHold {
         *self.lock() = State::StoringVote;
         let stored = store.await;
         let took = began.elapsed();
+
         // After a longer wait, the disk has paused, and the election has been given up.
         *self.lock() = if is_for_leader || took > VOTE_STORED_WITHIN {
             State::Released

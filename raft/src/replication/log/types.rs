@@ -116,6 +116,7 @@ pub fn entry_parts(entry: &Entry) -> ([u8; HEADER_BYTES], Bytes) {
         EntryPayload::Normal(payload) => (1, Some(payload.0.clone())),
         EntryPayload::Membership(membership) => (2, Some(Bytes::from(codec::encode(membership)))),
     };
+
     let mut header = [0; HEADER_BYTES];
     let mut bytes = &mut header[..];
     bytes.put_u8(ENTRY_VERSION);
@@ -136,6 +137,7 @@ pub fn decode_log_id(index: u64, bytes: &[u8]) -> io::Result<LogId> {
             bytes[0]
         )));
     }
+
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
     let leader_id = LeaderId { term: number(1), node_id: number(9) };
     Ok(LogId { leader_id, index })

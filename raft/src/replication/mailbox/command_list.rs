@@ -123,9 +123,12 @@ impl CommandList {
         if let Some(slots) = self.lock().outcomes.get_mut(positions.clone()) {
             slots.iter_mut().zip(outcomes).for_each(|(slot, outcome)| *slot = outcome);
         }
+
         if self.remaining.fetch_sub(positions.len(), Ordering::AcqRel) > positions.len() {
             return;
         }
+
+        // The binding releases the lock before the callback, because `take_results` locks again.
         let on_complete = self.lock().on_complete.take();
         match on_complete {
             Some(on_complete) => on_complete(&self.commands, self.take_results()),

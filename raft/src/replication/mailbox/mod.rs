@@ -168,10 +168,12 @@ impl Mailbox {
             command if command.is_urgent() => 2 * commands_max,
             _ => commands_max,
         };
+
         // A chunk is refused as a whole. So near the limit, confirms and cancels go into separate
         // chunks. Otherwise they would be refused together with grabs.
         let has_room = self.depth() + list.commands().len() <= commands_max / 2;
         let may_share = |a: &Command, b: &Command| has_room || limit_of(a) == limit_of(b);
+
         let mut admitted = SmallVec::<[(CommandChunk, ReplySender); 1]>::new();
         for (chunk, reply) in chunks_of(list, shard_index.into(), may_share) {
             let (commands, count) = (chunk.commands(), chunk.positions().len());
@@ -184,6 +186,7 @@ impl Mailbox {
                 admitted.push((chunk, reply));
             }
         }
+
         if !admitted.is_empty() {
             let commands = admitted.iter().flat_map(|(chunk, _)| chunk.commands());
             let _in_order = self.0.undecided.add(commands);
@@ -227,6 +230,7 @@ impl Mailbox {
         if begun.len() == 0 {
             *begun = self.0.commands.pop()?;
         }
+
         begun.next().inspect(|(chunk, _)| {
             self.0.undecided.on_taken(chunk.positions().len());
             self.on_taken(chunk);
@@ -281,6 +285,7 @@ impl Mailbox {
             let drained = self.0.log_drained.notified();
             tokio::pin!(drained);
             drained.as_mut().enable();
+
             if self.0.log_waiting.load(Ordering::Relaxed) < self.0.log_max {
                 return;
             }

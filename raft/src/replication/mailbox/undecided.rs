@@ -77,6 +77,7 @@ impl Undecided {
         commands: impl Iterator<Item = &'a Command>,
     ) -> MutexGuard<'_, ()> {
         let queueing = self.queueing.lock().unwrap_or_else(PoisonError::into_inner);
+
         let mut number = self.queued.load(Ordering::Relaxed);
         for command in commands {
             number += 1;
@@ -86,6 +87,7 @@ impl Undecided {
                 HoldsBack::All => self.last_change.store(number, Ordering::Release),
             }
         }
+
         self.queued.store(number, Ordering::Release);
         queueing
     }
@@ -105,6 +107,7 @@ impl Undecided {
     pub(super) fn overtaken_by(&self, order_id: &OrderId) -> Option<u64> {
         let decided = self.decided.load(Ordering::Acquire);
         let count = self.queued.load(Ordering::Acquire) - decided;
+
         let is_undecided = |last: &AtomicU64| last.load(Ordering::Acquire) > decided;
         let must_wait = count > 0
             && (is_undecided(&self.last_change) || is_undecided(self.last_grab(order_id)));

@@ -39,6 +39,7 @@ impl ShardThreads {
             let seeded = Arc::new(SeededOrder::new(random_u64()));
             return Ok(ShardThreads { live: seeded.clone(), snapshots: seeded, busy });
         }
+
         let pool = WorkerPool::start(threads)?;
         Ok(ShardThreads {
             live: Arc::new(pool.counting_into(busy.clone())),
@@ -57,6 +58,7 @@ impl ShardThreads {
         if is_simulated() {
             return Ok(work(self.snapshots.clone()));
         }
+
         let threads = self.snapshots.threads().min(threads_max);
         // A thread cannot raise its priority again, so the caller's thread is not used.
         thread::scope(|scope| {

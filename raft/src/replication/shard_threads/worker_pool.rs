@@ -62,6 +62,7 @@ impl WorkerPool {
     pub fn start(threads: usize) -> io::Result<Self> {
         let threads = threads.clamp(1, usize::from(SHARDS));
         let (invitations, receiver) = channel::bounded(threads);
+
         for number in 1..threads {
             // Each thread starts its search for a ready actor at a different shard. The starting
             // shards are evenly spaced, and the owner starts at shard 0.
@@ -70,6 +71,7 @@ impl WorkerPool {
             let worker = thread::Builder::new().name(format!("qiang-shards-{number}"));
             worker.spawn(move || run_worker(&receiver, preferred))?;
         }
+
         Ok(WorkerPool { invitations, threads, busy: Arc::default() })
     }
 
@@ -93,6 +95,7 @@ impl Executor for WorkerPool {
                 break;
             }
         }
+
         // Each worker unparks the owner when it leaves the job, so the last worker ends this wait.
         while step_until_idle(&*job, ShardIndex(0), &self.busy) != Step::Done {
             thread::park();
@@ -118,14 +121,17 @@ fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> St
     let backoff = Backoff::new();
     let mut now = Instant::now();
     let mut last_worked_at = now;
+
     loop {
         let (started, step) = (now, job.step(preferred));
         if step == Step::Done || step == Step::Idle && now - last_worked_at > POLL_FOR {
             return step;
         }
+
         if step == Step::Idle {
             backoff.snooze();
         }
+
         now = Instant::now();
         if let Step::Ran(shard) = step {
             backoff.reset();

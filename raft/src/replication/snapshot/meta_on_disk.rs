@@ -46,6 +46,7 @@ impl MetaState {
             }
             None => Default::default(),
         };
+
         let mut next = entries.start;
         while next < entries.end {
             let values = log.read(next, entries.end, READ_BYTES);
@@ -54,6 +55,7 @@ impl MetaState {
                 let lacking = format!("log entry {next} is missing");
                 return Err(io::Error::other(lacking));
             }
+
             for value in &values {
                 let entry = decode_entry(next, value)?;
                 match entry.payload {

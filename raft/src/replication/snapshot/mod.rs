@@ -65,13 +65,16 @@ pub fn import<T>(
     read: impl FnOnce(SnapshotReader) -> io::Result<T>,
 ) -> io::Result<T> {
     log.prepare_for_snapshot(file.index).map_err(io::Error::other)?;
+
     let here = snapshots.list().map_err(io::Error::other)?;
     if here.iter().all(|known| known.path != file.path) {
         snapshots.import(&file.path).map_err(io::Error::other)?;
     }
+
     let reader = snapshots.open(file.index).map_err(io::Error::other)?;
     let last = read_meta(&reader)?.last_log_id;
     let state = read(reader)?;
+
     if let Some(last) = last {
         let resumed = log.resume_after_snapshot(last.index, encode_log_id(&last));
         resumed.map_err(io::Error::other)?;
@@ -108,10 +111,12 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
              restore a snapshot file of that index or above into the snapshot directory"
         )));
     }
+
     let after = snapshot.map(|index| index + 1);
     let Some(first) = log.first_index() else {
         return Ok(after.unwrap_or(0));
     };
+
     // Entry 0 holds only the membership, so the shards do not need it.
     if first > after.unwrap_or(1) {
         let lacking = first - 1;
@@ -138,11 +143,13 @@ pub fn replay(
         let applied = replica.apply_entries(change_sets, executor);
         applied.map_err(|error| io::Error::other(format!("log {error}")))
     };
+
     let mut next = from;
     while next <= to {
         if log.is_closed() {
             return Err(io::Error::other("the node is stopping"));
         }
+
         let values = log.read(next, to + 1, read_bytes).map_err(io::Error::other)?;
         if values.is_empty() {
             return Err(io::Error::new(
@@ -150,6 +157,7 @@ pub fn replay(
                 format!("log entry {next} is missing"),
             ));
         }
+
         let mut change_sets = Vec::with_capacity(values.len());
         for value in &values {
             if let Some(bytes) = change_set_in(next, value)? {
@@ -162,6 +170,7 @@ pub fn replay(
             }
             next += 1;
         }
+
         apply(&mut state.replica, &change_sets)?;
         state.replica.clear_dirty();
     }
@@ -235,6 +244,7 @@ impl SnapshotBuilder {
         let Some(floor) = floor.filter(|_| found.is_none()) else {
             return Ok(found);
         };
+
         repair(&self.log, &self.snapshots, floor, self.executor.clone())?;
         current(&self.snapshots)
     }
@@ -248,9 +258,11 @@ impl SnapshotBuilder {
         {
             return Ok(());
         }
+
         let reached = newest.as_ref().map(SnapshotReader::index);
         let from = replay_start(&self.log, reached).map_err(BuildError::Replay)?;
         quarantine_damaged(&self.snapshots, reached).map_err(BuildError::Write)?;
+
         let writer = if self.log.group() == META_GROUP {
             self.write_meta(newest, from)?
         } else {
@@ -258,6 +270,7 @@ impl SnapshotBuilder {
         };
         let info = writer.finish().map_err(write)?;
         self.snapshots.keep_newest(SNAPSHOTS_KEPT).map_err(write)?;
+
         let (group, index, bytes) = (self.log.group().0, info.index, info.bytes);
         tracing::info!(group, index, bytes, "snapshot written");
         Ok(())
@@ -273,6 +286,7 @@ impl SnapshotBuilder {
         let to = self.last_log_id.map_or(from, |last| last.index + 1);
         let replayed = MetaState::replay(newest, &self.log, from..to);
         let (state, membership) = replayed.map_err(BuildError::Replay)?;
+
         let mut writer = self.begin(&membership)?;
         let written = writer.write_all(&state.encode());
         written.map_err(BuildError::Write)?;
@@ -324,6 +338,7 @@ impl SnapshotFile {
         if !matches!(verified, Err(SnapshotError::Corrupt { .. })) {
             return Ok(());
         }
+
         let aside = self.path.with_extension("bad");
         tracing::warn!(from = %self.path.display(), to = %aside.display(), "setting a damaged snapshot aside");
         match std::fs::rename(&self.path, &aside) {
@@ -348,11 +363,13 @@ pub fn repair(
     if reached >= Some(floor.index) {
         return Ok(());
     }
+
     tracing::warn!(
         group = log.group().0,
         floor = floor.index,
         "no intact snapshot covers the purged part of the Raft log; rebuilding one from the flows"
     );
+
     SnapshotBuilder {
         log: log.clone(),
         snapshots: snapshots.clone(),
@@ -372,6 +389,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let work = self.clone();
             blocking(move || work.build()).await??;
         }
+
         let snapshots = self.snapshots.clone();
         let written = blocking(move || current(&snapshots)).await??;
         written.ok_or_else(|| io::Error::other("the snapshot that was just written is missing"))

@@ -41,6 +41,7 @@ impl ShardReplay {
             Some(reader) => BaseState::read(reader)?,
             None => BaseState::empty(),
         };
+
         let first_shards = (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE);
         Ok(first_shards.map(move |first| {
             let mut state = base.shard_range(first..first + SHARDS_AT_ONCE, executor)?;
@@ -61,9 +62,11 @@ impl ShardReplay {
         let mut passes = self.passes(executor).map_err(BuildError::Replay)?;
         let first = passes.next().expect("there are shards");
         let first = first.map_err(BuildError::Replay)?;
+
         let mut out = begin(&first.membership)?;
         let head = first.replica.head(usize::from(SHARDS));
         head.write(&mut out).map_err(BuildError::Write)?;
+
         for state in std::iter::once(Ok(first)).chain(passes) {
             let mut replica = state.map_err(BuildError::Replay)?.replica;
             let saved = replica.save_shards(&mut out, executor);

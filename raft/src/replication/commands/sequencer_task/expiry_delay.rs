@@ -35,15 +35,18 @@ impl SequencerTask {
             (false, Some(_)) => return None,
             (false, None) => Duration::ZERO,
         };
+
         let (group, began_at) = (&self.group, self.leadership_began_at);
         let acked_at = group.with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
         let acked_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
+
         // The wait for a required data centre stops sales just as the loss of the quorum does. So
         // does its silence, because a primary without an uplink gets no request that could wait.
         let silent_since = group.with_metrics(|metrics| {
             let silence = group.sites.other_site_silence(metrics, began_at)?;
             Instant::now().checked_sub(silence)
         });
+
         // Hanging disks stop commits without ending the quorum. So while an entry is pending, only
         // a commit shows that the leader still serves.
         let applied = sequencer.applied_index();
@@ -51,9 +54,11 @@ impl SequencerTask {
             Some((index, at)) if index == applied && sequencer.pending() > 0 => Some(at),
             _ => None,
         };
+
         let stops = [group.sites.held_since(), silent_since.flatten(), stuck_since];
         let quorum_at = stops.into_iter().flatten().fold(acked_at, Instant::min);
         self.last_served = Some((applied, quorum_at));
+
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
@@ -62,6 +67,7 @@ impl SequencerTask {
             has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
             policy: if is_current { policy } else { None },
         });
+
         // A leader that has lost its quorum still proposes entries, and they are committed when the
         // quorum returns. So the deadlines are paused from the end of its lease.
         let without_quorum = quorum_at.elapsed().saturating_sub(self.context.lease.get());

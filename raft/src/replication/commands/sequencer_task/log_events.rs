@@ -30,9 +30,11 @@ impl SequencerTask {
                 break;
             };
             had_events = true;
+
             if !matches!(event, LogEvent::ChangeSet { .. }) {
                 sequencer.handle_change_sets(&std::mem::take(&mut change_sets))?;
             }
+
             self.group.record_event(&event);
             match event {
                 LogEvent::ChangeSet { index, bytes } => change_sets.push((index, bytes)),
@@ -54,6 +56,7 @@ impl SequencerTask {
                 LogEvent::Reset => self.reset(sequencer).await,
             }
         }
+
         sequencer.handle_change_sets(&change_sets)?;
         Ok(had_events)
     }
@@ -65,6 +68,7 @@ impl SequencerTask {
         self.group.publish(sequencer, false);
         sequencer.take_actions(&mut self.actions);
         self.apply_actions();
+
         blocking_in_place(|| {
             sequencer.unload()?;
             drop(sequencer.take_discarded());
@@ -103,6 +107,7 @@ impl SequencerTask {
             sequencer.handle_other(index);
             return Ok(());
         }
+
         self.leadership = leader;
         self.leadership_began_at = Instant::now();
         sequencer.handle_blank(index, leader.map(|_| Random.random_range(1..=u64::MAX)))
@@ -116,9 +121,11 @@ impl SequencerTask {
         self.group.set_stopped(None);
         self.group.read_view_index.store(0, Ordering::Release);
         self.group.revealed_index.store(0, Ordering::Release);
+
         // Publish the empty state first, because the group may restart while the old one is freed.
         self.group.publish_leader_term(None);
         self.group.publish(sequencer, false);
+
         blocking_in_place(|| {
             self.context.read_view.clear();
             let mut actions = old.abandon();

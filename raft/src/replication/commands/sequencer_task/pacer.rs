@@ -37,12 +37,14 @@ impl Pacer {
         if pending == self.proposed_at.len() {
             return None;
         }
+
         let now = Instant::now();
         let resolved = self.proposed_at.len().saturating_sub(pending);
         let newest = self.proposed_at.drain(..resolved).next_back();
         if newest.is_some_and(|at| now - at < FAST_COMMIT) {
             self.off_until = Some(now + SHORT_LINK_MEMORY);
         }
+
         self.proposed_at.resize(pending, now);
         newest.map(|at| now - at)
     }

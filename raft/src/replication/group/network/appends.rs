@@ -41,6 +41,7 @@ impl RaftConnection {
             Some(sites) => sites.reveal(request.leader_commit),
             None => request.leader_commit,
         };
+
         let payload = Append::encode(self.group.0, request, leader_commit);
         let kind = MessageKind::Append as u8;
         SentAppend {
@@ -133,6 +134,7 @@ impl InFlight<'_> {
         let Ok(response) = timeout_at(self.until, self.responses.next()).await else {
             return Some(Err(rpc_error(&CallError::TimedOut)));
         };
+
         let response = response?;
         self.bytes.pop_front();
         self.begin_waiting();
@@ -148,6 +150,7 @@ pub(super) fn coalesce_commits(
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
     stream::unfold(input.fuse(), |mut input| async move {
         let mut request = input.next().await?;
+
         let until = Instant::now() + COMMIT_WAIT;
         while request.entries.is_empty() {
             match timeout_at(until, input.next()).await {

@@ -48,10 +48,12 @@ impl RaftConnection {
         let missed_at = self.heartbeat_missed_at.replace(Instant::now());
         let is_lossy = missed_at.is_some_and(|at| at.elapsed() < DUPLICATE_FOR);
         let classes = &CLASSES[..if is_lossy { CLASSES.len() } else { 1 }];
+
         let send = |class: &TrafficClass| Box::pin(self.append(*class, request).response());
         let responses = select_ok(classes.iter().map(send));
         let first = timeout(time_limit, responses).await;
         let (response, _) = first.map_err(|_| rpc_error(&CallError::TimedOut))??;
+
         self.heartbeat_missed_at = missed_at;
         Ok(response)
     }

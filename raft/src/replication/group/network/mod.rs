@@ -185,6 +185,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             let responses = self.stream_heartbeats(input, option.hard_ttl());
             return Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) });
         }
+
         let requests = Box::pin(coalesce_commits(input).fuse());
         let state = Some((&*self, requests, InFlight::new(APPEND_TIMEOUT)));
         let responses = stream::unfold(state, move |state| async move {
@@ -199,6 +200,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                             let ended = !matches!(response, Ok(Ok(_)));
                             return Some((response, (!ended).then_some((connection, input, in_flight))));
                         };
+
                         let append = connection.append(connection.class, &request);
                         let is_large = append.bytes >= LARGE_APPEND_BYTES;
                         in_flight.add(append);
@@ -208,6 +210,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                         continue;
                     }
                 };
+
                 let ended = !matches!(response, Ok(Ok(_)));
                 return Some((response, (!ended).then_some((connection, input, in_flight))));
             }

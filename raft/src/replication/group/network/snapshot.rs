@@ -69,6 +69,7 @@ impl RaftConnection {
         let opened = blocking(move || SnapshotReader::open_for_sending(&path)).await;
         let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
         let file = Arc::new(OutgoingFile(Some(file)));
+
         let index = snapshot.snapshot.index;
         let chunk_bytes = (capacity(SNAPSHOT_CHUNK_KIB) << 10) as u64;
         let mut offset = 0;
@@ -86,6 +87,7 @@ impl RaftConnection {
             if bytes.is_empty() {
                 break;
             }
+
             let length = bytes.len() as u64;
             let chunk = SnapshotChunk { index, offset, bytes: bytes.into() };
             self.request::<()>(MessageKind::SnapshotChunk, &chunk, SNAPSHOT_CHUNK_TIMEOUT)
@@ -93,6 +95,7 @@ impl RaftConnection {
                 .map_err(streaming)?;
             offset += length;
         }
+
         let install = SnapshotInstall { vote, meta: snapshot.meta, index, bytes: offset };
         drop(file);
         let installed = self.install(&install).await;
