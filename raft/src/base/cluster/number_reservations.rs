@@ -14,9 +14,9 @@ use crate::base::cluster::desired_state::{Cluster, NODES_MAX};
 pub struct NumberReservations(VecDeque<(String, u64)>);
 
 impl NumberReservations {
-    /// Returns the number for the node at `address`. `local_node_id` is the id of the node that received
-    /// the request. A known address gets its previous number, because the node there is retrying or
-    /// has lost its disk. Any other address gets the lowest free number.
+    /// Returns the number for the node at `address`. `local_node_id` is the id of the node that
+    /// received the request. A known address gets its previous number, because the node there is
+    /// retrying or has lost its disk. Any other address gets the lowest free number.
     pub fn number_for(&mut self, address: &str, cluster: &Cluster, local_node_id: u64) -> u64 {
         let member = cluster.nodes.iter().find(|(_, member)| member.info.peer_address == address);
         if let Some((id, _)) = member {

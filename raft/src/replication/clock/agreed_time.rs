@@ -61,12 +61,12 @@ struct AgreedTimeState {
 #[derive(Debug)]
 struct Clocks {
     /// The origin of the local wall clock, ignoring a jump that is not accepted yet.
-    own: i64,
+    local_origin: i64,
     /// A jump that is not accepted yet: the new origin, and when it was first seen.
     jump: Option<Reading>,
     others: BTreeMap<u64, Reading>,
     /// Nodes whose clock skew has been logged.
-    to_error: BTreeSet<u64>,
+    skewed_nodes: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -78,25 +78,25 @@ struct Reading {
 impl AgreedTime {
     /// Starts with the local clock only.
     pub fn new(node_id: u64, wall: Clock) -> Self {
-        let own = wall.now().0.cast_signed();
+        let local_origin = wall.now().0.cast_signed();
         AgreedTime(Arc::new(AgreedTimeState {
             node_id,
             wall,
             began: Instant::now(),
-            agreed: AtomicI64::new(own),
+            agreed: AtomicI64::new(local_origin),
             clocks: Mutex::new(Clocks {
-                own,
+                local_origin,
                 jump: None,
                 others: BTreeMap::new(),
-                to_error: BTreeSet::new(),
+                skewed_nodes: BTreeSet::new(),
             }),
         }))
     }
 
     pub fn now(&self) -> UnixMs {
         let wall = self.wall();
-        let agreed = self.0.agreed.load(Ordering::Relaxed);
-        let agreed = agreed.saturating_add(self.age_ms(Instant::now()));
+        let agreed =
+            self.0.agreed.load(Ordering::Relaxed).saturating_add(self.age_ms(Instant::now()));
 
         if agree(wall.0.cast_signed(), agreed) {
             wall
@@ -153,7 +153,8 @@ impl AgreedTime {
     /// then the distance from the earlier group's time to the agreed time.
     pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
-        let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
+        let [earlier, _] = clocks.median_pair();
+        let median = clocks.median();
         if agree(median, earlier) { 0 } else { median.abs_diff(earlier) }
     }
 
@@ -170,10 +171,14 @@ impl AgreedTime {
 
     fn offsets_of(&self, clocks: &Clocks, wall: i64) -> BTreeMap<u64, i64> {
         let agreed = self.0.agreed.load(Ordering::Relaxed);
-        let others = clocks.others.iter().filter(|(_, reading)| reading.is_fresh());
-        let others = others.map(|(node, reading)| (*node, reading.origin));
-        let all = others.chain([(self.0.node_id, wall)]);
-        all.map(|(node, origin)| (node, origin.saturating_sub(agreed))).collect()
+        clocks
+            .others
+            .iter()
+            .filter(|(_, reading)| reading.is_fresh())
+            .map(|(node, reading)| (*node, reading.origin))
+            .chain([(self.0.node_id, wall)])
+            .map(|(node, origin)| (node, origin.saturating_sub(agreed)))
+            .collect()
     }
 
     fn wall_origin(&self) -> i64 {
@@ -200,9 +205,9 @@ impl Clocks {
     /// Accepts the wall clock's origin as the local origin, unless it is a recent, unconfirmed
     /// jump.
     fn follow(&mut self, wall: i64) {
-        let same = self.jump.take().filter(|jump| agree(wall, jump.origin));
-        let at = same.map_or_else(Instant::now, |jump| jump.at);
-        let is_accepted = agree(wall, self.own)
+        let same_jump = self.jump.take().filter(|jump| agree(wall, jump.origin));
+        let at = same_jump.map_or_else(Instant::now, |jump| jump.at);
+        let is_accepted = agree(wall, self.local_origin)
             || agree(wall, self.median())
             || at.elapsed() >= CLOCK_JUMP_ACCEPTED_AFTER;
         if !is_accepted {
@@ -210,23 +215,23 @@ impl Clocks {
             return;
         }
 
-        if !agree(wall, self.own) {
-            tracing::warn!(by_ms = wall - self.own, "this node's wall clock has jumped");
+        if !agree(wall, self.local_origin) {
+            tracing::warn!(by_ms = wall - self.local_origin, "this node's wall clock has jumped");
         }
-        self.own = wall;
+        self.local_origin = wall;
     }
 
     /// The median origin. With an even number of clocks, this is the local origin, clamped to the
     /// range between the two middle origins.
     fn median(&self) -> i64 {
         let [earlier, later] = self.median_pair();
-        self.own.clamp(earlier, later)
+        self.local_origin.clamp(earlier, later)
     }
 
     /// The two middle origins. They are equal if the number of clocks is odd.
     fn median_pair(&self) -> [i64; 2] {
-        let others = self.others.values().map(|reading| reading.origin);
-        let mut origins: Vec<i64> = others.chain([self.own]).collect();
+        let mut origins: Vec<i64> =
+            self.others.values().map(|reading| reading.origin).chain([self.local_origin]).collect();
         origins.sort_unstable();
         let count = origins.len();
         [origins[(count - 1) / 2], origins[count / 2]]
@@ -235,16 +240,16 @@ impl Clocks {
     /// Logs a warning when a clock's skew exceeds the tolerance. Logs again when the skew has
     /// fallen to half of the tolerance.
     fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
-        self.to_error.retain(|node| offsets.contains_key(node));
+        self.skewed_nodes.retain(|node| offsets.contains_key(node));
         for (&id, &ahead_ms) in offsets {
             let node = node_number(id);
-            if !agree(ahead_ms, 0) && self.to_error.insert(id) {
+            if !agree(ahead_ms, 0) && self.skewed_nodes.insert(id) {
                 tracing::warn!(
                     node,
                     ahead_ms,
                     "clock skew: a node's clock differs from the agreed time; check the time service on its machine"
                 );
-            } else if agree(ahead_ms.saturating_mul(2), 0) && self.to_error.remove(&id) {
+            } else if agree(ahead_ms.saturating_mul(2), 0) && self.skewed_nodes.remove(&id) {
                 tracing::info!(node, "clock skew is back within the tolerance");
             }
         }

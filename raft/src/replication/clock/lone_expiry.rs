@@ -36,9 +36,11 @@ impl BuyerContact {
     /// Records a contact if one of these commands is one.
     #[inline]
     pub fn observe(&self, commands: &[Command]) {
-        let is_contact = |it: &Command| {
-            matches!(it.inner(), Command::Grab(_) | Command::Confirm { .. } | Command::Settle(_))
-                && !it.is_cancel()
+        let is_contact = |command: &Command| {
+            matches!(
+                command.inner(),
+                Command::Grab(_) | Command::Confirm { .. } | Command::Settle(_)
+            ) && !command.is_cancel()
         };
         if !self.0.load(Ordering::Relaxed) && commands.iter().any(is_contact) {
             self.record();
@@ -99,7 +101,9 @@ impl LoneExpiry {
             self.add(at, hold_ms);
         }
 
-        while let Some((_, last)) = self.recent.pop_front_if(|it| it.1.plus_ms(hold_ms) <= now) {
+        while let Some((_, last)) =
+            self.recent.pop_front_if(|(_, last)| last.plus_ms(hold_ms) <= now)
+        {
             self.due_by = self.due_by.max(last);
         }
         now.ms_since(self.due_by).min(DELAY_MS_MAX)

@@ -68,8 +68,8 @@ impl SteadyTime {
     }
 
     fn set(&self, now: UnixMs) {
-        let passed = ms(self.began.elapsed());
-        self.began_at.store(now.0.saturating_sub(passed), Ordering::Relaxed);
+        let elapsed_ms = ms(self.began.elapsed());
+        self.began_at.store(now.0.saturating_sub(elapsed_ms), Ordering::Relaxed);
     }
 }
 
@@ -90,9 +90,9 @@ impl SteadyTimeUpdater {
     /// Continues from the steady time stored in this data directory, or from the wall clock if none
     /// is stored.
     pub fn new(dir: &Path, wall: UnixMs) -> Self {
-        let known = stored_steady_time(dir);
+        let stored_time = stored_steady_time(dir);
         let mut updater = SteadyTimeUpdater {
-            time: SteadyTime::from(known.unwrap_or(wall)),
+            time: SteadyTime::from(stored_time.unwrap_or(wall)),
             dir: dir.to_owned(),
             behind_since: None,
             saved_at: None,
@@ -124,22 +124,26 @@ impl SteadyTimeUpdater {
         }
 
         self.saved_at = Some(Instant::now());
-        let (dir, now) = (self.dir.clone(), self.time.now());
+        let dir = self.dir.clone();
+        let now = self.time.now();
         let save = move || replace_file(&dir, FILE, format!("{}\n", now.0));
-        let saved = blocking(save).await.flatten();
-        if let Err(error) = saved {
+        if let Err(error) = blocking(save).await.flatten() {
             tracing::debug!(%error, "cannot save steady time");
         }
     }
 
     fn compare(&mut self, wall: UnixMs) {
-        let known = self.time.now();
-        let is_right = wall.0.abs_diff(known.0) <= ms(TOLERANCE) || known < EARLIEST;
-        let behind_since = (wall < known && !is_right)
-            .then(|| *self.behind_since.get_or_insert_with(Instant::now));
-        self.behind_since = behind_since;
+        let steady_now = self.time.now();
+        let is_right = wall.0.abs_diff(steady_now.0) <= ms(TOLERANCE) || steady_now < EARLIEST;
+        if wall < steady_now && !is_right {
+            self.behind_since.get_or_insert_with(Instant::now);
+        } else {
+            self.behind_since = None;
+        }
 
-        if is_right || behind_since.is_some_and(|since| since.elapsed() >= BEHIND_ACCEPTED_AFTER) {
+        if is_right
+            || self.behind_since.is_some_and(|since| since.elapsed() >= BEHIND_ACCEPTED_AFTER)
+        {
             self.time.set(wall);
         }
     }
@@ -155,8 +159,10 @@ fn stored_steady_time(dir: &Path) -> Option<UnixMs> {
 /// file again after that. Steady time can be behind, so the file's own time counts too.
 pub fn latest_run(dir: &Path, now: UnixMs) -> Option<UnixMs> {
     let stored = stored_steady_time(dir)?;
-    let modified = fs::metadata(dir.join(FILE)).and_then(|file| file.modified());
-    let modified = modified.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let modified = fs::metadata(dir.join(FILE))
+        .and_then(|file| file.modified())
+        .ok()
+        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
 
     let written_at = stored.max(UnixMs(modified.map_or(0, ms)));
     Some(written_at.plus_ms(ms(SAVE_EVERY)).min(now))

@@ -116,8 +116,10 @@ impl Uptime {
     /// clock, and counts as older than any other.
     pub fn merge(&self, other: UptimeRecord, now: UnixMs) {
         let mut state = self.lock();
-        let own = state.record.filter(|own| !own.is_ahead_of(now));
-        if !other.is_ahead_of(now) && own.is_none_or(|own| own.served_at < other.served_at) {
+        let local_record = state.record.filter(|local_record| !local_record.is_ahead_of(now));
+        if !other.is_ahead_of(now)
+            && local_record.is_none_or(|local_record| local_record.served_at < other.served_at)
+        {
             state.record = Some(other);
         }
     }
@@ -216,9 +218,8 @@ impl UptimeRecord {
 
     /// Overwrites the file in place, which needs no free space.
     fn save(self, dir: &Path) -> io::Result<()> {
-        let mut options = OpenOptions::new();
-        let options = options.write(true).create(true).truncate(false);
-        let mut file = options.open(dir.join(FILE))?;
+        let mut file =
+            OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(FILE))?;
         let text = self.text();
         file.write_all(text.as_bytes())?;
         file.set_len(text.len() as u64)

@@ -52,8 +52,7 @@ pub struct RefusalSampler {
 
 impl Default for RefusalSampler {
     fn default() -> Self {
-        let checks_left = FIRST_CHECKS;
-        RefusalSampler { checks_left }
+        RefusalSampler { checks_left: FIRST_CHECKS }
     }
 }
 
@@ -131,7 +130,8 @@ impl EarlyResponder {
                     self.read(group, promotion_id)?
                 }
                 Command::Grab(grab) if !only_reads => {
-                    let (shard, uncounted) = (shard_index_of(None, command), attempts.len());
+                    let shard = shard_index_of(None, command);
+                    let uncounted = attempts.len();
                     let defer = |_: &PublishedPromotion, now| attempts.push((grab, now));
                     let rejection = self.refuse(group, shard, grab, &[], uncounted, defer)?;
                     Err(Refusal::Rejected(rejection))
@@ -147,7 +147,7 @@ impl EarlyResponder {
         // Only now is it certain that no actor will count these attempts too.
         for (grab, now) in attempts {
             let count = |promotion: &PublishedPromotion| promotion.count_early_attempt(grab, now);
-            (self.read_view).with_promotion(&grab.items[0].promotion_id, count);
+            self.read_view.with_promotion(&grab.items[0].promotion_id, count);
         }
         Some(results)
     }
@@ -164,7 +164,9 @@ impl EarlyResponder {
         let view = self.read_view.with_promotion(promotion_id, |published| {
             let mut view = published.view(published.attempts().at(published.terms(), &context));
             // The response may be forwarded to a node that cannot decode this field.
-            (view.kept.0).take_if(|_| context.protocol_version < protocol::STOCK_DETAILS);
+            if context.protocol_version < protocol::STOCK_DETAILS {
+                view.kept.0 = None;
+            }
             view
         });
         let view = view.map(|view| self.read_view.with_pools(view));

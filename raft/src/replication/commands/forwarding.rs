@@ -59,22 +59,21 @@ impl Router {
         outcomes: &mut [CommandResult],
         deadline: Instant,
     ) {
-        let missed = zip(commands, outcomes).filter(|(command, outcome)| {
+        let missed_reads = zip(commands, outcomes).filter(|(command, outcome)| {
             let Err(Refusal::Rejected(rejection)) = outcome else {
                 return false;
             };
             command.is_read() && rejection.code == Code::PromotionNotFound
         });
 
-        let repeated = missed.map(|(read, outcome)| async move {
+        let retries = missed_reads.map(|(read, outcome)| async move {
             let kind = ListKind::Shard(own_shard(read));
-            let sent = self.forward_chunk(target, kind, from_ref(read), deadline);
-            *outcome = match sent.await {
+            *outcome = match self.forward_chunk(target, kind, from_ref(read), deadline).await {
                 AttemptResult::Completed(outcomes) => only_result(outcomes),
                 _ => Err(Refusal::Unavailable),
             };
         });
-        join_all(repeated).await;
+        join_all(retries).await;
     }
 
     async fn forward_chunks(
@@ -105,13 +104,14 @@ impl Router {
 
         // Never send a command that an older leader cannot decode. Normally the server has already
         // refused it.
-        let active = self.groups.peers.credentials().active_protocol();
-        let is_too_new = |command: &Command| command.min_protocol_version() > active;
-        if active < protocol::NEWEST && commands.iter().any(is_too_new) {
+        let active_protocol = self.groups.peers.credentials().active_protocol();
+        let is_too_new = |command: &Command| command.min_protocol_version() > active_protocol;
+        if active_protocol < protocol::NEWEST && commands.iter().any(is_too_new) {
             return AttemptResult::NotLeader { leader: None };
         }
 
-        let payload = encode_request(kind.encode(active) | flag, commands, active);
+        let payload =
+            encode_request(kind.encode(active_protocol) | flag, commands, active_protocol);
         let call = self.groups.peers.call(
             node,
             TrafficClass::Forward,
@@ -172,9 +172,9 @@ impl Router {
     }
 }
 
-/// Encodes the request for a cluster that uses the protocol `active`.
-fn encode_request(shard: u16, commands: &[Command], active: u16) -> Vec<u8> {
-    if active >= protocol::AUDIT {
+/// Encodes the request for a cluster that uses `active_protocol`.
+fn encode_request(shard: u16, commands: &[Command], active_protocol: u16) -> Vec<u8> {
+    if active_protocol >= protocol::AUDIT {
         return codec::encode(&Forwarded { shard, commands });
     }
     // Remove the audit wrapper with the token's name, which an older node cannot decode.

@@ -77,12 +77,15 @@ fn scan<Guard: Deref<Target = ById>>(
 ) -> impl Iterator<Item = Arc<PublishedPromotion>> {
     let mut start = Some(after.map_or(Bound::Unbounded, Bound::Excluded));
     let next_page = move || {
-        let (range, tree) = ((start.take()?, Bound::Unbounded), lock_tree()?);
-        let page = tree.range(range).take(PAGE_PROMOTIONS);
-        let page: Vec<_> = page.map(|(_, published)| published.clone()).collect();
+        let range = (start.take()?, Bound::Unbounded);
+        let tree = lock_tree()?;
+        let page: Vec<_> = tree
+            .range(range)
+            .take(PAGE_PROMOTIONS)
+            .map(|(_, published)| published.clone())
+            .collect();
 
-        let last = page.get(PAGE_PROMOTIONS - 1);
-        start = last.map(|last| Bound::Excluded(last.id().clone()));
+        start = page.get(PAGE_PROMOTIONS - 1).map(|last| Bound::Excluded(last.id().clone()));
         Some(page)
     };
     std::iter::from_fn(next_page).flatten()
@@ -188,16 +191,16 @@ impl ReadView {
         self.with_promotion(promotion_id, |published| published.view(0))
     }
 
-    /// Calls `found` for each selected promotion of a SKU. It must not use the read view, because a
+    /// Calls `visit` for each selected promotion of a SKU. It must not use the read view, because a
     /// lock is held.
     #[inline]
     pub fn find_by_sku(
         &self,
         sku_id: &str,
         selection: &SkuSelection,
-        found: impl FnMut(&PromotionId),
+        visit: impl FnMut(&PromotionId),
     ) {
-        self.by_sku.find(sku_id, selection, found);
+        self.by_sku.find(sku_id, selection, visit);
     }
 
     /// Adds the pools' stock to a view. It must not be called inside [`ReadView::with_promotion`],
@@ -210,8 +213,7 @@ impl ReadView {
     /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.
     pub(crate) fn pool_remaining(&self, promotion: &Promotion) -> Option<u64> {
         let remaining = |pool| self.with_promotion(pool, |pool| pool.counters().remaining);
-        let pools = promotion.terms.pools.iter();
-        pools.map(|pool| remaining(pool).unwrap_or(0)).min()
+        promotion.terms.pools.iter().map(|pool| remaining(pool).unwrap_or(0)).min()
     }
 
     /// Calls `inspect` with a promotion's committed state. The promotion cannot be replaced during
@@ -291,7 +293,7 @@ impl ReadView {
 
     fn take(&self, published: &Arc<PublishedPromotion>) {
         let id = published.id();
-        let is_current = |there: &_| Arc::ptr_eq(there, published);
+        let is_current = |stored: &_| Arc::ptr_eq(stored, published);
         let bucket = self.buckets.get_mut(&bucket_of(id));
         let Some(mut bucket) = bucket.filter(|bucket| bucket.get(id).is_some_and(is_current))
         else {

@@ -49,14 +49,14 @@ impl Relay {
 
     /// The last known relay node. Starts a new probe in the background if the last one is too old.
     pub fn find(&self, groups: &Arc<Groups>) -> Option<u64> {
-        let probed_at = self.0.probed_at.lock();
-        let mut probed_at = probed_at.unwrap_or_else(PoisonError::into_inner);
+        let mut probed_at = self.0.probed_at.lock().unwrap_or_else(PoisonError::into_inner);
         if probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
             *probed_at = Some(Instant::now());
-            let (known, groups) = (self.0.clone(), groups.clone());
+            let state = self.0.clone();
+            let groups = groups.clone();
             spawn(async move {
-                let found = probe(&groups).await.unwrap_or(0);
-                known.node.store(found, Ordering::Relaxed);
+                let relay_node = probe(&groups).await.unwrap_or(0);
+                state.node.store(relay_node, Ordering::Relaxed);
             });
         }
 
@@ -67,23 +67,23 @@ impl Relay {
 /// Sends an empty relay request to all other nodes. Returns the first that knows a leader.
 async fn probe(groups: &Groups) -> Option<u64> {
     let cluster = groups.meta_state.borrow().cluster.clone();
-    let others = cluster.nodes.keys().copied();
-    let others = others.filter(|id| *id != groups.node_id);
+    let others = cluster.nodes.keys().copied().filter(|id| *id != groups.node_id);
 
-    let nothing: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
-    let nothing = codec::encode(&nothing);
-    let probes = others.map(|id| {
-        let kind = MessageKind::Forward as u8;
-        let call = groups.peers.call(id, TrafficClass::Forward, kind, &nothing);
-        async move {
-            match rpc::decode_response(call.with_timeout(PROBE_TIMEOUT).await).ok()? {
-                ForwardResponse::NotLeader { leader: Some(_) } => Some(id),
-                _ => None,
+    let empty_request: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
+    let payload = codec::encode(&empty_request);
+    let mut probes: FuturesUnordered<_> = others
+        .map(|id| {
+            let kind = MessageKind::Forward as u8;
+            let call = groups.peers.call(id, TrafficClass::Forward, kind, &payload);
+            async move {
+                match rpc::decode_response(call.with_timeout(PROBE_TIMEOUT).await).ok()? {
+                    ForwardResponse::NotLeader { leader: Some(_) } => Some(id),
+                    _ => None,
+                }
             }
-        }
-    });
+        })
+        .collect();
 
-    let mut probes: FuturesUnordered<_> = probes.collect();
     while let Some(answer) = probes.next().await {
         if answer.is_some() {
             return answer;

@@ -31,10 +31,10 @@ pub enum AttemptResult {
 impl AttemptResult {
     /// Merges the results of several chunks, each given with its number of commands.
     pub fn merge(mut chunks: Vec<(usize, AttemptResult)>) -> AttemptResult {
-        let is_undone = |result: &AttemptResult| {
+        let executed_nothing = |result: &AttemptResult| {
             matches!(result, AttemptResult::NotLeader { .. } | AttemptResult::NotSent)
         };
-        if chunks.iter().all(|(_, result)| is_undone(result)) {
+        if chunks.iter().all(|(_, result)| executed_nothing(result)) {
             return chunks.pop().map_or(AttemptResult::NotSent, |(_, result)| result);
         }
 
@@ -69,8 +69,7 @@ fn may_have_cancelled(command: &Command, order: &Order) -> bool {
         return false;
     };
     let has_units = |id: &PromotionId| {
-        let mut items = order.items.iter();
-        items.any(|item| item.promotion_id == *id && item.quantity > 0)
+        order.items.iter().any(|item| item.promotion_id == *id && item.quantity > 0)
     };
 
     *order_id == order.order_id && !(order.state.live() && promotion_ids.iter().all(has_units))
@@ -102,8 +101,7 @@ impl<'a> RetryState<'a> {
 
     /// Positions of commands without an outcome, ascending.
     pub fn unresolved(&self) -> PerCommand<usize> {
-        let positions = 0..self.commands.len();
-        positions.filter(|position| self.outcomes[*position].is_none()).collect()
+        (0..self.commands.len()).filter(|position| self.outcomes[*position].is_none()).collect()
     }
 
     /// Records the result of an attempt for the commands at the positions `unresolved`. Returns the
@@ -164,16 +162,17 @@ impl<'a> RetryState<'a> {
     /// would run the two out of order. Grabs are independent, so a grab is still retried if all
     /// those later commands are grabs too. A read changes nothing, so it is always retried.
     pub fn fail_overtaken(&mut self) {
-        let (mut any_decided, mut other_decided) = (false, false);
+        let mut any_decided = false;
+        let mut non_grab_decided = false;
         for position in (0..self.commands.len()).rev() {
             let is_grab = matches!(self.commands[position], Command::Grab(_));
             match &self.outcomes[position] {
                 None if self.commands[position].is_read() => {}
-                None if other_decided || any_decided && !is_grab => self.fail(position),
+                None if non_grab_decided || any_decided && !is_grab => self.fail(position),
                 None | Some(Err(Refusal::Overloaded)) => {}
                 Some(_) => {
                     any_decided = true;
-                    other_decided |= !is_grab;
+                    non_grab_decided |= !is_grab;
                 }
             }
         }

@@ -98,23 +98,27 @@ impl Listings {
         self.open.partition_point(precedes)
     }
 
-    fn select(&self, selection: &SkuSelection, mut found: impl FnMut(&PromotionId)) {
+    fn select(&self, selection: &SkuSelection, mut visit: impl FnMut(&PromotionId)) {
         match selection {
             SkuSelection::Current { now, starts_by, limit } => {
-                let split = self.open.partition_point(|one| one.starts_at <= Some(*now));
+                let split = self.open.partition_point(|listing| listing.starts_at <= Some(*now));
                 let (started, later) = self.open.split_at(split);
 
                 // The record that closes a promotion is written shortly after its end time.
-                let is_current = |one: &&Arc<Listing>| one.ends_at.is_none_or(|end| *now < end);
+                let is_current =
+                    |listing: &&Arc<Listing>| listing.ends_at.is_none_or(|end| *now < end);
                 let running = started.iter().rev().filter(is_current).take(*limit);
-                let later = later.iter().take_while(|one| one.starts_at <= Some(*starts_by));
-                let coming = later.filter(is_current).take(*limit);
-                running.chain(coming).for_each(|one| found(&one.id));
+                let upcoming = later
+                    .iter()
+                    .take_while(|listing| listing.starts_at <= Some(*starts_by))
+                    .filter(is_current)
+                    .take(*limit);
+                running.chain(upcoming).for_each(|listing| visit(&listing.id));
             }
             SkuSelection::All { after, limit } => {
-                let is_skipped = |one: &Arc<Listing>| Some(&one.id) <= after.as_ref();
-                let rest = self.all[self.all.partition_point(is_skipped)..].iter();
-                rest.take(*limit).for_each(|one| found(&one.id));
+                let is_skipped = |listing: &Arc<Listing>| Some(&listing.id) <= after.as_ref();
+                let start = self.all.partition_point(is_skipped);
+                self.all[start..].iter().take(*limit).for_each(|listing| visit(&listing.id));
             }
         }
     }
@@ -156,8 +160,8 @@ impl SkuIndex {
         let Some(old) = old else {
             return;
         };
-        let kept: BTreeSet<&String> = new.iter().flat_map(|new| &new.terms.sku_ids).collect();
-        for sku_id in old.terms.sku_ids.iter().filter(|it| !kept.contains(it)) {
+        let kept_skus: BTreeSet<&String> = new.iter().flat_map(|new| &new.terms.sku_ids).collect();
+        for sku_id in old.terms.sku_ids.iter().filter(|sku_id| !kept_skus.contains(sku_id)) {
             self.0.remove_if_mut(sku_id.as_str(), |_, listings| {
                 listings.remove(id);
                 listings.all.is_empty()
@@ -165,11 +169,11 @@ impl SkuIndex {
         }
     }
 
-    /// Calls `found` for each selected promotion of a SKU, while it holds a lock on the index.
+    /// Calls `visit` for each selected promotion of a SKU, while it holds a lock on the index.
     #[inline]
-    pub fn find(&self, sku_id: &str, selection: &SkuSelection, found: impl FnMut(&PromotionId)) {
+    pub fn find(&self, sku_id: &str, selection: &SkuSelection, visit: impl FnMut(&PromotionId)) {
         if let Some(listings) = self.0.get(sku_id) {
-            listings.select(selection, found);
+            listings.select(selection, visit);
         }
     }
 

@@ -56,8 +56,10 @@ impl CommittedLog {
     /// Reads about `bytes_max` of consecutive entries. Returns none if this node lacks the entry
     /// `from`. Blocks on the disk.
     pub fn read(&self, from: u64, bytes_max: usize) -> Result<Vec<CommittedEntry>, FlowError> {
-        let stored = self.log.read(from, self.end, bytes_max);
-        let stored = stored.map_err(|error| FlowError::Storage(error.to_string()))?;
+        let stored = self
+            .log
+            .read(from, self.end, bytes_max)
+            .map_err(|error| FlowError::Storage(error.to_string()))?;
         self.decode(from, stored)
     }
 
@@ -71,8 +73,9 @@ impl CommittedLog {
             };
 
             if let Some(bytes) = &entry.change_set {
-                let ids = ChangeSet::peek(bytes).map_err(|error| FlowError::in_entry(from, error));
-                return ids.map(|(_, previous)| Some(previous));
+                let (_, previous) =
+                    ChangeSet::peek(bytes).map_err(|error| FlowError::in_entry(from, error))?;
+                return Ok(Some(previous));
             }
             from += 1;
         }
@@ -85,11 +88,9 @@ impl CommittedLog {
         for (index, stored) in (from..).zip(stored) {
             let change_set =
                 change_set_in(index, &stored).map_err(|error| FlowError::in_entry(index, error))?;
-            entries.push(CommittedEntry {
-                index,
-                stored,
-                change_set: change_set.filter(|_| !self.is_skipped(index)),
-            });
+            let is_skipped = change_set.is_some() && self.is_skipped(index);
+            let change_set = if is_skipped { None } else { change_set };
+            entries.push(CommittedEntry { index, stored, change_set });
         }
 
         self.check_not_reset()?;
@@ -109,9 +110,12 @@ impl CommittedLog {
     /// The first index after `from` at which the local log resumes after a gap. Returns `self.end`
     /// if there is no such index.
     pub fn resumes_after(&self, from: u64) -> u64 {
-        let starts = self.log.runs().into_iter().map(|run| run.start);
-        let later = starts.filter(|start| *start > from);
-        later.fold(self.end, u64::min)
+        self.log
+            .runs()
+            .into_iter()
+            .map(|run| run.start)
+            .filter(|start| *start > from)
+            .fold(self.end, u64::min)
     }
 
     fn is_skipped(&self, index: u64) -> bool {

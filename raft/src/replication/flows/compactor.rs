@@ -85,7 +85,7 @@ pub async fn run_compactor(
     mut time_updater: SteadyTimeUpdater,
 ) {
     let mut failures: BTreeMap<GroupId, SnapshotFailure> = BTreeMap::new();
-    let mut old: BTreeMap<GroupId, FlowRetention> = BTreeMap::new();
+    let mut retentions: BTreeMap<GroupId, FlowRetention> = BTreeMap::new();
 
     loop {
         time_updater.update(clock.now()).await;
@@ -93,22 +93,24 @@ pub async fn run_compactor(
 
         // Build the snapshots that are due.
         for group in GROUPS {
-            let runs =
+            let is_running =
                 |raft: &GroupRaft| raft.with_metrics(|metrics| metrics.running_state.is_ok());
-            let Some(raft) = groups.raft(group).filter(runs) else {
+            let Some(raft) = groups.raft(group).filter(is_running) else {
                 continue;
             };
 
-            let before = failures.get(&group);
-            if before.is_none_or(|before| before.at.elapsed() >= RETRY_AFTER) {
-                let replays = before.map_or(0, |before| before.replays);
-                let mut made = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
-                if let Some(old) = old.get(&group).filter(|_| group == SALES_GROUP && made.is_ok())
+            let last_failure = failures.get(&group);
+            if last_failure.is_none_or(|failure| failure.at.elapsed() >= RETRY_AFTER) {
+                let replays = last_failure.map_or(0, |failure| failure.replays);
+                let mut result = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
+                if group == SALES_GROUP
+                    && result.is_ok()
+                    && let Some(retention) = retentions.get(&group)
                 {
-                    made = release_old_entries(&groups, &raft, old.end()).await;
+                    result = release_old_entries(&groups, &raft, retention.end()).await;
                 }
 
-                match made {
+                match result {
                     Ok(()) => drop(failures.remove(&group)),
                     Err(error) => {
                         tracing::warn!(group = group.0, %error, "cannot create a snapshot; will retry");
@@ -123,9 +125,9 @@ pub async fn run_compactor(
 
             if group == SALES_GROUP
                 && failures.contains_key(&group)
-                && let Some(old) = old.get(&group)
+                && let Some(retention) = retentions.get(&group)
             {
-                release_covered_entries(&groups, &raft, old.end()).await;
+                release_covered_entries(&groups, &raft, retention.end()).await;
             }
         }
 
@@ -134,10 +136,10 @@ pub async fn run_compactor(
             let now = clock.now();
             let retention_ms = policy.get().flow_retention_ms;
             let before = time_updater.time().before(now, retention_ms);
-            let age = Cutoff { retention_ms, before, now };
-            let known = old.remove(&group).unwrap_or_default();
-            let known = delete_expired_flows(&groups, group, known, age).await;
-            old.insert(group, known);
+            let cutoff = Cutoff { retention_ms, before, now };
+            let retention = retentions.remove(&group).unwrap_or_default();
+            let retention = delete_expired_flows(&groups, group, retention, cutoff).await;
+            retentions.insert(group, retention);
         }
     }
 }
@@ -149,25 +151,25 @@ async fn snapshot_if_due(
     snapshot_entries: u64,
 ) -> Result<(), BuildError> {
     let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
-    let reached = |metrics: &openraft::RaftMetrics<TypeConfig>| {
+    let indexes_of = |metrics: &openraft::RaftMetrics<TypeConfig>| {
         (index(metrics.last_applied), index(metrics.snapshot))
     };
-    let (applied, snapshot) = raft.with_metrics(reached);
-    let grown = bytes_since_snapshot(groups, group);
+    let (applied, snapshot) = raft.with_metrics(indexes_of);
+    let grown_bytes = bytes_since_snapshot(groups, group);
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
-    let due = SnapshotThreshold::after(newest_bytes, snapshot_entries);
+    let threshold = SnapshotThreshold::after(newest_bytes, snapshot_entries);
 
     // The snapshot that Raft relies on was damaged and has been quarantined.
     let is_lost = newest.map_or(0, |newest| newest.index) < snapshot;
-    let is_due = applied >= snapshot + due.entries
-        || grown >= due.bytes
+    let is_due = applied >= snapshot + threshold.entries
+        || grown_bytes >= threshold.bytes
         || is_irreplaceable(&groups.store, group);
     if !(is_lost || applied > snapshot && is_due) {
         return Ok(());
     }
 
-    let bytes = snapshot_bytes_after(newest_bytes, grown.min(due.bytes));
+    let bytes = snapshot_bytes_after(newest_bytes, grown_bytes.min(threshold.bytes));
     make_snapshot(groups, group, raft, bytes).await
 }
 
@@ -191,15 +193,16 @@ async fn release_old_entries(
         .with_metrics(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
         .into();
 
-    let kept = groups.store.snapshots(SALES_GROUP).list();
-    let kept = kept.map_err(|error| fail(error.to_string()))?;
-    let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
-    if !is_held && applied > snapshot.max(last_old) {
+    let kept_snapshots =
+        groups.store.snapshots(SALES_GROUP).list().map_err(|error| fail(error.to_string()))?;
+    let is_covered_twice =
+        matches!(&kept_snapshots[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
+    if !is_covered_twice && applied > snapshot.max(last_old) {
         let bytes = next_snapshot_bytes(groups);
         if snapshot < last_old {
-            let log = groups.store.log(SALES_GROUP);
-            let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
-            let before_last = log.id_at(applied - 1).map_err(BuildError::Replay)?;
+            let log = groups.store.log(SALES_GROUP).map_err(|error| fail(error.to_string()))?;
+            let log_store = LogStore::new(log);
+            let before_last = log_store.id_at(applied - 1).map_err(BuildError::Replay)?;
             // A snapshot from the leader has replaced that entry in the meantime.
             if before_last.is_none() {
                 return Ok(());
@@ -213,7 +216,7 @@ async fn release_old_entries(
         }
 
         make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
-    } else if !is_held {
+    } else if !is_covered_twice {
         write_blank_if_idle(groups, raft);
         // Even the last entry has expired. A second snapshot needs a newer entry, so wait for the
         // leader to append one.
@@ -223,8 +226,7 @@ async fn release_old_entries(
     }
 
     if purged < last_old {
-        let triggered = raft.trigger().purge_log(last_old).await;
-        triggered.map_err(|error| fail(error.to_string()))?;
+        raft.trigger().purge_log(last_old).await.map_err(|error| fail(error.to_string()))?;
     }
     Ok(())
 }
@@ -233,8 +235,8 @@ async fn release_old_entries(
 /// snapshots cover them. Deleting those entries needs no disk space, and may make room for the next
 /// snapshot.
 async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
-    let kept = groups.store.snapshots(SALES_GROUP).list();
-    if let (Ok([oldest, _, ..]), Some(last_old)) = (kept.as_deref(), end.checked_sub(1)) {
+    let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
+    if let (Ok([oldest, _, ..]), Some(last_old)) = (kept_snapshots.as_deref(), end.checked_sub(1)) {
         // This fails only if the group has stopped.
         let _ = raft.trigger().purge_log(last_old.min(oldest.index)).await;
     }
@@ -242,8 +244,8 @@ async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
 
 /// An upper estimate of the size of the sales group's next snapshot.
 fn next_snapshot_bytes(groups: &Groups) -> u64 {
-    let newest = newest(&groups.store.snapshots(SALES_GROUP));
-    let newest_bytes = newest.map_or(0, |newest| newest.bytes);
+    let newest_bytes =
+        newest(&groups.store.snapshots(SALES_GROUP)).map_or(0, |newest| newest.bytes);
     snapshot_bytes_after(newest_bytes, bytes_since_snapshot(groups, SALES_GROUP))
 }
 
@@ -275,8 +277,8 @@ pub fn disk_need(groups: &Groups) -> DiskNeed {
     let next_bytes = next_snapshot_bytes(groups);
 
     // The first new snapshot replaces the older of two existing ones.
-    let kept = groups.store.snapshots(SALES_GROUP).list();
-    let replaced_bytes = match kept.as_deref() {
+    let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
+    let replaced_bytes = match kept_snapshots.as_deref() {
         Ok([oldest, _, ..]) => oldest.bytes,
         _ => 0,
     };
@@ -315,10 +317,9 @@ fn bytes_since_snapshot(groups: &Groups, group: GroupId) -> u64 {
 /// logs cannot rebuild the state by itself. If its only snapshot were damaged, a one-node cluster
 /// would lose all data.
 fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
-    let log = store.log(group);
-    let is_joined = log.is_ok_and(|log| log.joined_up_to().is_some());
-    let kept = store.snapshots(group).list();
-    is_joined && kept.is_ok_and(|kept| kept.len() < SNAPSHOTS_KEPT)
+    let is_joined = store.log(group).is_ok_and(|log| log.joined_up_to().is_some());
+    let kept_snapshots = store.snapshots(group).list();
+    is_joined && kept_snapshots.is_ok_and(|files| files.len() < SNAPSHOTS_KEPT)
 }
 
 /// Fails if the disk has no room for a group's snapshot of this size.
@@ -357,9 +358,9 @@ async fn write_snapshot(
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     check_space(groups, group, bytes).map_err(BuildError::Write)?;
 
-    let log = groups.store.log(group);
-    let log = log.map_err(|error| fail(error.to_string()))?;
-    let (snapshots, threads) = (groups.store.snapshots(group), groups.shards.threads.clone());
+    let log = groups.store.log(group).map_err(|error| fail(error.to_string()))?;
+    let snapshots = groups.store.snapshots(group);
+    let threads = groups.shards.threads.clone();
     let reserve = groups.store.reserve().clone();
     let build = move |executor| {
         let _claim = reserve.claim(bytes + SNAPSHOT_MARGIN_BYTES);
@@ -371,8 +372,10 @@ async fn write_snapshot(
         Some(shards) => Some(shards.memory.wait_for_copy().await),
         None => None,
     };
-    let built = blocking(move || threads.at_low_priority(SHARDS_AT_ONCE, build)).await;
-    built.flatten().map_err(BuildError::Write)?
+    blocking(move || threads.at_low_priority(SHARDS_AT_ONCE, build))
+        .await
+        .flatten()
+        .map_err(BuildError::Write)?
 }
 
 /// Writes a snapshot of everything that the group has applied, and waits for Raft to adopt it.
@@ -389,8 +392,7 @@ pub async fn make_snapshot(
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
     write_snapshot(groups, group, applied, bytes).await?;
 
-    let triggered = raft.trigger().snapshot().await;
-    triggered.map_err(|error| fail(error.to_string()))?;
+    raft.trigger().snapshot().await.map_err(|error| fail(error.to_string()))?;
 
     let mut triggered_at = Instant::now();
     let until = triggered_at + SNAPSHOT_WAIT;
@@ -406,8 +408,7 @@ pub async fn make_snapshot(
         // Raft ignores the trigger while it is still adopting the previous snapshot.
         if triggered_at.elapsed() > RENOTIFY_AFTER {
             triggered_at = Instant::now();
-            let triggered = raft.trigger().snapshot().await;
-            triggered.map_err(|error| fail(error.to_string()))?;
+            raft.trigger().snapshot().await.map_err(|error| fail(error.to_string()))?;
         }
     }
 
@@ -465,11 +466,11 @@ async fn delete_expired_flows(
     groups: &Arc<Groups>,
     id: GroupId,
     mut retention: FlowRetention,
-    age: Cutoff,
+    cutoff: Cutoff,
 ) -> FlowRetention {
     let groups = groups.clone();
     let delete = move || {
-        if let Err(error) = retention.delete_expired(&groups, id, age) {
+        if let Err(error) = retention.delete_expired(&groups, id, cutoff) {
             tracing::warn!(%error, "cannot delete the flows past their retention");
         }
         retention

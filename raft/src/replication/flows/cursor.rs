@@ -61,8 +61,7 @@ pub fn flows_of(
     records: Vec<FlowRecord>,
 ) -> impl Iterator<Item = Flow> {
     let flows = |(record, mut booking): (FlowRecord, Option<Box<Booking>>)| {
-        let flows = record.into_flows().into_iter();
-        flows.map(move |record| (record, booking.take()))
+        record.into_flows().into_iter().map(move |record| (record, booking.take()))
     };
     let records: Vec<_> = with_bookings(records).flat_map(flows).collect();
 

@@ -47,16 +47,20 @@ impl FlowError {
     /// of the two.
     pub(crate) fn or(self, other: FlowError) -> FlowError {
         match (self, other) {
-            (Self::Unavailable, known) | (known, Self::Unavailable) => known,
+            (Self::Unavailable, error) | (error, Self::Unavailable) => error,
             (Self::Forgotten { oldest: one }, Self::Forgotten { oldest: other }) => {
-                let oldest = one.min(other);
-                Self::Forgotten { oldest }
+                Self::Forgotten { oldest: one.min(other) }
             }
-            (Self::Forgotten { oldest }, Self::NodeUnreachable { node, oldest: known })
-            | (Self::NodeUnreachable { node, oldest: known }, Self::Forgotten { oldest }) => {
-                let oldest = known.map_or(oldest, |known| known.min(oldest));
-                let oldest = Some(oldest);
-                Self::NodeUnreachable { node, oldest }
+            (
+                Self::Forgotten { oldest },
+                Self::NodeUnreachable { node, oldest: reachable_oldest },
+            )
+            | (
+                Self::NodeUnreachable { node, oldest: reachable_oldest },
+                Self::Forgotten { oldest },
+            ) => {
+                let oldest = reachable_oldest.map_or(oldest, |cursor| cursor.min(oldest));
+                Self::NodeUnreachable { node, oldest: Some(oldest) }
             }
             (Self::Forgotten { .. }, unknown) => unknown,
             (one, _) => one,

@@ -51,9 +51,9 @@ impl ExpiryScan {
                     return end;
                 }
 
-                let many = log.read(self.next, run.end.min(to), bytes_max);
+                let batch = log.read(self.next, run.end.min(to), bytes_max);
                 bytes_max *= 4;
-                let values = match many.or_else(|_| log.read(self.next, self.next + 1, 1)) {
+                let values = match batch.or_else(|_| log.read(self.next, self.next + 1, 1)) {
                     Ok(values) => values,
                     Err(error) => {
                         tracing::warn!(index = self.next, %error, "cannot read a log entry; the retention scan skips it");
@@ -66,7 +66,8 @@ impl ExpiryScan {
                     match decided_at(self.next, &value) {
                         Ok(Some(at)) if at < EARLIEST => {}
                         Ok(Some(at)) if at < time => {
-                            (end, self.ahead) = (Some(self.next + 1), None);
+                            end = Some(self.next + 1);
+                            self.ahead = None;
                         }
                         Ok(Some(at)) if at <= now => return end,
                         Ok(Some(at)) => {
@@ -89,9 +90,8 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
     let Some(bytes) = change_set_in(index, value)? else {
         return Ok(None);
     };
-    let change_set = ChangeSet::decode(&bytes);
-    let change_set =
-        change_set.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+    let change_set = ChangeSet::decode(&bytes)
+        .map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
 
     let mut records = change_set.sections.iter().flat_map(|section| &section.records);
     Ok(records.next().map(FlowRecord::at))

@@ -47,8 +47,9 @@ impl FeedEntry {
     ) -> Result<impl Iterator<Item = (u64, AttributedEvent)> + use<>, FlowError> {
         let mut events = Vec::new();
         for (_, change_set) in &self.change_sets {
-            let found = attributed_events_in(change_set);
-            events.append(&mut found.map_err(|error| FlowError::in_entry(self.index, error))?);
+            let mut new_events = attributed_events_in(change_set)
+                .map_err(|error| FlowError::in_entry(self.index, error))?;
+            events.append(&mut new_events);
         }
 
         for (event, _) in &mut events {

@@ -59,10 +59,8 @@ pub struct FlowQuery {
 
 impl FlowQuery {
     fn matches(&self, record: &FlowRecord) -> bool {
-        let promotion = self.promotion_id.as_ref();
-        let order = self.order_id.as_ref();
-        promotion.is_none_or(|id| record.concerns_promotion(id))
-            && order.is_none_or(|id| record.concerns_order(id))
+        self.promotion_id.as_ref().is_none_or(|id| record.concerns_promotion(id))
+            && self.order_id.as_ref().is_none_or(|id| record.concerns_order(id))
     }
 }
 
@@ -122,7 +120,8 @@ impl FlowReader {
     ) -> Result<Page, FlowError> {
         let current = self.committed();
         let mut next = self.start(after)?;
-        let (read_bytes, page_bytes) = (capacity(READ_BYTES), capacity(PAGE_BYTES));
+        let read_bytes = capacity(READ_BYTES);
+        let page_bytes = capacity(PAGE_BYTES);
         let is_full = |page: &Page| page.flows.len() >= limit || page.bytes >= page_bytes;
         let mut unscanned_bytes = capacity(SCAN_BYTES_MAX);
 
@@ -152,11 +151,15 @@ impl FlowReader {
 
                 let records = ChangeSet::records_of(shard_index, &change_set)
                     .map_err(|error| FlowError::in_entry(entry.index, error))?;
-                let all = flows_of(self.shard, entry.index, records).zip(0_u64..);
-                let later = all.skip_while(|(flow, position)| is_read(flow, *position, after));
-                let (later, known) = (later.map(|(flow, _)| flow), page.flows.len());
-                page.flows.extend(later.filter(|flow| wanted(&flow.record)));
-                if page.flows.len() > known {
+                let new_flows = flows_of(self.shard, entry.index, records)
+                    .zip(0_u64..)
+                    .skip_while(|(flow, position)| is_read(flow, *position, after))
+                    .map(|(flow, _)| flow)
+                    .filter(|flow| wanted(&flow.record));
+
+                let count_before = page.flows.len();
+                page.flows.extend(new_flows);
+                if page.flows.len() > count_before {
                     page.bytes += change_set.len();
                 }
             }
@@ -186,9 +189,11 @@ impl FlowReader {
         // Retention trims the legacy log and the current log separately.
         let boundary = self.old.as_ref().map(|old| old.next_index);
         let begins_at = boundary.filter(|boundary| next >= *boundary).unwrap_or(0);
-        let mut runs = self.runs().into_iter();
-        let first = runs.find(|run| run.start >= begins_at);
-        let first = first.map_or(applied + 1, |run| run.start);
+        let first = self
+            .runs()
+            .into_iter()
+            .find(|run| run.start >= begins_at)
+            .map_or(applied + 1, |run| run.start);
 
         if next < first && !self.group.deleted().had_no_flows(self.shard, next, first) {
             return Err(FlowError::Forgotten { oldest: before(first) });
@@ -210,11 +215,10 @@ impl FlowReader {
         let runs = self.log.runs();
         let Some(old) = &self.old else { return runs };
 
-        let later = runs.into_iter().map(|run| run.start.max(old.next_index)..run.end);
-        let earlier = old.log.runs().into_iter();
-        let earlier = earlier.map(|run| run.start..run.end.min(old.last_index + 1));
-        let all = earlier.chain(later);
-        all.filter(|run| run.start < run.end).collect()
+        let current_runs = runs.into_iter().map(|run| run.start.max(old.next_index)..run.end);
+        let legacy_runs =
+            old.log.runs().into_iter().map(|run| run.start..run.end.min(old.last_index + 1));
+        legacy_runs.chain(current_runs).filter(|run| run.start < run.end).collect()
     }
 
     /// Whether this node can serve a read after the cursor `after`. It cannot if the next entry is
@@ -252,8 +256,8 @@ impl FlowReader {
             let applied = *self.group.applied.borrow();
             let page = self.read_available(after, &query, scan_limit).await?;
 
-            let waiting = page == Page::default() && !stop();
-            if !waiting || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
+            let must_wait = page == Page::default() && !stop();
+            if !must_wait || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
                 return Ok(page);
             }
 
@@ -276,13 +280,17 @@ impl FlowReader {
     ) -> Result<Page, FlowError> {
         let mut page = Page::default();
         while self.start(after)? <= self.group.notifier.last(self.shard) {
-            let (reader, query) = (self.clone(), query.clone());
-            let scan = move || reader.scan(page, after, query.limit, |it| query.matches(it));
-            let scanned = blocking(scan).await;
-            page = scanned.map_err(|error| FlowError::Storage(error.to_string()))??;
+            let reader = self.clone();
+            let query = query.clone();
+            let scan =
+                move || reader.scan(page, after, query.limit, |record| query.matches(record));
+            page =
+                blocking(scan).await.map_err(|error| FlowError::Storage(error.to_string()))??;
 
-            let continues = scan_limit == ScanLimit::Continue;
-            let Some(cursor) = page.scanned_to.take_if(|_| continues) else {
+            if scan_limit == ScanLimit::Stop {
+                break;
+            }
+            let Some(cursor) = page.scanned_to.take() else {
                 break;
             };
             after = cursor;

@@ -31,7 +31,7 @@ const SCANS_PER_ROUND: usize = 32;
 #[derive(Default)]
 pub struct FlowRetention {
     inputs: ScanInputs,
-    old: ExpiryScan,
+    expiry_scan: ExpiryScan,
     /// All entries before this index have expired.
     end: u64,
 }
@@ -63,29 +63,36 @@ impl FlowRetention {
 
     /// Continues the scan of a group's log, and deletes expired entries that are no longer needed.
     /// Blocks on the disk.
-    pub fn delete_expired(&mut self, groups: &Groups, id: GroupId, age: Cutoff) -> io::Result<()> {
+    pub fn delete_expired(
+        &mut self,
+        groups: &Groups,
+        id: GroupId,
+        cutoff: Cutoff,
+    ) -> io::Result<()> {
         let log = groups.store.log(id).map_err(io::Error::other)?;
         let inputs = ScanInputs {
-            retention_ms: age.retention_ms,
+            retention_ms: cutoff.retention_ms,
             gaps: log.gaps(),
             history: groups.store.identity().history().to_owned(),
         };
         if inputs != self.inputs {
             groups.shards.deleted().reset_unless_history(&inputs.history);
-            (self.inputs, self.old, self.end) = (inputs, ExpiryScan::default(), 0);
+            self.inputs = inputs;
+            self.expiry_scan = ExpiryScan::default();
+            self.end = 0;
         }
 
-        let may_go = deletable_end(groups, &log)?;
+        let end_max = deletable_end(groups, &log)?;
         let applied = groups.shard_group(id).map(|shards| *shards.applied.borrow());
-        let to = applied.map_or(may_go, |applied| may_go.max(applied + 1));
+        let to = applied.map_or(end_max, |applied| end_max.max(applied + 1));
         for _ in 0..SCANS_PER_ROUND {
-            let Some(end) = self.old.scan(&log, age.before, age.now, to) else {
+            let Some(end) = self.expiry_scan.scan(&log, cutoff.before, cutoff.now, to) else {
                 break;
             };
             self.end = end;
         }
 
-        let end = self.end.min(may_go);
+        let end = self.end.min(end_max);
         if log.first_index().is_none_or(|first| first >= end) {
             return Ok(());
         }
@@ -108,14 +115,17 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
         return Ok(floor + 1);
     }
 
-    let kept = groups.store.snapshots(SALES_GROUP).list();
-    let follows_at = groups.shards.with_metrics(|metrics| {
-        let follows = metrics.current_leader.is_some_and(|id| id != metrics.id);
-        metrics.last_applied.filter(|_| follows)
-    });
-    let follows_at = follows_at.flatten().map(|applied| applied.index);
+    let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
+    let follows_at = groups
+        .shards
+        .with_metrics(|metrics| {
+            let follows = metrics.current_leader.is_some_and(|id| id != metrics.id);
+            if follows { metrics.last_applied } else { None }
+        })
+        .flatten()
+        .map(|applied| applied.index);
 
-    let end = match kept.map_err(io::Error::other)?.as_slice() {
+    let end = match kept_snapshots.map_err(io::Error::other)?.as_slice() {
         [.., newest] if Some(newest.index) == follows_at => newest.index.min(floor) + 1,
         [oldest, _, ..] => oldest.index.min(floor) + 1,
         _ => 0,
@@ -125,12 +135,12 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
 
 /// Records which shards had flows in the entries before `end`, before those are deleted.
 fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
-    let (shards, store) = (&groups.shards, &groups.store);
+    let shards = &groups.shards;
     let mut deleted = shards.deleted().clone();
     deleted.scan(log, end, |index| shards.is_skipped(index));
 
     // If saving fails, still delete the entries. They may be the reason why the disk is full.
-    if let Err(error) = deleted.save(store) {
+    if let Err(error) = deleted.save(&groups.store) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");
     }
     *shards.deleted() = deleted;

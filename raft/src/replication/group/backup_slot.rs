@@ -22,8 +22,8 @@ impl Default for BackupSlot {
 impl BackupSlot {
     /// Takes the slot, unless a backup has it. At first, the backup keeps the whole log.
     pub fn try_take(&self) -> Option<BackupGuard> {
-        let taken = (self.0).compare_exchange(FREE, 0, Ordering::AcqRel, Ordering::Acquire);
-        taken.is_ok().then(|| BackupGuard(self.0.clone()))
+        self.0.compare_exchange(FREE, 0, Ordering::AcqRel, Ordering::Acquire).ok()?;
+        Some(BackupGuard(self.0.clone()))
     }
 
     /// The index before which no backup needs any entry.

@@ -32,7 +32,7 @@ pub struct ReplicationLags(Mutex<BTreeMap<GroupId, GroupLags>>);
 #[derive(Default)]
 struct GroupLags {
     /// This node's lag. It is measured in applied entries, which a node needs to read or to lead.
-    own: ReplicationLag,
+    local: ReplicationLag,
     /// The followers' lags. They are measured in acknowledged entries, which a quorum counts.
     followers: BTreeMap<u64, ReplicationLag>,
 }
@@ -51,7 +51,9 @@ pub async fn run_lag_sampler(groups: Arc<Groups>) {
 /// node may lack a hold of expiry that an operator set while it was down.
 pub async fn wait_for_current_config(groups: Arc<Groups>) {
     let has_caught_up = || match groups.raft(META_GROUP) {
-        Some(raft) if raft.is_leader() => raft.with_metrics(|it| Leadership(it).is_caught_up()),
+        Some(raft) if raft.is_leader() => {
+            raft.with_metrics(|metrics| Leadership(metrics).is_caught_up())
+        }
         _ => groups.has_caught_up(META_GROUP),
     };
     while !has_caught_up() {
@@ -72,26 +74,25 @@ impl Groups {
 
     /// Whether this node has applied nearly all committed entries. A new leader may not have.
     pub fn has_applied_commits(&self, group: GroupId) -> bool {
-        self.with_lags(group, |lags, _| lags.own.has_caught_up()) == Some(true)
+        self.with_lags(group, |lags, _| lags.local.has_caught_up()) == Some(true)
     }
 
     /// The commit index at which this node's replica first caught up, if it ever did.
     pub fn caught_up_index(&self, group: GroupId) -> Option<u64> {
-        self.lags.lock().get(&group)?.own.first_reached()
+        self.lags.lock().get(&group)?.local.first_reached()
     }
 
     /// Records that this node's replica of the sales starts again from an empty state.
     pub(super) fn forget_caught_up_index(&self) {
         if let Some(lags) = self.lags.lock().get_mut(&SALES_GROUP) {
-            lags.own.forget_first_reached();
+            lags.local.forget_first_reached();
         }
     }
 
     /// On the leader: whether `node` has acknowledged nearly all committed entries.
     pub fn is_follower_current(&self, group: GroupId, node: u64) -> bool {
         let is_current = |lags: &GroupLags, now| {
-            let lag = lags.followers.get(&node);
-            lag.is_some_and(|lag| lag.is_current(now))
+            lags.followers.get(&node).is_some_and(|lag| lag.is_current(now))
         };
         self.with_lags(group, is_current) == Some(true)
     }
@@ -109,16 +110,17 @@ impl Groups {
         let follows = since_contact.is_some_and(|elapsed| elapsed < contact_timeout);
 
         // For the sales group, Raft counts an entry as applied once it is queued for the sequencer.
-        let applied = self.shard_group(group).map(|it| *it.applied.borrow());
+        let applied = self.shard_group(group).map(|shards| *shards.applied.borrow());
 
         let mut lags = self.lags.lock();
-        let (lags, now) = (lags.entry(group).or_default(), Instant::now());
+        let lags = lags.entry(group).or_default();
+        let now = Instant::now();
         raft.with_metrics(|metrics| {
             // Without recent contact with a leader or quorum, the commit index may be stale.
             let is_recent = follows || Leadership(metrics).has_recent_quorum(contact_timeout);
-            let committed = metrics.cluster_committed.map(|it| it.index);
-            let applied = applied.or(metrics.last_applied.map(|it| it.index));
-            lags.own.observe(now, committed.filter(|_| is_recent), applied);
+            let committed = metrics.cluster_committed.map(|log_id| log_id.index);
+            let applied = applied.or(metrics.last_applied.map(|log_id| log_id.index));
+            lags.local.observe(now, if is_recent { committed } else { None }, applied);
             lags.observe_followers(now, metrics);
         });
         Some(inspect(lags, now))
@@ -138,10 +140,10 @@ impl GroupLags {
         };
 
         self.followers.retain(|node, _| progress.contains_key(node));
-        let committed = metrics.cluster_committed.map(|it| it.index);
+        let committed = metrics.cluster_committed.map(|log_id| log_id.index);
         for (node, matched) in progress {
             let lag = self.followers.entry(*node).or_default();
-            lag.observe(now, committed, matched.map(|it| it.index));
+            lag.observe(now, committed, matched.map(|log_id| log_id.index));
         }
     }
 }

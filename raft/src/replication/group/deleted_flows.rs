@@ -42,9 +42,9 @@ impl DeletedFlows {
     /// id.
     pub fn load(store: &Store) -> Self {
         let text = fs::read_to_string(store.dir().join(FILE)).unwrap_or_default();
-        let mut known = Self::parse(&text).unwrap_or_default();
-        known.reset_unless_history(store.identity().history());
-        known
+        let mut summary = Self::parse(&text).unwrap_or_default();
+        summary.reset_unless_history(store.identity().history());
+        summary
     }
 
     /// Writes the summary to its file.
@@ -86,10 +86,13 @@ impl DeletedFlows {
                 let Ok(change_set) = change_set_in(self.end, &value) else {
                     return self.skip_unread(end);
                 };
-                let change_set = change_set.filter(|_| !is_skipped(self.end)).unwrap_or_default();
-                for shard_index in ChangeSet::shard_indexes_in(&change_set) {
-                    if let Some(last) = self.last.get_mut(shard_index.index()) {
-                        *last = self.end;
+                if let Some(change_set) = change_set
+                    && !is_skipped(self.end)
+                {
+                    for shard_index in ChangeSet::shard_indexes_in(&change_set) {
+                        if let Some(last) = self.last.get_mut(shard_index.index()) {
+                            *last = self.end;
+                        }
                     }
                 }
                 self.end += 1;
@@ -112,17 +115,17 @@ impl DeletedFlows {
 
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ').skip(1);
-        let mut known = DeletedFlows {
+        let mut summary = DeletedFlows {
             history: words.next()?.to_owned(),
             end: words.next()?.parse().ok()?,
             ..Self::default()
         };
-        for last in &mut known.last {
+        for last in &mut summary.last {
             *last = words.next()?.parse().ok()?;
         }
 
         // Encoding it again verifies the format and the checksum.
-        (known.text() == text).then_some(known)
+        (summary.text() == text).then_some(summary)
     }
 }
 

@@ -32,8 +32,8 @@ impl Groups {
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
         let entries = append.entries.iter().map(RaftEntry::log_id);
-        let theirs = append.prev_log_id.into_iter().chain(entries);
-        self.check_leader(group, &append.vote, append.leader_commit, theirs)
+        let leader_log_ids = append.prev_log_id.into_iter().chain(entries);
+        self.check_leader(group, &append.vote, append.leader_commit, leader_log_ids)
     }
 
     /// Like [`Groups::check_append`], for a snapshot that ends at `last`.
@@ -54,7 +54,8 @@ impl Groups {
     ) -> Result<(), String> {
         let log = self.log_store(group)?;
         if self.is_sole_voter(group) {
-            let (last, vote) = (log.last().map_err(error_text)?, log.vote().map_err(error_text)?);
+            let last = log.last().map_err(error_text)?;
+            let vote = log.vote().map_err(error_text)?;
             // A candidate's longer log does not always prove that this node has lost data. This
             // node may have sent entries and crashed before it synced them. The longer log is proof
             // only if this node has been elected again since that crash.
@@ -71,12 +72,12 @@ impl Groups {
         };
 
         let candidate = request.vote.leader_id.node_id;
-        let has_all =
+        let has_all_commits =
             |last: LogId| last.index >= committed.index && can_share_log(&last, &committed);
         // A rejected leader must not be elected again, even if its last entry looks newer.
         let rejected = self.divergence(group).rejected_leader();
         let is_rejected = rejected.is_some_and(|leader| leader.node_id == candidate);
-        if request.last_log_id.is_some_and(has_all) && !is_rejected {
+        if request.last_log_id.is_some_and(has_all_commits) && !is_rejected {
             return Ok(());
         }
 
@@ -93,7 +94,7 @@ impl Groups {
         group: GroupId,
         leader: &VoteOf<TypeConfig>,
         commit: Option<LogId>,
-        mut theirs: impl Iterator<Item = LogId>,
+        mut leader_log_ids: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
         let log = self.log_store(group)?;
         let node = leader.leader_id.node_id;
@@ -107,12 +108,12 @@ impl Groups {
             return Ok(());
         };
 
-        let agrees = |it: LogId| log.is_compatible(&it, &committed);
+        let agrees = |log_id: LogId| log.is_compatible(&log_id, &committed);
         let vote = log.vote().map_err(error_text)?;
         let is_deposed = vote.is_some_and(|vote| *leader < vote);
         let state = self.divergence(group);
 
-        if commit.is_none_or(agrees) && (is_deposed || theirs.all(agrees)) {
+        if commit.is_none_or(agrees) && (is_deposed || leader_log_ids.all(agrees)) {
             // This message shows no contradiction, but a diverged leader's heartbeat may show none
             // either. So if the leader is already rejected, reject this message too. Otherwise this
             // node would count towards that leader's quorum, and would look like its follower.
@@ -120,7 +121,7 @@ impl Groups {
                 return Ok(());
             }
         } else {
-            let has_committed = commit.is_some_and(|it| it.leader_id == leader.leader_id);
+            let has_committed = commit.is_some_and(|log_id| log_id.leader_id == leader.leader_id);
             state.record(leader.leader_id, has_committed);
         }
         Err(self.log_rejection(group, node))
@@ -128,12 +129,13 @@ impl Groups {
 
     /// Records that a snapshot's sender has a contradicting log. Returns the error to send back.
     pub fn reject_snapshot_sender(&self, group: GroupId, sender: u64) -> String {
-        let known =
+        let leader_and_commit =
             |metrics: &RaftMetrics<TypeConfig>| (metrics.vote.leader_id, metrics.cluster_committed);
-        if let Some((leader, commit)) = self.raft(group).map(|raft| raft.with_metrics(known))
+        if let Some((leader, commit)) =
+            self.raft(group).map(|raft| raft.with_metrics(leader_and_commit))
             && leader.node_id == sender
         {
-            let has_committed = commit.is_some_and(|it| it.leader_id == leader);
+            let has_committed = commit.is_some_and(|log_id| log_id.leader_id == leader);
             self.divergence(group).record(leader, has_committed);
         }
         self.log_rejection(group, sender)
@@ -143,7 +145,8 @@ impl Groups {
     /// node. The log line does not say which node to repair, because one message cannot show which
     /// node the quorum agrees with.
     fn log_rejection(&self, group: GroupId, node: u64) -> String {
-        let (name, number) = (name(group), node_number(node));
+        let name = name(group);
+        let number = node_number(node);
         if self.divergence(group).should_log(node) {
             tracing::error!(
                 group = name,
@@ -167,10 +170,11 @@ impl Groups {
         (Some(last.index) > merged_at).then_some(last)
     }
 
-    /// Whether `theirs`, an entry that another node has committed, conflicts with this node's log.
-    pub fn contradicts(&self, group: GroupId, theirs: &LogId) -> bool {
-        let own = self.committed_log(group);
-        own.is_some_and(|(log, committed)| !log.is_compatible(theirs, &committed))
+    /// Whether `peer_entry`, an entry that another node has committed, conflicts with this node's
+    /// log.
+    pub fn contradicts(&self, group: GroupId, peer_entry: &LogId) -> bool {
+        self.committed_log(group)
+            .is_some_and(|(log, committed)| !log.is_compatible(peer_entry, &committed))
     }
 
     /// Whether this node has committed `entry`.
@@ -189,10 +193,10 @@ impl Groups {
 
     /// Whether this node is the group's only voter, according to the local log.
     pub fn is_sole_voter(&self, group: GroupId) -> bool {
-        let alone = |metrics: &RaftMetrics<TypeConfig>| {
+        let is_alone = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.membership_config.voter_ids().eq([self.node_id])
         };
-        self.raft(group).is_some_and(|raft| raft.with_metrics(alone))
+        self.raft(group).is_some_and(|raft| raft.with_metrics(is_alone))
     }
 
     /// Stops the store. A sole voter must have every entry. If it lacks some, it has lost data and
@@ -227,20 +231,21 @@ impl LogStore {
         let Some(last) = self.last()? else {
             return Ok(true);
         };
-        let has = |commit: LogId| commit.index <= last.index && self.is_compatible(&commit, &last);
-        Ok(leader.leader_id > last.leader_id || !commit.is_none_or(has))
+        let is_in_log =
+            |commit: LogId| commit.index <= last.index && self.is_compatible(&commit, &last);
+        Ok(leader.leader_id > last.leader_id || !commit.is_none_or(is_in_log))
     }
 
-    /// Whether the entries `it` and `committed` can be in the same log. If the local entry at the
-    /// index of `it` is unreadable, that is not a conflict. Otherwise this node would reject a new
-    /// leader that probes that index, and the leader would retry for ever.
-    fn is_compatible(&self, it: &LogId, committed: &LogId) -> bool {
-        let is_below = it.index < committed.index;
-        let own = is_below.then(|| self.id_at(it.index).ok().flatten());
-        match own.flatten() {
-            Some(own) => own == *it,
-            None => can_share_log(it, committed),
+    /// Whether the entries `log_id` and `committed` can be in the same log. If the local entry at
+    /// the index of `log_id` is unreadable, that is not a conflict. Otherwise this node would
+    /// reject a new leader that probes that index, and the leader would retry for ever.
+    fn is_compatible(&self, log_id: &LogId, committed: &LogId) -> bool {
+        if log_id.index < committed.index
+            && let Ok(Some(local_id)) = self.id_at(log_id.index)
+        {
+            return local_id == *log_id;
         }
+        can_share_log(log_id, committed)
     }
 }
 

@@ -69,7 +69,8 @@ struct Findings {
 impl DivergenceState {
     /// Records that a message of `leader` contradicts the committed entries.
     pub fn record(&self, leader: LeaderId<u64, u64>, has_committed: bool) {
-        let (mut findings, now) = (self.lock(), Instant::now());
+        let mut findings = self.lock();
+        let now = Instant::now();
         let earlier = findings.contradiction.filter(Contradiction::is_current);
         findings.contradiction = Some(Contradiction {
             leader,
@@ -86,9 +87,9 @@ impl DivergenceState {
 
     /// The leader whose messages are all rejected at present, if there is one.
     pub fn rejected_leader(&self) -> Option<LeaderId<u64, u64>> {
-        let found = self.contradiction();
-        let found = found.filter(|it| it.is_confirmed() && it.is_current());
-        found.map(|it| it.leader)
+        self.contradiction()
+            .filter(|contradiction| contradiction.is_confirmed() && contradiction.is_current())
+            .map(|contradiction| contradiction.leader)
     }
 
     /// Marks this replica as diverged.
@@ -100,7 +101,8 @@ impl DivergenceState {
     /// Clears the contradiction and the diverged mark. Call it when a quorum agrees with this log.
     pub fn clear(&self) {
         let mut findings = self.lock();
-        (findings.contradiction, findings.description) = (None, None);
+        findings.contradiction = None;
+        findings.description = None;
         self.is_diverged.store(false, Ordering::Release);
     }
 

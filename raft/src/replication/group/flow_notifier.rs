@@ -45,9 +45,9 @@ impl Default for ShardState {
 impl FlowNotifier {
     /// Records the encoded change set at `index`.
     pub fn record_change_set(&self, index: u64, bytes: &[u8]) {
-        let shards = ChangeSet::shard_indexes_in(bytes)
-            .filter_map(|shard_index| self.0.get(shard_index.index()));
-        shards.for_each(|shard| shard.record(index, index));
+        ChangeSet::shard_indexes_in(bytes)
+            .filter_map(|shard_index| self.0.get(shard_index.index()))
+            .for_each(|shard| shard.record(index, index));
     }
 
     /// Records that any entry up to `index` may have flows of any shard, as after a snapshot.
@@ -79,8 +79,7 @@ impl FlowNotifier {
     /// when the reader subscribed.
     pub fn next(&self, shard: ShardId) -> watch::Receiver<u64> {
         let mut waiting = self.0[usize::from(shard.0)].lock();
-        let waiting = waiting.get_or_insert_with(|| watch::Sender::new(0));
-        waiting.subscribe()
+        waiting.get_or_insert_with(|| watch::Sender::new(0)).subscribe()
     }
 }
 

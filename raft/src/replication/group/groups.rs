@@ -63,7 +63,7 @@ pub struct Groups {
     /// The runtime on which groups run, whichever thread starts them.
     pub node_runtime: NodeRuntime,
     /// Held while a group is started or stopped.
-    open: tokio::sync::Mutex<Lifecycle>,
+    lifecycle: tokio::sync::Mutex<Lifecycle>,
     /// Set while a disaster recovery has stopped all groups on this node. Each step of the recovery
     /// holds this lock.
     pub recovery_fence: tokio::sync::RwLock<Option<RecoveryFence>>,
@@ -99,8 +99,8 @@ pub struct AliveGuard {
 impl AliveGuard {
     /// Returns the guard and a channel that closes when the guard is dropped.
     pub fn new() -> (Self, oneshot::Receiver<Infallible>) {
-        let (end, word) = oneshot::channel();
-        (AliveGuard { _end: end }, word)
+        let (sender, receiver) = oneshot::channel();
+        (AliveGuard { _end: sender }, receiver)
     }
 }
 
@@ -134,7 +134,7 @@ impl Groups {
             leader_contacts: Mutex::default(),
             meta: RwLock::default(),
             node_runtime: NodeRuntime::current(),
-            open: tokio::sync::Mutex::new(Lifecycle { is_open: true, ends: BTreeMap::new() }),
+            lifecycle: tokio::sync::Mutex::new(Lifecycle { is_open: true, ends: BTreeMap::new() }),
             recovery_fence: tokio::sync::RwLock::default(),
         }
     }
@@ -204,8 +204,7 @@ impl Groups {
             expected.push(SALES_GROUP);
         }
         for group in expected {
-            let log = self.store.log(group);
-            let log = log.map_err(|error| group_error(&name(group), &error))?;
+            let log = self.store.log(group).map_err(|error| group_error(&name(group), &error))?;
             if LogStore::new(log).has_any_state() {
                 return Ok(());
             }
@@ -228,8 +227,8 @@ impl Groups {
             return Ok(());
         }
 
-        let log = self.store.log(META_GROUP);
-        let log = log.map_err(|error| group_error(&name(META_GROUP), &error))?;
+        let log =
+            self.store.log(META_GROUP).map_err(|error| group_error(&name(META_GROUP), &error))?;
         let store = self.store.clone();
         let remember = async {
             // The groups must be durable before the identity file claims that they exist.
@@ -250,18 +249,18 @@ impl Groups {
 
     /// Starts a group from its data on disk. Does nothing if it is already running.
     pub async fn start(&self, group: GroupId) -> Result<GroupRaft, StartError> {
-        let mut open = self.open.lock().await;
+        let mut lifecycle = self.lifecycle.lock().await;
         if let Some(raft) = self.raft(group) {
             return Ok(raft);
         }
-        if !open.is_open || !GROUPS.contains(&group) {
+        if !lifecycle.is_open || !GROUPS.contains(&group) {
             return Err(group_error(&name(group), &"it does not run on this node"));
         }
 
         self.clear_orphans(group).await.map_err(|error| group_error(&name(group), &error))?;
         let (alive_guard, end) = AliveGuard::new();
         let raft = self.node_runtime.enter_async(self.start_instance(group, alive_guard)).await?;
-        open.ends.insert(group, end);
+        lifecycle.ends.insert(group, end);
 
         if self.info.dc == WITNESS_DC {
             raft.runtime_config().elect(false);
@@ -291,8 +290,7 @@ impl Groups {
             }
         } else if bootstrap {
             let members = BTreeMap::from([(self.node_id, self.info.clone())]);
-            let begun = raft.initialize(members).await;
-            begun.map_err(|error| to_error(&error))?;
+            raft.initialize(members).await.map_err(|error| to_error(&error))?;
         }
         Ok(())
     }
@@ -320,8 +318,7 @@ impl Groups {
         let election_hold = ElectionHold::default();
         let log_store = LogStore::new(log.clone()).with_election_hold(election_hold.clone());
 
-        let mended = self.repair_snapshot(group, &log_store, &log).await;
-        mended.map_err(|error| to_error(&error))?;
+        self.repair_snapshot(group, &log_store, &log).await.map_err(|error| to_error(&error))?;
 
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
         let shards = self.shard_group(group);
@@ -356,15 +353,17 @@ impl Groups {
         let network = Network {
             group,
             peers: self.peers.clone(),
-            sites: shards.map(|own| own.sites.clone()),
+            sites: shards.map(|shards| shards.sites.clone()),
             election_hold: election_hold.clone(),
         };
 
         let config = self.config.clone();
         #[cfg(test)]
         validit::enable();
-        let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
-        let raft = GroupRaft::new(raft.map_err(|error| to_error(&error))?, election_hold);
+        let raft = Raft::new(self.node_id, config, network, log_store, machine)
+            .await
+            .map_err(|error| to_error(&error))?;
+        let raft = GroupRaft::new(raft, election_hold);
 
         // Wait until Raft has published its membership. The result can be ignored: if Raft cannot
         // read the log, its metrics report the error.
@@ -384,13 +383,14 @@ impl Groups {
             return Ok(());
         };
 
-        let (log, snapshots) = (log.clone(), self.store.snapshots(group));
+        let log = log.clone();
+        let snapshots = self.store.snapshots(group);
         let executor = self.shards.threads.snapshots.clone();
         blocking(move || snapshot::repair(&log, &snapshots, floor, executor)).await?
     }
 
     /// Stops a group; its data stays.
-    async fn stop_one(&self, group: GroupId, open: &mut Lifecycle) {
+    async fn stop_one(&self, group: GroupId, lifecycle: &mut Lifecycle) {
         let Some(raft) = self.raft(group) else {
             return;
         };
@@ -401,7 +401,7 @@ impl Groups {
         // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
 
-        if let Some(end) = open.ends.remove(&group) {
+        if let Some(end) = lifecycle.ends.remove(&group) {
             let _ = end.await;
         }
         if let Some(shards) = self.shard_group(group) {
@@ -422,22 +422,21 @@ impl Groups {
 
     /// Stops every group. None starts again until [`Groups::reopen`].
     pub async fn stop_all(&self) {
-        let mut open = self.open.lock().await;
-        open.is_open = false;
+        let mut lifecycle = self.lifecycle.lock().await;
+        lifecycle.is_open = false;
         for group in GROUPS {
-            self.stop_one(group, &mut open).await;
+            self.stop_one(group, &mut lifecycle).await;
         }
     }
 
     /// Whether a disaster recovery has stopped the groups, or is stopping or restarting them now.
     pub fn is_in_recovery(&self) -> bool {
-        let fence = self.recovery_fence.try_read();
-        !fence.is_ok_and(|fence| fence.is_none())
+        !self.recovery_fence.try_read().is_ok_and(|fence| fence.is_none())
     }
 
     /// Lets groups start again.
     pub async fn reopen(&self) {
-        self.open.lock().await.is_open = true;
+        self.lifecycle.lock().await.is_open = true;
     }
 }
 

@@ -36,15 +36,14 @@ impl Append {
         request: &AppendEntriesRequest<TypeConfig>,
         leader_commit: Option<LogId>,
     ) -> Vec<u8> {
-        let first = request.entries.first();
-        let what = Append {
+        let head = Append {
             vote: request.vote,
             prev_log_id: request.prev_log_id,
             leader_commit,
-            first_index: first.map_or(0, |entry| entry.log_id.index),
+            first_index: request.entries.first().map_or(0, |entry| entry.log_id.index),
             entry_count: request.entries.len() as u64,
         };
-        let mut out = codec::encode(&GroupMessage { group, what });
+        let mut out = codec::encode(&GroupMessage { group, what: head });
 
         let entries: Vec<_> = request.entries.iter().map(entry_parts).collect();
         let sizes =
@@ -60,24 +59,27 @@ impl Append {
 
     /// Decodes a request and its group. The entries share the memory of `message`.
     pub fn decode(message: &Bytes) -> io::Result<(u16, AppendEntriesRequest<TypeConfig>)> {
-        let head = codec::decode_front::<DECODED_BYTES_MAX, GroupMessage<Append>>(message);
-        let (GroupMessage { group, what }, mut rest) = head.map_err(io::Error::other)?;
-        let end = what.first_index.checked_add(what.entry_count);
-        let end = end.ok_or_else(|| io::Error::other("an entry's index is too large"))?;
+        let (GroupMessage { group, what: head }, mut rest) =
+            codec::decode_front::<DECODED_BYTES_MAX, GroupMessage<Append>>(message)
+                .map_err(io::Error::other)?;
+        let end = head
+            .first_index
+            .checked_add(head.entry_count)
+            .ok_or_else(|| io::Error::other("an entry's index is too large"))?;
 
         let take_entry = |index| {
             let length: usize = codec::take(&mut rest).map_err(io::Error::other)?;
-            let entry = rest.split_off(..length);
-            let entry =
-                entry.ok_or_else(|| io::Error::other("the message ends within an entry"))?;
+            let entry = rest
+                .split_off(..length)
+                .ok_or_else(|| io::Error::other("the message ends within an entry"))?;
             decode_entry(index, &message.slice_ref(entry))
         };
 
         let request = AppendEntriesRequest {
-            vote: what.vote,
-            prev_log_id: what.prev_log_id,
-            leader_commit: what.leader_commit,
-            entries: (what.first_index..end).map(take_entry).collect::<io::Result<_>>()?,
+            vote: head.vote,
+            prev_log_id: head.prev_log_id,
+            leader_commit: head.leader_commit,
+            entries: (head.first_index..end).map(take_entry).collect::<io::Result<_>>()?,
         };
 
         match rest.len() {
@@ -131,7 +133,7 @@ impl RequestVote {
             vote: request.vote,
             last_log_id: request.last_log_id,
             is_transfer: source.is_some(),
-            transfer_source: Since(source.filter(|_| may_name_source)),
+            transfer_source: Since(if may_name_source { source } else { None }),
         }
     }
 

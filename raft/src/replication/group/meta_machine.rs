@@ -49,11 +49,11 @@ impl MetaMachine {
             let is_newer = state.config_version() >= published.config_version()
                 && state.cluster.revision >= published.cluster.revision
                 && state.protocol >= published.protocol;
-            let changes = is_newer && state != published;
-            if changes {
+            let is_changed = is_newer && state != published;
+            if is_changed {
                 *published = state.clone();
             }
-            changes
+            is_changed
         });
     }
 }

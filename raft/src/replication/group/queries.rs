@@ -23,8 +23,7 @@ impl Groups {
     /// Ids of the cluster's other nodes, as far as this node knows, ascending.
     pub fn other_nodes(&self) -> Vec<u64> {
         let state = self.meta_state.borrow();
-        let nodes = state.cluster.nodes.keys().copied();
-        nodes.filter(|id| *id != self.node_id).collect()
+        state.cluster.nodes.keys().copied().filter(|id| *id != self.node_id).collect()
     }
 
     /// The cluster's active protocol. No message of a newer protocol may be sent.
@@ -59,11 +58,11 @@ impl Groups {
             return self.liveness.health_of(node, self.lost_after());
         }
 
-        let own = *self.shards.health();
+        let local_health = *self.shards.health();
         PeerHealth {
-            disk: own.disk,
+            disk: local_health.disk,
             has_stopped_shards: self.shards.stopped().is_some(),
-            commit_block: own.reported_block,
+            commit_block: local_health.reported_block,
         }
     }
 

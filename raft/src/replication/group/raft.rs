@@ -53,7 +53,8 @@ impl GroupRaft {
     /// After a pause, Raft refuses entries until a quorum has renewed the lease. The entry is then
     /// proposed again at once, because a starved process may run only briefly until its next pause.
     pub fn propose_blank(&self) {
-        let (raft, mut metrics) = (self.raft.clone(), self.metrics.clone());
+        let raft = self.raft.clone();
+        let mut metrics = self.metrics.clone();
         let lease_of = |metrics: &RaftMetrics<_>| (metrics.vote, metrics.last_quorum_acked);
         self.blanks.spawn(async move {
             loop {
@@ -68,8 +69,7 @@ impl GroupRaft {
                     return;
                 }
 
-                let changed = metrics.wait_until(|metrics| lease_of(metrics) != lease);
-                if changed.await.is_err() {
+                if metrics.wait_until(|metrics| lease_of(metrics) != lease).await.is_err() {
                     return;
                 }
             }

@@ -91,8 +91,7 @@ impl SalesPermit {
     }
 
     fn lock(&self) -> MutexGuard<'_, Permission> {
-        let permission = self.permission.lock();
-        permission.unwrap_or_else(PoisonError::into_inner)
+        self.permission.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

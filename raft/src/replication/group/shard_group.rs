@@ -336,8 +336,8 @@ impl ShardGroup {
         }
 
         if !may_sell && self.deciding.load(Ordering::Relaxed) {
-            let ended_at = self.write_session_ended_at.lock();
-            *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.write_session_ended_at.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(Instant::now());
         }
         self.deciding.store(may_sell, Ordering::Relaxed);
         let decided_at = sequencer.context().now.0;
@@ -347,8 +347,7 @@ impl ShardGroup {
 
     fn publish_erased_pins(&self, erased_pins: &ErasedPins) {
         if !self.erased_pins().is_clone_of(erased_pins) {
-            let published = self.erased_pins.write();
-            let mut published = published.unwrap_or_else(PoisonError::into_inner);
+            let mut published = self.erased_pins.write().unwrap_or_else(PoisonError::into_inner);
             let old = std::mem::replace(&mut *published, erased_pins.clone());
             drop(published);
 
@@ -359,29 +358,27 @@ impl ShardGroup {
 
     /// The erased accounts, at least up to the applied index.
     pub fn erased_pins(&self) -> ErasedPins {
-        let published = self.erased_pins.read();
-        published.unwrap_or_else(PoisonError::into_inner).clone()
+        self.erased_pins.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Time since the sequencer last stopped accepting writes, if it ever has.
     pub fn since_write_session_ended(&self) -> Option<Duration> {
-        let ended_at = self.write_session_ended_at.lock();
-        let ended_at = *ended_at.unwrap_or_else(PoisonError::into_inner);
+        let ended_at = *self.write_session_ended_at.lock().unwrap_or_else(PoisonError::into_inner);
         ended_at.map(|at| at.elapsed())
     }
 
     fn publish_audit_trail(&self, trail: &AuditTrail) {
-        let published = self.audit_trail.read();
-        if published.is_ok_and(|published| published.last_seq() != trail.last_seq()) {
-            let published = self.audit_trail.write();
-            *published.unwrap_or_else(PoisonError::into_inner) = Arc::new(trail.clone());
+        let is_outdated =
+            self.audit_trail.read().is_ok_and(|published| published.last_seq() != trail.last_seq());
+        if is_outdated {
+            *self.audit_trail.write().unwrap_or_else(PoisonError::into_inner) =
+                Arc::new(trail.clone());
         }
     }
 
     /// The audit trail of promotions and orders, at least up to the applied index.
     pub fn audit_trail(&self) -> Arc<AuditTrail> {
-        let published = self.audit_trail.read();
-        published.unwrap_or_else(PoisonError::into_inner).clone()
+        self.audit_trail.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read
@@ -406,8 +403,7 @@ impl ShardGroup {
 
     /// The stored orders. An order with items on several shards counts on each.
     pub fn orders(&self) -> u64 {
-        let shards = self.shards.iter();
-        shards.map(|it| it.orders.load(Ordering::Relaxed)).sum()
+        self.shards.iter().map(|stats| stats.orders.load(Ordering::Relaxed)).sum()
     }
 
     /// The work of each shard's actor since the process started, in the order of the shards.
@@ -420,16 +416,15 @@ impl ShardGroup {
 
     /// The status of each shard, in order, from one reading of the Raft metrics.
     pub fn statuses(&self, lease: Duration) -> impl Iterator<Item = GroupStatus> {
-        let status = self.with_metrics(|metrics| raft_status(metrics, lease));
-        let mut status = status.unwrap_or_default();
+        let mut status =
+            self.with_metrics(|metrics| raft_status(metrics, lease)).unwrap_or_default();
         status.applied_index = *self.applied.borrow();
         status.deciding = self.deciding.load(Ordering::Relaxed);
         status.pending_entries = self.pending.load(Ordering::Relaxed);
         status.mailbox_depth = self.mailbox.depth();
         status.stopped = self.stopped().or(status.stopped);
 
-        let shards = self.shards.iter().enumerate();
-        shards.map(move |(shard, stats)| GroupStatus {
+        self.shards.iter().enumerate().map(move |(shard, stats)| GroupStatus {
             group: shard.to_string(),
             orders: stats.orders.load(Ordering::Relaxed),
             digest: *stats.lock_digest(),

@@ -150,11 +150,11 @@ impl SiteGate {
         }
 
         let members = || metrics.membership_config.nodes();
-        let (_, own) = members().find(|(id, _)| **id == metrics.id)?;
+        let (_, local_info) = members().find(|(id, _)| **id == metrics.id)?;
         let silence =
             |id| (*metrics.heartbeat.as_ref()?.get(id)?).map(|at| at.into_inner().elapsed());
         members()
-            .filter(|(_, info)| info.dc != own.dc)
+            .filter(|(_, info)| info.dc != local_info.dc)
             .map(|(id, _)| silence(id).unwrap_or(Duration::MAX).min(led_since.elapsed()))
             .min()
     }

@@ -20,7 +20,9 @@ impl SyncProgress {
     pub fn stalled_for(&self, log: &GroupLog) -> Duration {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match (log.first_unsynced_index(), waiting.get(&log.group())) {
-            (Some(index), Some((known, since))) if index == *known => return since.elapsed(),
+            (Some(index), Some((waiting_index, since))) if index == *waiting_index => {
+                return since.elapsed();
+            }
             (Some(index), _) => waiting.insert(log.group(), (index, Instant::now())),
             (None, _) => waiting.remove(&log.group()),
         };

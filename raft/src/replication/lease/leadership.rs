@@ -22,10 +22,8 @@ impl Leadership<'_> {
     /// Whether a quorum has acknowledged a request that this leader sent less than `lease` ago. If
     /// so, no other leader can have been elected since then, except by a leadership transfer.
     pub fn has_recent_quorum(self, lease: Duration) -> bool {
-        let is_recent = || {
-            let acked = self.0.last_quorum_acked;
-            acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
-        };
+        let is_recent =
+            || self.0.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
         self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
@@ -44,8 +42,7 @@ impl Leadership<'_> {
     }
 
     fn is_alone(self) -> bool {
-        let alone = |voters: &BTreeSet<u64>| voters.len() == 1 && voters.contains(&self.0.id);
-        self.voters().iter().all(alone)
+        self.voters().iter().all(|voters| voters.len() == 1 && voters.contains(&self.0.id))
     }
 
     /// One voter set, or two during a joint consensus.

@@ -123,9 +123,11 @@ impl Liveness {
         let mut last_seen = self.lock();
         last_seen.insert(node, (heartbeat.clone(), at));
 
-        let others = last_seen.values().map(|(last, _)| last.lease_ms);
-        let least = others.fold(self.timing.election_ms_min, u64::min);
-        self.lease.set(least);
+        let lease_ms_min = last_seen
+            .values()
+            .map(|(last, _)| last.lease_ms)
+            .fold(self.timing.election_ms_min, u64::min);
+        self.lease.set(lease_ms_min);
     }
 
     /// Records a periodic request to `node`.
@@ -145,21 +147,22 @@ impl Liveness {
     }
 
     fn unanswered(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
-        let unanswered = self.unanswered_since.lock();
-        unanswered.unwrap_or_else(PoisonError::into_inner)
+        self.unanswered_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The health in the node's last heartbeat, if that is younger than `age_max`.
     pub fn health_of(&self, node: u64, age_max: Duration) -> PeerHealth {
         let last_seen = self.lock();
-        let last = last_seen.get(&node).filter(|it| it.1.elapsed() < age_max);
-        last.and_then(|(last, _)| last.health.0).unwrap_or_default()
+        last_seen
+            .get(&node)
+            .filter(|(_, at)| at.elapsed() < age_max)
+            .and_then(|(last, _)| last.health.0)
+            .unwrap_or_default()
     }
 
     /// Whether the node's last heartbeat is within the liveness timeout.
     pub fn is_alive(&self, node: u64) -> bool {
-        let last_seen = self.last_seen_at(node);
-        last_seen.is_some_and(|at| at.elapsed() < self.timing.liveness_timeout())
+        self.last_seen_at(node).is_some_and(|at| at.elapsed() < self.timing.liveness_timeout())
     }
 
     /// The nodes that are alive, ascending.
@@ -179,9 +182,12 @@ impl Liveness {
     }
 
     fn recent_reports(&self, read: impl Fn(&NodeHeartbeat) -> bool) -> BTreeMap<u64, bool> {
-        let all = self.lock();
-        let recent = all.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_VALID_FOR);
-        recent.map(|(node, (last, _))| (*node, read(last))).collect()
+        let last_seen = self.lock();
+        last_seen
+            .iter()
+            .filter(|(_, (_, at))| at.elapsed() < REPORT_VALID_FOR)
+            .map(|(node, (last, _))| (*node, read(last)))
+            .collect()
     }
 
     /// The other nodes that have recently reported a full memory, ascending.

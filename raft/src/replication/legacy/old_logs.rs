@@ -44,32 +44,31 @@ pub fn check(dir: &Path) -> Result<(), StartError> {
         return Ok(());
     }
 
-    let replayed = replay_if_alone(&store, &identity);
-    replayed.map_or_else(|error| Err(StartError::Logs(error.to_string())), |_| Ok(()))
+    replay_if_alone(&store, &identity).map_err(|error| StartError::Logs(error.to_string()))?;
+    Ok(())
 }
 
 /// Merges the logs of a single-node cluster, if there are several. Blocks.
 pub fn join(store: &Store) -> io::Result<()> {
     let identity = store.identity();
     match identity.old_logs {
-        Some(old) if old.is_joined => Ok(()),
-        Some(old) => {
-            let logs = u16::try_from(old.logs.len()).map_err(io::Error::other)?;
+        Some(old_logs) if old_logs.is_joined => Ok(()),
+        Some(old_logs) => {
+            let logs = u16::try_from(old_logs.logs.len()).map_err(io::Error::other)?;
             let replayed = if has_all_shards(store)? {
                 None
             } else {
                 Some(replay_all(store, logs, identity.node_id)?)
             };
-            continue_first_log(store, replayed, old)
+            continue_first_log(store, replayed, old_logs)
         }
         None if identity.logs == 1 => Ok(()),
         None => {
             tracing::info!(logs = identity.logs, "merging the logs of the shards into one");
             let replayed = replay_if_alone(store, &identity)?;
-            let old = ends_of(&replayed);
-            let named = store.set_old_logs(old.clone());
-            named.map_err(io::Error::other)?;
-            continue_first_log(store, Some(replayed), old)
+            let old_logs = ends_of(&replayed);
+            store.set_old_logs(old_logs.clone()).map_err(io::Error::other)?;
+            continue_first_log(store, Some(replayed), old_logs)
         }
     }
 }
@@ -88,52 +87,49 @@ fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
 fn continue_first_log(
     store: &Store,
     replayed: Option<Vec<ReplayedLog>>,
-    old: OldLogs,
+    old_logs: OldLogs,
 ) -> io::Result<()> {
     let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
-    let end = LogStore::new(log.clone()).last()?;
-    let end = end.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
-    let last = LogId { index: old.last_index(), ..end };
+    let end = LogStore::new(log.clone()).last()?.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
+    let last = LogId { index: old_logs.last_index(), ..end };
 
     if let Some(replayed) = replayed {
         write_snapshot(store, replayed, last)?;
         // Verify the new snapshot, because the older snapshots are deleted next.
         if !has_all_shards(store)? {
-            let unread = "the snapshot of all shards cannot be read back from the disk";
-            return Err(io::Error::other(unread));
+            let message = "the snapshot of all shards cannot be read back from the disk";
+            return Err(io::Error::other(message));
         }
     }
 
     // The whole log is committed, because this node is the only voter.
     log.save_committed(end.index, encode_log_id(&end));
-    let purged = log.purge(last.index, encode_log_id(&last));
-    purged.map_err(io::Error::other)?;
+    log.purge(last.index, encode_log_id(&last)).map_err(io::Error::other)?;
     // This call waits until all earlier writes are durable.
     log.durable_gaps().map_err(io::Error::other)?;
 
     // Older snapshots contain only some of the shards.
     store.snapshots(SALES_GROUP).keep_newest(1).map_err(io::Error::other)?;
 
-    for (number, end) in (0..).zip(&old.logs).skip(1) {
+    for (number, end) in (0..).zip(&old_logs.logs).skip(1) {
         let group = GroupId(number);
         store.snapshots(group).clear().map_err(io::Error::other)?;
 
         // Only flow readers still need this log.
         let log = store.log(group).map_err(io::Error::other)?;
         log.save_committed(end.last_index, Bytes::new());
-        let purged = log.purge(end.last_index, Bytes::new());
-        purged.map_err(io::Error::other)?;
+        log.purge(end.last_index, Bytes::new()).map_err(io::Error::other)?;
         log.durable_gaps().map_err(io::Error::other)?;
     }
 
-    let joined = OldLogs { is_joined: true, ..old };
+    let joined = OldLogs { is_joined: true, ..old_logs };
     store.set_old_logs(joined).map_err(io::Error::other)
 }
 
 /// Whether the newest snapshot of the first log contains all shards.
 fn has_all_shards(store: &Store) -> io::Result<bool> {
-    let newest = store.snapshots(SALES_GROUP).newest_good();
-    let Some(mut newest) = newest.map_err(io::Error::other)? else {
+    let newest = store.snapshots(SALES_GROUP).newest_good().map_err(io::Error::other)?;
+    let Some(mut newest) = newest else {
         return Ok(false);
     };
 
@@ -143,11 +139,11 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
 
 fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io::Result<()> {
     let meta = codec::encode(&(Some(last), &replayed[0].membership));
-    let mut all = joined(replayed.into_iter().map(|replayed| replayed.replica).collect())?;
+    let mut replica = joined(replayed.into_iter().map(|replayed| replayed.replica).collect())?;
 
-    let writer = store.snapshots(SALES_GROUP).create(last.index, &meta);
-    let mut writer = writer.map_err(io::Error::other)?;
-    all.save(&mut writer, &SingleThread)?;
+    let mut writer =
+        store.snapshots(SALES_GROUP).create(last.index, &meta).map_err(io::Error::other)?;
+    replica.save(&mut writer, &SingleThread)?;
     writer.finish().map_err(io::Error::other)?;
     Ok(())
 }
@@ -174,8 +170,7 @@ struct ReplayedLog {
 fn replay_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<ReplayedLog>> {
     let log = store.log(META_GROUP).map_err(io::Error::other)?;
     let state = MetaState::on_disk(&log, &store.snapshots(META_GROUP))?;
-    let mut nodes = state.cluster.nodes.keys();
-    if !nodes.all(|id| *id == identity.node_id) {
+    if !state.cluster.nodes.keys().all(|id| *id == identity.node_id) {
         return Err(io::Error::other(NOT_ALONE));
     }
 
@@ -188,23 +183,23 @@ fn replay_if_alone(store: &Store, identity: &Identity) -> io::Result<Vec<Replaye
 }
 
 fn replay_all(store: &Store, logs: u16, node_id: u64) -> io::Result<Vec<ReplayedLog>> {
-    let replayed = (0..logs).map(|log| {
-        let replayed = replay(store, logs, GroupId(log))?;
-        if replayed.membership.voter_ids().all(|id| id == node_id) {
-            Ok(replayed)
-        } else {
-            Err(io::Error::other(NOT_ALONE))
-        }
-    });
-    replayed.collect()
+    (0..logs)
+        .map(|log| {
+            let replayed = replay(store, logs, GroupId(log))?;
+            if replayed.membership.voter_ids().all(|id| id == node_id) {
+                Ok(replayed)
+            } else {
+                Err(io::Error::other(NOT_ALONE))
+            }
+        })
+        .collect()
 }
 
 /// Replays one of `logs` logs to its end. With a single voter, all entries are committed.
 fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     let log = store.log(group).map_err(io::Error::other)?;
     let last = LogStore::new(log.clone()).last()?;
-    let newest = store.snapshots(group).newest_good();
-    let newest = newest.map_err(io::Error::other)?;
+    let newest = store.snapshots(group).newest_good().map_err(io::Error::other)?;
     let from = replay_start(&log, newest.as_ref().map(SnapshotReader::index))?;
 
     let mut state = ReplayState::new(usize::from(SHARDS / logs));
@@ -221,9 +216,10 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
 
 /// How the shards were distributed over this number of logs.
 pub fn log_layout_of(logs: usize) -> io::Result<LogLayout> {
-    let logs = u16::try_from(logs).ok();
-    let log_layout = logs.and_then(LogLayout::over);
-    log_layout.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
+    u16::try_from(logs)
+        .ok()
+        .and_then(LogLayout::over)
+        .ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
 }
 
 /// The log that a shard used before the merge, and the shard's position in it.
@@ -243,20 +239,20 @@ pub struct LegacyShardLog {
 impl LegacyShardLog {
     /// The shard's legacy log, if its cluster once had several logs.
     pub fn of(store: &Store, shard: ShardId) -> io::Result<Option<Self>> {
-        let Some(old) = store.identity().old_logs else {
+        let Some(old_logs) = store.identity().old_logs else {
             return Ok(None);
         };
 
-        let log_layout = log_layout_of(old.logs.len())?;
+        let log_layout = log_layout_of(old_logs.logs.len())?;
         let number = log_layout.log_of(shard);
         let log = store.log(GroupId(number)).map_err(io::Error::other)?;
-        let end = &old.logs[usize::from(number)];
+        let end = &old_logs.logs[usize::from(number)];
         Ok(Some(LegacyShardLog {
             log,
             shards: log_layout.shards_per_log(),
             shard_index: log_layout.shard_index_of(shard),
             last_index: end.last_index,
-            next_index: old.last_index() + 1,
+            next_index: old_logs.last_index() + 1,
             skipped_entries: end.skipped_entries.clone(),
         }))
     }
@@ -269,18 +265,18 @@ impl LegacyShardLog {
 
 /// The groups whose logs hold flows: the sales group and any legacy logs.
 pub fn flow_groups(store: &Store) -> impl Iterator<Item = GroupId> + use<> {
-    let old = store.identity().old_logs.map_or(1, |old| old.logs.len());
-    (0..).take(old).map(GroupId)
+    let log_count = store.identity().old_logs.map_or(1, |old_logs| old_logs.logs.len());
+    (0..).take(log_count).map(GroupId)
 }
 
 /// Marks the entries of the cluster's legacy logs as gaps, so that backfill fetches them. This has
 /// an effect only on a node that has joined after the merge.
 pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
-    let Some(old) = store.identity().old_logs else {
+    let Some(old_logs) = store.identity().old_logs else {
         return Ok(());
     };
 
-    for (number, end) in (0..).zip(&old.logs).skip(1) {
+    for (number, end) in (0..).zip(&old_logs.logs).skip(1) {
         let log = store.log(GroupId(number))?;
         if log.is_empty()
             && let Err(error) = log.purge(end.last_index, Bytes::new())
@@ -295,17 +291,18 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
 /// legacy log and the start of the merged log are left out, because no node has entries there.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
-    let old = store.identity().old_logs.filter(|_| log.group() == SALES_GROUP);
-    let Some(old) = old else { return gaps };
+    let Some(old_logs) = store.identity().old_logs else { return gaps };
+    if log.group() != SALES_GROUP {
+        return gaps;
+    }
 
-    let hole = old.logs[0].last_index + 1..old.last_index() + 1;
+    let hole = old_logs.logs[0].last_index + 1..old_logs.last_index() + 1;
     let split = |gap: Range<u64>| {
         let before = gap.start..gap.end.min(hole.start);
         let after = gap.start.max(hole.end)..gap.end;
         [before, after]
     };
-    let parts = gaps.into_iter().flat_map(split);
-    parts.filter(|part| part.start < part.end).collect()
+    gaps.into_iter().flat_map(split).filter(|part| part.start < part.end).collect()
 }
 
 #[cfg(test)]

@@ -37,7 +37,8 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
         return Ok(());
     };
 
-    let (log, index) = (store.log(group).map_err(io::Error::other)?, reader.index());
+    let log = store.log(group).map_err(io::Error::other)?;
+    let index = reader.index();
     let is_whole = log.runs().first().is_some_and(|run| run.end > index);
     let (true, Ok(from)) = (is_whole, replay_start(&log, None)) else {
         return Ok(());
@@ -49,23 +50,22 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
     let expects_price = |promotion: &Promotion| {
         promotion.created_terms.price.is_some() || is_converted_now && promotion.is_priced()
     };
-    let saved = snapshot::load(&mut reader, &SingleThread)?;
-    if !(saved.shards()).any(|shard| shard.lacks_prices(expects_price)) {
+    let saved_replica = snapshot::load(&mut reader, &SingleThread)?;
+    if !saved_replica.shards().any(|shard| shard.lacks_prices(expects_price)) {
         return Ok(());
     }
 
-    let expected = digests(&saved);
-    drop(saved);
+    let expected_digests = digests(&saved_replica);
+    drop(saved_replica);
 
     tracing::info!(index, "replaying the log to restore the prices of older orders");
-    let mut state = ReplayState::new(expected.len());
+    let mut state = ReplayState::new(expected_digests.len());
     snapshot::replay(&mut state, &log, from, index, &SingleThread)?;
-    if digests(&state.replica) != expected {
+    if digests(&state.replica) != expected_digests {
         return Err(io::Error::other("the log and the snapshot differ"));
     }
 
-    let writer = snapshots.create(index, reader.meta());
-    let mut writer = writer.map_err(io::Error::other)?;
+    let mut writer = snapshots.create(index, reader.meta()).map_err(io::Error::other)?;
     state.replica.save(&mut writer, &SingleThread)?;
     writer.finish().map(drop).map_err(io::Error::other)
 }

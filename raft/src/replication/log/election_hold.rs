@@ -50,18 +50,18 @@ impl ElectionHold {
     /// Runs `store`, which stores a vote. If the vote `is_for_leader`, the election has ended, and
     /// that leader's lease takes the place of the hold.
     pub async fn while_storing<T>(&self, is_for_leader: bool, store: impl Future<Output = T>) -> T {
-        let began = Instant::now();
+        let began_at = Instant::now();
         *self.lock() = State::StoringVote;
-        let stored = store.await;
-        let took = began.elapsed();
+        let result = store.await;
+        let elapsed_time = began_at.elapsed();
 
         // After a longer wait, the disk has paused, and the election has been given up.
-        *self.lock() = if is_for_leader || took > VOTE_STORED_WITHIN {
+        *self.lock() = if is_for_leader || elapsed_time > VOTE_STORED_WITHIN {
             State::Released
         } else {
-            State::Until(Instant::now() + HOLD_MAX.min(HOLD_FACTOR * took))
+            State::Until(Instant::now() + HOLD_MAX.min(HOLD_FACTOR * elapsed_time))
         };
-        stored
+        result
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -26,14 +26,12 @@ pub type PerCommand<T> = SmallVec<[T; 1]>;
 /// # Panics
 /// If there is no result.
 pub fn only_result(outcomes: PerCommand<CommandResult>) -> CommandResult {
-    let outcome = outcomes.into_iter().next();
-    outcome.expect("one command has one outcome")
+    outcomes.into_iter().next().expect("one command has one outcome")
 }
 
 /// The shard that a grab is routed to: the shard of its first item.
 pub fn shard_of_grab(grab: &Grab) -> ShardId {
-    let first = grab.items.first();
-    first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
+    grab.items.first().map_or(ShardId(0), |item| shard_of(&item.promotion_id))
 }
 
 /// The shard that a command is routed to if the caller names no shard.

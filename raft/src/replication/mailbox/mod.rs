@@ -107,8 +107,7 @@ impl WakeUp {
 
 impl Drop for WakeUp {
     fn drop(&mut self) {
-        let wake_ups = &self.mailbox.0.wake_ups;
-        wake_ups.fetch_and(!self.thread, Ordering::AcqRel);
+        self.mailbox.0.wake_ups.fetch_and(!self.thread, Ordering::AcqRel);
         self.mailbox.wake();
     }
 }
@@ -162,7 +161,8 @@ impl Mailbox {
     /// Queues a list without waking the sequencer. If no shard is given, each command goes to its
     /// own shard.
     pub fn put(&self, shard_index: impl Into<Option<ShardIndex>>, list: &Arc<CommandList>) {
-        let (waiting, commands_max) = (&self.0.commands_waiting, self.0.commands_max);
+        let commands_waiting = &self.0.commands_waiting;
+        let commands_max = self.0.commands_max;
         let limit_of = |command: &Command| match command {
             Command::GetOrder { .. } => commands_max + commands_max / 2,
             command if command.is_urgent() => 2 * commands_max,
@@ -176,9 +176,10 @@ impl Mailbox {
 
         let mut admitted = SmallVec::<[(CommandChunk, ReplySender); 1]>::new();
         for (chunk, reply) in chunks_of(list, shard_index.into(), may_share) {
-            let (commands, count) = (chunk.commands(), chunk.positions().len());
-            if waiting.fetch_add(count, Ordering::Relaxed) >= limit_of(&commands[0]) {
-                waiting.fetch_sub(count, Ordering::Relaxed);
+            let commands = chunk.commands();
+            let count = chunk.positions().len();
+            if commands_waiting.fetch_add(count, Ordering::Relaxed) >= limit_of(&commands[0]) {
+                commands_waiting.fetch_sub(count, Ordering::Relaxed);
                 reply.refuse(&Refusal::Overloaded);
             } else if matches!(commands.last(), Some(Command::FindOrders(_))) {
                 self.0.searches.push((chunk, reply));
@@ -239,8 +240,7 @@ impl Mailbox {
 
     /// Takes the oldest queued search.
     pub(crate) fn take_search(&self) -> Option<(CommandChunk, ReplySender)> {
-        let search = self.0.searches.pop();
-        search.inspect(|(chunk, _)| self.on_taken(chunk))
+        self.0.searches.pop().inspect(|(chunk, _)| self.on_taken(chunk))
     }
 
     fn begun(&self) -> MutexGuard<'_, Chunks> {

@@ -125,6 +125,5 @@ impl Undecided {
 /// Whether the refusal of a grab may overtake commands that are not queued yet.
 pub(crate) fn may_overtake(order_id: &OrderId, unsubmitted: &[Command]) -> bool {
     let obstacles = [HoldsBack::All, HoldsBack::Order(order_id)];
-    let mut unsubmitted = unsubmitted.iter().map(holds_back);
-    !unsubmitted.any(|held_back| obstacles.contains(&held_back))
+    !unsubmitted.iter().map(holds_back).any(|held_back| obstacles.contains(&held_back))
 }

@@ -62,8 +62,8 @@ impl ShardThreads {
         let threads = self.snapshots.threads().min(threads_max);
         // A thread cannot raise its priority again, so the caller's thread is not used.
         thread::scope(|scope| {
-            let owner = thread::Builder::new().name("background".to_owned());
-            let owner = owner.spawn_scoped(scope, || {
+            let builder = thread::Builder::new().name("background".to_owned());
+            let owner = builder.spawn_scoped(scope, || {
                 // On Linux, this changes only this thread and the workers that it starts.
                 if cfg!(target_os = "linux")
                     && let Err(error) = rustix::process::nice(BACKGROUND_NICENESS)

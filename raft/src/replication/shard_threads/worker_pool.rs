@@ -68,8 +68,9 @@ impl WorkerPool {
             // shards are evenly spaced, and the owner starts at shard 0.
             let preferred = ShardIndex::from_index(number * usize::from(SHARDS) / threads);
             let receiver = receiver.clone();
-            let worker = thread::Builder::new().name(format!("qiang-shards-{number}"));
-            worker.spawn(move || run_worker(&receiver, preferred))?;
+            thread::Builder::new()
+                .name(format!("qiang-shards-{number}"))
+                .spawn(move || run_worker(&receiver, preferred))?;
         }
 
         Ok(WorkerPool { invitations, threads, busy: Arc::default() })
@@ -123,7 +124,8 @@ fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> St
     let mut last_worked_at = now;
 
     loop {
-        let (started, step) = (now, job.step(preferred));
+        let started_at = now;
+        let step = job.step(preferred);
         if step == Step::Done || step == Step::Idle && now - last_worked_at > POLL_FOR {
             return step;
         }
@@ -137,7 +139,7 @@ fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> St
             backoff.reset();
             last_worked_at = now;
             if let Some(shard) = shard {
-                busy.add(shard, now - started);
+                busy.add(shard, now - started_at);
             }
         }
     }

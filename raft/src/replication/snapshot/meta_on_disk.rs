@@ -26,8 +26,8 @@ impl MetaState {
     /// The state if every entry on disk were committed. The group need not be running.
     pub fn on_disk(log: &GroupLog, snapshots: &SnapshotDir) -> io::Result<Self> {
         let newest = snapshots.newest_good().map_err(io::Error::other)?;
-        let reached = newest.as_ref().map(SnapshotReader::index);
-        let from = snapshot::replay_start(log, reached)?;
+        let snapshot_index = newest.as_ref().map(SnapshotReader::index);
+        let from = snapshot::replay_start(log, snapshot_index)?;
         let to = log.last_index().map_or(from, |last| last + 1);
         Ok(Self::replay(newest, log, from..to)?.0)
     }
@@ -49,11 +49,9 @@ impl MetaState {
 
         let mut next = entries.start;
         while next < entries.end {
-            let values = log.read(next, entries.end, READ_BYTES);
-            let values = values.map_err(io::Error::other)?;
+            let values = log.read(next, entries.end, READ_BYTES).map_err(io::Error::other)?;
             if values.is_empty() {
-                let lacking = format!("log entry {next} is missing");
-                return Err(io::Error::other(lacking));
+                return Err(io::Error::other(format!("log entry {next} is missing")));
             }
 
             for value in &values {

@@ -66,8 +66,8 @@ pub fn import<T>(
 ) -> io::Result<T> {
     log.prepare_for_snapshot(file.index).map_err(io::Error::other)?;
 
-    let here = snapshots.list().map_err(io::Error::other)?;
-    if here.iter().all(|known| known.path != file.path) {
+    let local_snapshots = snapshots.list().map_err(io::Error::other)?;
+    if local_snapshots.iter().all(|snapshot| snapshot.path != file.path) {
         snapshots.import(&file.path).map_err(io::Error::other)?;
     }
 
@@ -76,8 +76,7 @@ pub fn import<T>(
     let state = read(reader)?;
 
     if let Some(last) = last {
-        let resumed = log.resume_after_snapshot(last.index, encode_log_id(&last));
-        resumed.map_err(io::Error::other)?;
+        log.resume_after_snapshot(last.index, encode_log_id(&last)).map_err(io::Error::other)?;
     }
     Ok(state)
 }
@@ -140,8 +139,9 @@ pub fn replay(
 ) -> io::Result<u64> {
     let read_bytes = capacity(REPLAY_READ_BYTES);
     let apply = |replica: &mut Replica, change_sets: &[(u64, Bytes)]| {
-        let applied = replica.apply_entries(change_sets, executor);
-        applied.map_err(|error| io::Error::other(format!("log {error}")))
+        replica
+            .apply_entries(change_sets, executor)
+            .map_err(|error| io::Error::other(format!("log {error}")))
     };
 
     let mut next = from;
@@ -192,8 +192,7 @@ pub fn read_meta(reader: &SnapshotReader) -> io::Result<SnapshotMetaOf<TypeConfi
 
 /// Loads the state in a snapshot.
 pub fn load(reader: &mut SnapshotReader, executor: &dyn Executor) -> io::Result<Replica> {
-    let loaded = Replica::load(reader, random_u64(), executor);
-    loaded.map_err(|error| in_file(reader, &error))
+    Replica::load(reader, random_u64(), executor).map_err(|error| in_file(reader, &error))
 }
 
 pub fn in_file(reader: &SnapshotReader, error: &LoadError) -> io::Error {
@@ -239,10 +238,13 @@ impl SnapshotBuilder {
     /// The newest intact snapshot. If there is none and Raft has purged log entries, a snapshot is
     /// rebuilt from the retained flows. Raft would otherwise stop the group.
     pub fn current(&self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
-        let found = current(&self.snapshots)?;
+        let newest = current(&self.snapshots)?;
         let floor = LogStore::new(self.log.clone()).floor()?;
-        let Some(floor) = floor.filter(|_| found.is_none()) else {
-            return Ok(found);
+        if newest.is_some() {
+            return Ok(newest);
+        }
+        let Some(floor) = floor else {
+            return Ok(None);
         };
 
         repair(&self.log, &self.snapshots, floor, self.executor.clone())?;
@@ -259,9 +261,9 @@ impl SnapshotBuilder {
             return Ok(());
         }
 
-        let reached = newest.as_ref().map(SnapshotReader::index);
-        let from = replay_start(&self.log, reached).map_err(BuildError::Replay)?;
-        quarantine_damaged(&self.snapshots, reached).map_err(BuildError::Write)?;
+        let snapshot_index = newest.as_ref().map(SnapshotReader::index);
+        let from = replay_start(&self.log, snapshot_index).map_err(BuildError::Replay)?;
+        quarantine_damaged(&self.snapshots, snapshot_index).map_err(BuildError::Write)?;
 
         let writer = if self.log.group() == META_GROUP {
             self.write_meta(newest, from)?
@@ -271,8 +273,8 @@ impl SnapshotBuilder {
         let info = writer.finish().map_err(write)?;
         self.snapshots.keep_newest(SNAPSHOTS_KEPT).map_err(write)?;
 
-        let (group, index, bytes) = (self.log.group().0, info.index, info.bytes);
-        tracing::info!(group, index, bytes, "snapshot written");
+        let group = self.log.group().0;
+        tracing::info!(group, index = info.index, bytes = info.bytes, "snapshot written");
         Ok(())
     }
 
@@ -284,12 +286,11 @@ impl SnapshotBuilder {
         from: u64,
     ) -> Result<SnapshotWriter, BuildError> {
         let to = self.last_log_id.map_or(from, |last| last.index + 1);
-        let replayed = MetaState::replay(newest, &self.log, from..to);
-        let (state, membership) = replayed.map_err(BuildError::Replay)?;
+        let (state, membership) =
+            MetaState::replay(newest, &self.log, from..to).map_err(BuildError::Replay)?;
 
         let mut writer = self.begin(&membership)?;
-        let written = writer.write_all(&state.encode());
-        written.map_err(BuildError::Write)?;
+        writer.write_all(&state.encode()).map_err(BuildError::Write)?;
         Ok(writer)
     }
 
@@ -312,8 +313,9 @@ impl SnapshotBuilder {
     fn begin(&self, membership: &StoredMembership) -> Result<SnapshotWriter, BuildError> {
         let index = self.last_log_id.map_or(0, |last| last.index);
         let meta = codec::encode(&(self.last_log_id, membership));
-        let created = self.snapshots.create(index, &meta);
-        created.map_err(|error| BuildError::Write(io::Error::other(error)))
+        self.snapshots
+            .create(index, &meta)
+            .map_err(|error| BuildError::Write(io::Error::other(error)))
     }
 }
 
@@ -321,8 +323,7 @@ impl SnapshotBuilder {
 /// than `newest_good` are considered. Each is verified again first, because it may have just
 /// arrived, or may have been unreadable only briefly.
 fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
-    let known = snapshots.list().map_err(io::Error::other)?;
-    for SnapshotInfo { index, path, .. } in known {
+    for SnapshotInfo { index, path, .. } in snapshots.list().map_err(io::Error::other)? {
         if Some(index) > newest_good {
             SnapshotFile { index, path }.quarantine_if_damaged()?;
         }
@@ -359,8 +360,8 @@ pub fn repair(
     executor: Arc<dyn Executor>,
 ) -> io::Result<()> {
     let newest = snapshots.newest_good().map_err(io::Error::other)?;
-    let reached = newest.as_ref().map(SnapshotReader::index);
-    if reached >= Some(floor.index) {
+    let snapshot_index = newest.as_ref().map(SnapshotReader::index);
+    if snapshot_index >= Some(floor.index) {
         return Ok(());
     }
 

@@ -60,8 +60,7 @@ impl ShardReplay {
         begin: impl FnOnce(&StoredMembership) -> Result<W, BuildError>,
     ) -> Result<W, BuildError> {
         let mut passes = self.passes(executor).map_err(BuildError::Replay)?;
-        let first = passes.next().expect("there are shards");
-        let first = first.map_err(BuildError::Replay)?;
+        let first = passes.next().expect("there are shards").map_err(BuildError::Replay)?;
 
         let mut out = begin(&first.membership)?;
         let head = first.replica.head(usize::from(SHARDS));
@@ -69,8 +68,7 @@ impl ShardReplay {
 
         for state in std::iter::once(Ok(first)).chain(passes) {
             let mut replica = state.map_err(BuildError::Replay)?.replica;
-            let saved = replica.save_shards(&mut out, executor);
-            saved.map_err(BuildError::Write)?;
+            replica.save_shards(&mut out, executor).map_err(BuildError::Write)?;
         }
         Ok(out)
     }

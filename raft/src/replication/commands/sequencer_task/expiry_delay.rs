@@ -36,9 +36,12 @@ impl SequencerTask {
             (false, None) => Duration::ZERO,
         };
 
-        let (group, began_at) = (&self.group, self.leadership_began_at);
-        let acked_at = group.with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
-        let acked_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
+        let group = &self.group;
+        let began_at = self.leadership_began_at;
+        let acked_at = group
+            .with_metrics(|metrics| Leadership(metrics).quorum_acked_at())
+            .flatten()
+            .map_or(began_at, |at| at.max(began_at));
 
         // The wait for a required data centre stops sales just as the loss of the quorum does. So
         // does its silence, because a primary without an uplink gets no request that could wait.
@@ -59,13 +62,13 @@ impl SequencerTask {
         let quorum_at = stops.into_iter().flatten().fold(acked_at, Instant::min);
         self.last_served = Some((applied, quorum_at));
 
-        let is_current = self.group.has_current_config.load(Ordering::Acquire);
+        let is_config_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
             quorum_at,
             commit_time,
             has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
-            policy: if is_current { policy } else { None },
+            policy: if is_config_current { policy } else { None },
         });
 
         // A leader that has lost its quorum still proposes entries, and they are committed when the

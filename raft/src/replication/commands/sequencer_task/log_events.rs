@@ -101,8 +101,10 @@ impl SequencerTask {
         index: u64,
         leader: Option<LogId>,
     ) -> Result<(), Fatal> {
-        let known = self.leadership.map(|known| known.leader_id);
-        if sequencer.deciding() && leader.is_some() && leader.map(|blank| blank.leader_id) == known
+        let current_leader_id = self.leadership.map(|leadership| leadership.leader_id);
+        if sequencer.deciding()
+            && leader.is_some()
+            && leader.map(|blank| blank.leader_id) == current_leader_id
         {
             sequencer.handle_other(index);
             return Ok(());
@@ -116,7 +118,7 @@ impl SequencerTask {
     /// Resets the sequencer to an empty state, after the group was stopped on this node. Commands
     /// that are waiting for a commit get `outcome_unknown`.
     pub(super) async fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
-        let old = std::mem::replace(sequencer, new_sequencer(&self.group));
+        let old_sequencer = std::mem::replace(sequencer, new_sequencer(&self.group));
         self.leadership = None;
         self.group.set_stopped(None);
         self.group.read_view_index.store(0, Ordering::Release);
@@ -128,7 +130,7 @@ impl SequencerTask {
 
         blocking_in_place(|| {
             self.context.read_view.clear();
-            let mut actions = old.abandon();
+            let mut actions = old_sequencer.abandon();
             // Updates of the old shards must not reach the cleared read view.
             actions.retain(|action| !matches!(action, SequencerAction::Publish(_)));
             self.actions.extend(actions);

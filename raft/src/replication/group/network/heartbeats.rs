@@ -51,8 +51,8 @@ impl RaftConnection {
 
         let send = |class: &TrafficClass| Box::pin(self.append(*class, request).response());
         let responses = select_ok(classes.iter().map(send));
-        let first = timeout(time_limit, responses).await;
-        let (response, _) = first.map_err(|_| rpc_error(&CallError::TimedOut))??;
+        let (response, _) =
+            timeout(time_limit, responses).await.map_err(|_| rpc_error(&CallError::TimedOut))??;
 
         self.heartbeat_missed_at = missed_at;
         Ok(response)

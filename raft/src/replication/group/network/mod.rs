@@ -140,10 +140,10 @@ impl RaftConnection {
     async fn request<T: DeserializeOwned>(
         &self,
         kind: MessageKind,
-        what: &impl Serialize,
+        message: &impl Serialize,
         response_timeout: Duration,
     ) -> Result<T, RPCError<TypeConfig>> {
-        response(self.call(self.class, kind, what).with_timeout(response_timeout).await)
+        response(self.call(self.class, kind, message).with_timeout(response_timeout).await)
     }
 
     async fn request_vote(
@@ -167,8 +167,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> AppendResult {
         let response = self.append(self.class, &request).response();
-        let response = timeout(option.soft_ttl(), response).await;
-        response.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
+        timeout(option.soft_ttl(), response)
+            .await
+            .unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
     }
 
     fn stream_append<'s, S>(
@@ -197,8 +198,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                     request = input.next(), if in_flight.has_capacity() => {
                         let Some(request) = request else {
                             let response = in_flight.next().await?;
-                            let ended = !matches!(response, Ok(Ok(_)));
-                            return Some((response, (!ended).then_some((connection, input, in_flight))));
+                            let has_failed = !matches!(response, Ok(Ok(_)));
+                            return Some((response, (!has_failed).then_some((connection, input, in_flight))));
                         };
 
                         let append = connection.append(connection.class, &request);
@@ -211,8 +212,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                     }
                 };
 
-                let ended = !matches!(response, Ok(Ok(_)));
-                return Some((response, (!ended).then_some((connection, input, in_flight))));
+                let has_failed = !matches!(response, Ok(Ok(_)));
+                return Some((response, (!has_failed).then_some((connection, input, in_flight))));
             }
         });
         Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) })
@@ -234,8 +235,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let released = self.election_hold.check_released();
-        released.map_err(|error| unreachable(&error))?;
+        self.election_hold.check_released().map_err(|error| unreachable(&error))?;
         self.request_vote(MessageKind::PreVote, &request, option.soft_ttl()).await
     }
 

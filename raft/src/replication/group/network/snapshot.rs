@@ -65,23 +65,25 @@ impl RaftConnection {
         snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let path = snapshot.snapshot.path.clone();
-        let broken = |error: std::io::Error| StreamingError::from(NetworkError::new(&error));
-        let opened = blocking(move || SnapshotReader::open_for_sending(&path)).await;
-        let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
+        let to_error = |error: std::io::Error| StreamingError::from(NetworkError::new(&error));
+        let (file, file_bytes) = blocking(move || SnapshotReader::open_for_sending(&path))
+            .await
+            .flatten()
+            .map_err(to_error)?;
         let file = Arc::new(OutgoingFile(Some(file)));
 
         let index = snapshot.snapshot.index;
         let chunk_bytes = (capacity(SNAPSHOT_CHUNK_KIB) << 10) as u64;
         let mut offset = 0;
         loop {
-            let chunk_bytes = (bytes - offset).min(chunk_bytes);
-            let reading = file.clone();
-            let read = blocking(move || reading.read_chunk(chunk_bytes));
-            let bytes = match read.await.and_then(|read| read) {
+            let chunk_bytes = (file_bytes - offset).min(chunk_bytes);
+            let shared_file = file.clone();
+            let bytes = match blocking(move || shared_file.read_chunk(chunk_bytes)).await.flatten()
+            {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    quarantine_if_damaged(snapshot.snapshot).await.map_err(broken)?;
-                    return Err(broken(error));
+                    quarantine_if_damaged(snapshot.snapshot).await.map_err(to_error)?;
+                    return Err(to_error(error));
                 }
             };
             if bytes.is_empty() {
@@ -98,12 +100,12 @@ impl RaftConnection {
 
         let install = SnapshotInstall { vote, meta: snapshot.meta, index, bytes: offset };
         drop(file);
-        let installed = self.install(&install).await;
-        if installed.is_err() {
+        let result = self.install(&install).await;
+        if result.is_err() {
             // The cause may be a damaged file.
-            quarantine_if_damaged(snapshot.snapshot).await.map_err(broken)?;
+            quarantine_if_damaged(snapshot.snapshot).await.map_err(to_error)?;
         }
-        installed.map_err(streaming)
+        result.map_err(streaming)
     }
 
     /// Requests the installation until the follower responds. A follower that no longer has the
