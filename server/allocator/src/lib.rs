@@ -40,15 +40,18 @@ pub fn start_returning_memory() -> io::Result<()> {
         // SAFETY: this only stores an integer, and no other thread reads it yet.
         unsafe { mi_option_set_default(option, value.into()) };
     }
+
     let run = || {
         // mimalloc ignores the calls of a thread that has never allocated.
         drop(black_box(Box::new(0_u8)));
+
         loop {
             thread::sleep(RETURN_INTERVAL);
             // SAFETY: the function takes no pointer, and any thread may call it at any time.
             unsafe { mi_collect(true) };
         }
     };
+
     let builder = thread::Builder::new().name("free-memory".to_owned());
     builder.spawn(run).map(drop)
 }
