@@ -41,7 +41,7 @@ pub fn start_returning_memory() -> io::Result<()> {
         unsafe { mi_option_set_default(option, value.into()) };
     }
 
-    let run = || {
+    let return_memory = || {
         // mimalloc ignores the calls of a thread that has never allocated.
         drop(black_box(Box::new(0_u8)));
 
@@ -52,8 +52,7 @@ pub fn start_returning_memory() -> io::Result<()> {
         }
     };
 
-    let builder = thread::Builder::new().name("free-memory".to_owned());
-    builder.spawn(run).map(drop)
+    thread::Builder::new().name("free-memory".to_owned()).spawn(return_memory).map(drop)
 }
 
 #[cfg(all(test, target_os = "linux"))]
