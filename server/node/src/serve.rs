@@ -131,9 +131,11 @@ pub async fn run(
     }
     let access_log = AccessLog::open(&config.log)
         .map_err(|source| ServeError::AccessLog { path: config.log.access.clone(), source })?;
+
     // Install the signal handlers before starting anything that needs a graceful shutdown.
     let mut stop_requested = Box::pin(stop_signal()?);
     let hang_up = watch(SignalKind::hangup())?;
+
     let mut start = NodeStart::new(&config, start_mode, is_numbered)?;
     let reloadable = Arc::new(Reloadable {
         config: config.clone(),
@@ -143,24 +145,29 @@ pub async fn run(
         failures: Mutex::default(),
     });
     start_reloading(&reloadable, hang_up);
+
     tokio::select! {
         discovered = start.discover(&mut config, &auth) => discovered?,
         () = &mut stop_requested => return Ok(()),
     }
+
     // Bind now, but listen only when the node can serve. Until then, clients are refused and try
     // another node.
     let callers = bind(&mut config.http.listen)?;
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
     let peers = bind(&mut config.peer.listen)?;
+
     let waits_to_join = start.waits_to_join(&config)?;
     let node = tokio::select! {
         started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
+
     report_files(&node, reloadable);
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
+
     let service = Service::new(node.clone(), Duration::from_millis(config.http.request_timeout_ms));
     let (timeline, recording) = Timeline::start(&service)
         .map_err(|source| ServeError::System { doing: "start the timeline thread", source })?;
@@ -172,6 +179,7 @@ pub async fn run(
         access_log.clone(),
         workers,
     );
+
     let fast_path = FastPath::start(&context).map_err(|source| ServeError::System {
         doing: "start the threads that serve connections",
         source,
@@ -192,6 +200,7 @@ pub async fn run(
             to_fast_path,
         ));
     }
+
     let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
         (true, _) => "clients must present a token",
         (false, true) => "no tokens are configured, so only this machine is served",
@@ -214,6 +223,7 @@ pub async fn run(
         tracing::warn!("{warning}");
     }
     systemd::notify_started("serving");
+
     let mut halted = None;
     let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
     let handle = fast_path.handle();
@@ -225,11 +235,13 @@ pub async fn run(
             accept_redis.await;
         }
     });
+
     drop(fast_path);
     recording.end().await;
     memory_monitor.abort();
     node.stop().await;
     access_log.iter().for_each(AccessLog::flush);
+
     if let Some(error) = halted {
         return Err(error.into());
     }
@@ -261,6 +273,7 @@ async fn wait_for_shutdown(
         error = node.halted() => return Some(error),
         () = stop_requested => {}
     }
+
     tracing::info!("shutting down: transferring leadership and finishing requests in flight");
     node.drain().await;
     tokio::time::sleep(DRAIN_NOTICE).await;
@@ -309,8 +322,10 @@ fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
         socket.bind(*address)?;
         Ok((socket.local_addr()?, socket))
     };
+
     let (chosen, socket) =
         take().map_err(|source| ServeError::Listen { address: *address, source })?;
+
     *address = chosen;
     Ok(socket)
 }
@@ -328,6 +343,7 @@ fn watch(kind: SignalKind) -> Result<Signal, ServeError> {
 fn stop_signal() -> Result<impl Future<Output = ()>, ServeError> {
     let mut terminate = watch(SignalKind::terminate())?;
     let mut interrupt = watch(SignalKind::interrupt())?;
+
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -68,14 +68,17 @@ impl NodeStart {
         {
             return Ok(());
         }
+
         let callers = listen(bind(&mut config.http.listen)?, config.http.listen)?;
         let peers = listen(bind(&mut config.peer.listen)?, config.peer.listen)?;
+
         let mut options = self.options(config);
         // The default name contains the number, which may not be known yet.
         options.info.name.clone_from(&config.node.name);
         let number = self.is_numbered.then_some(config.node.id);
         let node = WaitingNode::open(&options, number, &self.environment).await?;
         systemd::notify_started("waiting for its cluster");
+
         let serve = async {
             let health = http::serve_waiting(callers, auth.clone(), node.clone());
             tokio::join!(node.serve_peers(peers), health);
@@ -100,9 +103,11 @@ impl NodeStart {
         if self.waits_to_join(config)? {
             systemd::notify_started("waiting to join its cluster");
         }
+
         if !self.is_numbered {
             config.node.id = Node::find_number(&self.options(config), &self.environment).await?;
         }
+
         Node::start(self.options(config), initial_policy(), self.environment).await
     }
 

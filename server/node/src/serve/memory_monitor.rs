@@ -24,6 +24,7 @@ pub(super) fn start(node: Node, setting: u64) -> JoinHandle<()> {
     } else {
         tracing::warn!("cannot measure the memory on this system, so no memory budget applies");
     }
+
     tokio::spawn(async move {
         loop {
             for _ in 0..READINGS_PER_LIMITS {

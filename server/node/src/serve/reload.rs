@@ -49,6 +49,7 @@ impl Reloadable {
             log_reload("peers", &self.reload_peer_certificate());
         }
         self.reload_for_clients();
+
         let describe = |(part, error): (&&str, &String)| format!("cannot reload {part}: {error}");
         self.failures().iter().map(describe).collect()
     }
@@ -80,6 +81,7 @@ impl Reloadable {
         let (http, peer) = (&self.config.http, &self.config.peer);
         let clients = [&*http.tls_certificate, &*http.tls_key];
         let peers = [&*peer.tls_certificate, &*peer.tls_key, &*peer.tls_authority];
+
         tokio::join!(
             watch_files("clients", &clients, || self.reload_client_certificate()),
             watch_files("peers", &peers, || self.reload_peer_certificate()),
@@ -100,10 +102,12 @@ impl Reloadable {
                 tracing::error!(%error, "cannot reload the tokens for clients; the previous ones stay in use");
             }
         }
+
         let certificate = self.reload_client_certificate();
         if certificate.is_err() {
             log_reload("clients", &certificate);
         }
+
         let reloaded = match (tokens, certificate) {
             (Ok(()), Ok(())) => "the tokens and the certificate",
             (Ok(()), Err(_)) if self.auth.needs_tokens() => "the tokens",
@@ -128,12 +132,15 @@ impl Reloadable {
         let (Some(tls), Some(files)) = (&self.peer_tls, self.config.peer_tls()) else {
             return Ok(());
         };
+
         let next = Tls::load(&files).map_err(|error| error.to_string())?;
+
         let [new, present] = [&next, tls].map(|tls| Certificate::read_chain(&tls.chain()));
         let address = self.config.peer_address();
         let is_for_host = new.zip(present).map_or(Ok(()), |(new, present)| {
             new.check_replacement(&present, host_of(&address), Timestamp::now())
         });
+
         let replaced = is_for_host.and_then(|()| tls.replace_with(&next));
         let path = files.certificate;
         replaced.map_err(|why| TlsError::Certificate { path, why }.to_string())
@@ -146,6 +153,7 @@ impl Reloadable {
         let own = tls.and_then(|tls| Certificate::read_chain(&tls.chain()));
         // A CA that was renewed with the same key may be listed twice. The later expiry counts.
         let authorities = tls.into_iter().flat_map(Tls::own_authorities);
+
         let all = [
             ("client", self.auth.certificate_expiry()),
             ("peer", own.map(|own| own.not_after())),
@@ -168,20 +176,24 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
     if paths.iter().any(|path| path.as_os_str().is_empty()) {
         return;
     }
+
     let read = || {
         let paths: Vec<_> = paths.iter().map(|path| path.to_path_buf()).collect();
         let read =
             move || -> Vec<_> { paths.iter().map(|path| std::fs::read(path).ok()).collect() };
         async { spawn_blocking(read).await.unwrap_or_default() }
     };
+
     let (mut loaded, mut last_result) = (read().await, Ok::<(), String>(()));
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let found = read().await;
+
         // Putting the previous files back must clear the failure.
         if found == loaded && last_result.is_ok() {
             continue;
         }
+
         let result = reload();
         if result.is_ok() || result != last_result {
             log_reload(purpose, &result);

@@ -23,6 +23,7 @@ pub(super) fn notify_started(status: &str) {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else {
         return;
     };
+
     let message = format!("READY=1\nSTATUS={status}\n");
     let send = || UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address(&socket)?);
     if let Err(error) = send() {
@@ -45,6 +46,7 @@ pub(super) fn serve_reloads(reloadable: Arc<Reloadable>) {
     let Some(dir) = env::var_os("RUNTIME_DIRECTORY") else {
         return;
     };
+
     let listener = match UnixListener::bind(Path::new(&dir).join("reload.socket")) {
         Ok(listener) => listener,
         Err(error) => {
@@ -52,12 +54,14 @@ pub(super) fn serve_reloads(reloadable: Arc<Reloadable>) {
             return;
         }
     };
+
     tokio::spawn(async move {
         loop {
             let Ok((mut stream, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+
             let failures = serde_json::json!(reloadable.reload()).to_string();
             // The failures are logged too, so a caller that has left loses nothing.
             let _ = stream.write_all(failures.as_bytes()).await;
