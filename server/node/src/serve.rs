@@ -24,13 +24,14 @@ use qiang_raft::peer::{Tls, TlsError};
 use qiang_raft::{Node, StartError, StartMode};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch::Sender;
 
 use self::cluster_start::{NodeStart, load_secrets};
 use self::reload::Reloadable;
 use crate::access_log::AccessLog;
 use crate::auth::{Auth, AuthError};
 use crate::fast_path::FastPath;
-use crate::frontend::{ServerContext, ServerLimits, Workers};
+use crate::frontend::{Phase, ServerContext, ServerLimits, Workers};
 use crate::service::Service;
 use crate::settings::node_config::NodeConfig;
 use crate::timeline::Timeline;
@@ -123,12 +124,7 @@ pub async fn run(
     workers: Workers,
 ) -> Result<(), ServeError> {
     let auth = Arc::new(Auth::load(&config.http)?);
-    let reachable = config.callers_listen().find(|(_, listen)| !listen.ip().is_loopback());
-    if let Some((key, address)) = reachable
-        && !auth.needs_tokens()
-    {
-        return Err(ServeError::NotLoopback { key, address });
-    }
+    let reachable = check_reachable_address(&config, &auth)?;
     let access_log = AccessLog::open(&config.log)
         .map_err(|source| ServeError::AccessLog { path: config.log.access.clone(), source })?;
 
@@ -137,14 +133,7 @@ pub async fn run(
     let hang_up = watch(SignalKind::hangup())?;
 
     let mut start = NodeStart::new(&config, start_mode, is_numbered)?;
-    let reloadable = Arc::new(Reloadable {
-        config: config.clone(),
-        auth: auth.clone(),
-        peer_tls: start.peer_tls(),
-        access_log: access_log.clone(),
-        failures: Mutex::default(),
-    });
-    start_reloading(&reloadable, hang_up);
+    let reloadable = start_reloading(&config, &auth, &start, access_log.as_ref(), hang_up);
 
     tokio::select! {
         discovered = start.discover(&mut config, &auth) => discovered?,
@@ -153,9 +142,9 @@ pub async fn run(
 
     // Bind now, but listen only when the node can serve. Until then, clients are refused and try
     // another node.
-    let callers = bind(&mut config.http.listen)?;
-    let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
-    let peers = bind(&mut config.peer.listen)?;
+    let http_socket = bind(&mut config.http.listen)?;
+    let redis_socket = config.redis.listen.0.as_mut().map(bind).transpose()?;
+    let peer_socket = bind(&mut config.peer.listen)?;
 
     let waits_to_join = start.waits_to_join(&config)?;
     let node = tokio::select! {
@@ -165,8 +154,8 @@ pub async fn run(
 
     report_files(&node, reloadable);
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
-    node.serve_peers(listen(peers, config.peer.listen)?);
-    let listener = listen(callers, config.http.listen)?;
+    node.serve_peers(listen(peer_socket, config.peer.listen)?);
+    let http_listener = listen(http_socket, config.http.listen)?;
 
     let service = Service::new(node.clone(), Duration::from_millis(config.http.request_timeout_ms));
     let (timeline, recording) = Timeline::start(&service)
@@ -184,57 +173,23 @@ pub async fn run(
         doing: "start the threads that serve connections",
         source,
     })?;
-    let mut accept_redis = None;
-    if let (Some(socket), Some(address)) = (redis, config.redis.listen.0) {
-        let listener = listen(socket, address)?;
-        tracing::info!(redis = %address, "Redis clients are served");
-        let advertised = config.redis_address().expect("the listener is configured");
-        context.service.track_redis_nodes(advertised);
-        let handle = fast_path.handle();
-        let to_fast_path =
-            move |stream, client, session| handle.serve_redis(stream, client, session);
-        accept_redis = Some(redis::serve(
-            listener,
-            context.clone(),
-            config.redis.report_replica_role,
-            to_fast_path,
-        ));
-    }
+    let redis_listener = listen_for_redis(redis_socket, &config, &context.service)?;
 
-    let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
-        (true, _) => "clients must present a token",
-        (false, true) => "no tokens are configured, so only this machine is served",
-        (false, false) => "no tokens are configured, so HTTP is on loopback; the peer port is not",
-    };
-    tracing::info!(
-        node = config.node.id, dc = config.node.dc, http = %config.http.listen, peer = %config.peer.listen, data_dir = %config.node.data_dir.display(),
-        cluster = node.store().identity().cluster_id, "serving; {served}"
-    );
-    if let Some((key, address)) = reachable
-        && !auth.uses_tls()
-    {
-        tracing::warn!(
-            %key,
-            %address,
-            "tokens are sent unencrypted: set http.tls_certificate and http.tls_key, unless a gateway in front of this node terminates TLS"
-        );
-    }
-    for warning in warnings(&config, &auth) {
-        tracing::warn!("{warning}");
-    }
+    log_start(&config, &auth, &node, reachable);
     systemd::notify_started("serving");
 
     let mut halted = None;
     let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
-    let handle = fast_path.handle();
-    let to_fast_path = move |stream, client| handle.serve_http(stream, client);
-    let accept_http = http::serve(listener, context, phase, to_fast_path, shutdown);
-    // Both listeners accept on the main thread. A spawned task would run on Raft's thread.
-    let (served, ()) = tokio::join!(accept_http, async {
-        if let Some(accept_redis) = accept_redis {
-            accept_redis.await;
-        }
-    });
+    let served = accept_clients(
+        http_listener,
+        redis_listener,
+        &config,
+        context,
+        phase,
+        &fast_path,
+        shutdown,
+    )
+    .await;
 
     drop(fast_path);
     recording.end().await;
@@ -249,18 +204,131 @@ pub async fn run(
     served.map_err(|source| ServeError::System { doing: "serve HTTP", source })
 }
 
-fn start_reloading(reloadable: &Arc<Reloadable>, hang_up: Signal) {
+/// Returns a client address that other machines can reach, with the name of its setting. Such an
+/// address is an error unless tokens are configured.
+fn check_reachable_address(
+    config: &NodeConfig,
+    auth: &Auth,
+) -> Result<Option<(&'static str, SocketAddr)>, ServeError> {
+    let reachable = config.callers_listen().find(|(_, listen)| !listen.ip().is_loopback());
+    if let Some((key, address)) = reachable
+        && !auth.needs_tokens()
+    {
+        return Err(ServeError::NotLoopback { key, address });
+    }
+    Ok(reachable)
+}
+
+/// Starts the tasks that reload on SIGHUP, on a change of a certificate, and on `qiang reload`.
+fn start_reloading(
+    config: &NodeConfig,
+    auth: &Arc<Auth>,
+    start: &NodeStart,
+    access_log: Option<&AccessLog>,
+    hang_up: Signal,
+) -> Arc<Reloadable> {
+    let reloadable = Arc::new(Reloadable {
+        config: config.clone(),
+        auth: auth.clone(),
+        peer_tls: start.peer_tls(),
+        access_log: access_log.cloned(),
+        failures: Mutex::default(),
+    });
+
     tokio::spawn(reloadable.clone().reload_on_signal(hang_up));
     tokio::spawn(reloadable.clone().reload_on_change());
     systemd::serve_reloads(reloadable.clone());
+    reloadable
 }
 
 /// Adds the settings, the certificates and the results of reloads to the node's report.
 fn report_files(node: &Node, reloadable: Arc<Reloadable>) {
-    let (status, certificates) = (node.status(), reloadable.clone());
+    let status = node.status();
+    let certificates = reloadable.clone();
     status.report_settings(reloadable.config.shared_settings());
     status.report_certificates(move || certificates.expiries());
     status.report_reloads(move || reloadable.status());
+}
+
+/// Listens for Redis clients, if that interface is configured.
+fn listen_for_redis(
+    socket: Option<TcpSocket>,
+    config: &NodeConfig,
+    service: &Service,
+) -> Result<Option<TcpListener>, ServeError> {
+    let (Some(socket), Some(address)) = (socket, config.redis.listen.0) else {
+        return Ok(None);
+    };
+
+    let listener = listen(socket, address)?;
+    tracing::info!(redis = %address, "Redis clients are served");
+
+    let advertised = config.redis_address().expect("the listener is configured");
+    service.track_redis_nodes(advertised);
+    Ok(Some(listener))
+}
+
+/// Logs that the node is serving, and the warnings about its settings. `reachable` is the result of
+/// [`check_reachable_address`].
+fn log_start(
+    config: &NodeConfig,
+    auth: &Auth,
+    node: &Node,
+    reachable: Option<(&'static str, SocketAddr)>,
+) {
+    let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
+        (true, _) => "clients must present a token",
+        (false, true) => "no tokens are configured, so only this machine is served",
+        (false, false) => "no tokens are configured, so HTTP is on loopback; the peer port is not",
+    };
+    tracing::info!(
+        node = config.node.id, dc = config.node.dc, http = %config.http.listen, peer = %config.peer.listen, data_dir = %config.node.data_dir.display(),
+        cluster = node.store().identity().cluster_id, "serving; {served}"
+    );
+
+    if let Some((key, address)) = reachable
+        && !auth.uses_tls()
+    {
+        tracing::warn!(
+            %key,
+            %address,
+            "tokens are sent unencrypted: set http.tls_certificate and http.tls_key, unless a gateway in front of this node terminates TLS"
+        );
+    }
+    for warning in warnings(config, auth) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Passes new connections to the fast path until `shutdown` completes. Then waits up to the drain
+/// timeout for the requests in flight.
+async fn accept_clients(
+    http_listener: TcpListener,
+    redis_listener: Option<TcpListener>,
+    config: &NodeConfig,
+    context: Arc<ServerContext>,
+    phase: Sender<Phase>,
+    fast_path: &FastPath,
+    shutdown: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let accept_redis = redis_listener.map(|listener| {
+        let handle = fast_path.handle();
+        let to_fast_path =
+            move |stream, client, session| handle.serve_redis(stream, client, session);
+        redis::serve(listener, context.clone(), config.redis.report_replica_role, to_fast_path)
+    });
+
+    let handle = fast_path.handle();
+    let to_fast_path = move |stream, client| handle.serve_http(stream, client);
+    let accept_http = http::serve(http_listener, context, phase, to_fast_path, shutdown);
+
+    // Both listeners accept on the main thread. A spawned task would run on Raft's thread.
+    let (served, ()) = tokio::join!(accept_http, async {
+        if let Some(accept_redis) = accept_redis {
+            accept_redis.await;
+        }
+    });
+    served
 }
 
 /// Waits for a stop signal and drains the node. Returns early, with the reason, if the node halts
@@ -282,9 +350,11 @@ async fn wait_for_shutdown(
 
 /// Startup warnings for operators.
 fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
-    let all = [open_peer_port(config), auth.certificate_warning()];
-    let all = all.into_iter().flatten();
-    all.chain(auth.token_warnings()).collect()
+    [open_peer_port(config), auth.certificate_warning()]
+        .into_iter()
+        .flatten()
+        .chain(auth.token_warnings())
+        .collect()
 }
 
 /// A warning if other machines can reach the peer port and it does not use TLS.
@@ -312,7 +382,7 @@ pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
 
 /// Binds to `address`. Port 0 is replaced by the port that the system chose.
 fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
-    let take = || {
+    let try_bind = || {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -323,16 +393,15 @@ fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
         Ok((socket.local_addr()?, socket))
     };
 
-    let (chosen, socket) =
-        take().map_err(|source| ServeError::Listen { address: *address, source })?;
+    let (bound_address, socket) =
+        try_bind().map_err(|source| ServeError::Listen { address: *address, source })?;
 
-    *address = chosen;
+    *address = bound_address;
     Ok(socket)
 }
 
 fn listen(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener, ServeError> {
-    let listener = socket.listen(BACKLOG);
-    listener.map_err(|source| ServeError::Listen { address, source })
+    socket.listen(BACKLOG).map_err(|source| ServeError::Listen { address, source })
 }
 
 fn watch(kind: SignalKind) -> Result<Signal, ServeError> {

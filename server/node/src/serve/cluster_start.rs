@@ -69,8 +69,8 @@ impl NodeStart {
             return Ok(());
         }
 
-        let callers = listen(bind(&mut config.http.listen)?, config.http.listen)?;
-        let peers = listen(bind(&mut config.peer.listen)?, config.peer.listen)?;
+        let http_listener = listen(bind(&mut config.http.listen)?, config.http.listen)?;
+        let peer_listener = listen(bind(&mut config.peer.listen)?, config.peer.listen)?;
 
         let mut options = self.options(config);
         // The default name contains the number, which may not be known yet.
@@ -80,8 +80,8 @@ impl NodeStart {
         systemd::notify_started("waiting for its cluster");
 
         let serve = async {
-            let health = http::serve_waiting(callers, auth.clone(), node.clone());
-            tokio::join!(node.serve_peers(peers), health);
+            let health = http::serve_waiting(http_listener, auth.clone(), node.clone());
+            tokio::join!(node.serve_peers(peer_listener), health);
             std::future::pending().await
         };
         let identity = tokio::select! {
@@ -138,8 +138,8 @@ impl NodeStart {
 /// Loads `peer.secret`. A file without a secret is an error, because it would turn authentication
 /// off.
 pub(super) fn load_secrets(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
-    let secrets = config.peer.secret.load();
-    let secrets = secrets.map_err(|error| ServeError::Secret(error.to_string()))?;
+    let secrets =
+        config.peer.secret.load().map_err(|error| ServeError::Secret(error.to_string()))?;
     if secrets.is_empty() && !config.peer.secret.is_empty() {
         return Err(ServeError::Secret("its file holds no secret".to_owned()));
     }

@@ -119,7 +119,7 @@ impl Reloadable {
 
     fn reload_client_certificate(&self) -> Result<(), String> {
         let address = self.config.http_address();
-        let reloaded = (self.auth).reload_certificate(&self.config.http, host_of(&address));
+        let reloaded = self.auth.reload_certificate(&self.config.http, host_of(&address));
         self.record("the certificate for clients", reloaded)
     }
 
@@ -150,22 +150,24 @@ impl Reloadable {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let expiry = |der: &[u8]| Some(Certificate::read(der)?.not_after());
         let tls = self.peer_tls.as_ref();
-        let own = tls.and_then(|tls| Certificate::read_chain(&tls.chain()));
+        let peer_certificate = tls.and_then(|tls| Certificate::read_chain(&tls.chain()));
         // A CA that was renewed with the same key may be listed twice. The later expiry counts.
         let authorities = tls.into_iter().flat_map(Tls::own_authorities);
 
-        let all = [
+        let expiries = [
             ("client", self.auth.certificate_expiry()),
-            ("peer", own.map(|own| own.not_after())),
+            ("peer", peer_certificate.map(|certificate| certificate.not_after())),
             ("peer_authority", authorities.filter_map(|der| expiry(&der)).max()),
         ];
-        let used = all.into_iter().filter_map(|(name, at)| {
-            Some(CertificateExpiry {
-                name: name.to_owned(),
-                at: UnixMs(u64::try_from(at?.as_millisecond()).unwrap_or(0)),
+        expiries
+            .into_iter()
+            .filter_map(|(name, at)| {
+                Some(CertificateExpiry {
+                    name: name.to_owned(),
+                    at: UnixMs(u64::try_from(at?.as_millisecond()).unwrap_or(0)),
+                })
             })
-        });
-        used.collect()
+            .collect()
     }
 }
 
@@ -184,13 +186,14 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
         async { spawn_blocking(read).await.unwrap_or_default() }
     };
 
-    let (mut loaded, mut last_result) = (read().await, Ok::<(), String>(()));
+    let mut loaded = read().await;
+    let mut last_result: Result<(), String> = Ok(());
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let found = read().await;
+        let on_disk = read().await;
 
         // Putting the previous files back must clear the failure.
-        if found == loaded && last_result.is_ok() {
+        if on_disk == loaded && last_result.is_ok() {
             continue;
         }
 
@@ -199,7 +202,7 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
             log_reload(purpose, &result);
         }
         if result.is_ok() {
-            loaded = found;
+            loaded = on_disk;
         }
         last_result = result;
     }
