@@ -91,6 +91,7 @@ impl AccessLog {
         if section.access.as_os_str().is_empty() {
             return Ok(None);
         }
+
         Ok(Some(AccessLog {
             writer: AccessLogWriter::start(&section.access)?,
             sample: section.access_sample,
@@ -130,6 +131,7 @@ impl AccessLog {
         if !has_failed(response) {
             return;
         }
+
         let route = match operation {
             Operation::Grab => Route::Grabs,
             Operation::Confirm => Route::OrderConfirm(""),
@@ -137,6 +139,7 @@ impl AccessLog {
             Operation::Settle => Route::OrderSettle(""),
             Operation::Change | Operation::Other => Route::Batch,
         };
+
         let mut orders = LoggedOrders::one(order_id.cloned());
         orders.in_batch = true;
         self.write(batch, route.name(), response, took, orders);
@@ -164,6 +167,7 @@ impl AccessLog {
             request_id: request.ids.request_id.as_deref(),
             trace_id: request.ids.trace_id.as_deref(),
         };
+
         let line = serde_json::to_vec(&line).expect("all keys are strings");
         self.writer.push(line);
     }

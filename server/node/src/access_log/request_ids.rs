@@ -51,6 +51,7 @@ impl RequestIds {
     pub(crate) fn log_internal_error(&mut self, route: &str) {
         let generate = || to_hex(&rand::random::<[u8; 16]>()).into();
         self.request_id.get_or_insert_with(generate);
+
         let _in_span = self.span().entered();
         tracing::error!(route, "a request failed with an internal error");
     }
@@ -89,7 +90,9 @@ fn parse_trace_id(value: &[u8]) -> Option<&str> {
         let field = fields.next()?;
         (field.len() == digits && field.bytes().all(is_digit)).then_some(field)
     };
+
     let (version, trace, parent, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+
     let is_zero = |id: &str| id.bytes().all(|digit| digit == b'0');
     let is_invalid = version == "ff"
         || is_zero(trace)

@@ -34,6 +34,7 @@ impl RequestTrace {
             return (!ids.is_empty())
                 .then(|| Box::new(RequestTrace { ids, ..RequestTrace::default() }));
         }
+
         Some(Box::new(RequestTrace {
             ids,
             method,

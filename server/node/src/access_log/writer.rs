@@ -59,6 +59,7 @@ impl AccessLogWriter {
         let file = open(path)?;
         let (queue, messages) = bounded(LINES_MAX);
         let signals = Arc::<WriterSignals>::default();
+
         let (path, own) = (path.to_owned(), signals.clone());
         std::thread::Builder::new()
             .name("access-log".into())
@@ -90,6 +91,7 @@ fn open(path: &Path) -> io::Result<File> {
         // The main thread holds the lock of `io::stdout`, so write to a copy of the descriptor.
         return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
     }
+
     let mut options = OpenOptions::new();
     options.append(true).create(true).mode(0o640).open(path)
 }
@@ -97,11 +99,13 @@ fn open(path: &Path) -> io::Result<File> {
 fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals: &WriterSignals) {
     let shown = path.display();
     let (mut text, mut last_error, mut warn_at) = (Vec::new(), None, Instant::now());
+
     loop {
         let first = match messages.recv_timeout(IDLE_TIMEOUT) {
             Err(RecvTimeoutError::Disconnected) => return,
             first => first.ok(),
         };
+
         let (mut lines, mut flushes) = (0, Vec::new());
         let queued = first.into_iter().chain(messages.try_iter());
         for message in queued.take(LINES_PER_WRITE) {
@@ -114,6 +118,7 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
                 WriterMessage::Flush(done) => flushes.push(done),
             }
         }
+
         if signals.must_reopen.swap(false, Ordering::Relaxed) {
             match open(path) {
                 Ok(reopened) => file = reopened,
@@ -122,11 +127,13 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
                 }
             }
         }
+
         if let Err(error) = file.write_all(&text) {
             signals.dropped.fetch_add(lines, Ordering::Relaxed);
             last_error = Some(error.to_string());
         }
         text.clear();
+
         let may_warn = Instant::now() >= warn_at || !flushes.is_empty();
         if may_warn && let dropped @ 1.. = signals.dropped.swap(0, Ordering::Relaxed) {
             let cause = last_error.take();
