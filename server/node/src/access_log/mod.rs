@@ -180,8 +180,9 @@ impl AccessLog {
         let mut orders = LoggedOrders::default();
         if self.batch_orders_max > 0 {
             let requests = parse().unwrap_or_default();
-            let valid = requests.iter().filter_map(SaleRequest::order_id);
-            orders.order_ids.extend(valid.take(self.batch_orders_max));
+            orders.order_ids.extend(
+                requests.iter().filter_map(SaleRequest::order_id).take(self.batch_orders_max),
+            );
         }
         orders
     }

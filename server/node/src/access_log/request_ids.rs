@@ -79,7 +79,7 @@ impl RequestIds {
 fn parse_request_id(value: &[u8]) -> Option<&str> {
     let is_valid = (1..=REQUEST_ID_BYTES_MAX).contains(&value.len())
         && value.iter().all(|byte| matches!(byte, b' '..=b'~'));
-    str::from_utf8(value).ok().filter(|_| is_valid)
+    if is_valid { str::from_utf8(value).ok() } else { None }
 }
 
 /// Parses `VERSION-TRACE-PARENT-FLAGS`. Versions after `00` may append further fields.
@@ -91,7 +91,10 @@ fn parse_trace_id(value: &[u8]) -> Option<&str> {
         (field.len() == digits && field.bytes().all(is_digit)).then_some(field)
     };
 
-    let (version, trace, parent, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+    let version = hex(2)?;
+    let trace = hex(32)?;
+    let parent = hex(16)?;
+    let _flags = hex(2)?;
 
     let is_zero = |id: &str| id.bytes().all(|digit| digit == b'0');
     let is_invalid = version == "ff"

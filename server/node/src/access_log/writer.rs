@@ -60,10 +60,11 @@ impl AccessLogWriter {
         let (queue, messages) = bounded(LINES_MAX);
         let signals = Arc::<WriterSignals>::default();
 
-        let (path, own) = (path.to_owned(), signals.clone());
+        let path = path.to_owned();
+        let thread_signals = signals.clone();
         std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || run(&path, file, &messages, &own))?;
+            .spawn(move || run(&path, file, &messages, &thread_signals))?;
         Ok(AccessLogWriter { queue, signals })
     }
 
@@ -92,13 +93,14 @@ fn open(path: &Path) -> io::Result<File> {
         return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
     }
 
-    let mut options = OpenOptions::new();
-    options.append(true).create(true).mode(0o640).open(path)
+    OpenOptions::new().append(true).create(true).mode(0o640).open(path)
 }
 
 fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals: &WriterSignals) {
-    let shown = path.display();
-    let (mut text, mut last_error, mut warn_at) = (Vec::new(), None, Instant::now());
+    let displayed_path = path.display();
+    let mut text = Vec::new();
+    let mut last_error = None;
+    let mut warn_at = Instant::now();
 
     loop {
         let first = match messages.recv_timeout(IDLE_TIMEOUT) {
@@ -106,9 +108,9 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
             first => first.ok(),
         };
 
-        let (mut lines, mut flushes) = (0, Vec::new());
-        let queued = first.into_iter().chain(messages.try_iter());
-        for message in queued.take(LINES_PER_WRITE) {
+        let mut lines = 0;
+        let mut flushes = Vec::new();
+        for message in first.into_iter().chain(messages.try_iter()).take(LINES_PER_WRITE) {
             match message {
                 WriterMessage::Line(line) => {
                     text.extend_from_slice(&line);
@@ -123,7 +125,7 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
             match open(path) {
                 Ok(reopened) => file = reopened,
                 Err(error) => {
-                    tracing::error!(%error, path = %shown, "cannot reopen the access log; the previous file stays in use");
+                    tracing::error!(%error, path = %displayed_path, "cannot reopen the access log; the previous file stays in use");
                 }
             }
         }
@@ -138,7 +140,7 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
         if may_warn && let dropped @ 1.. = signals.dropped.swap(0, Ordering::Relaxed) {
             let cause = last_error.take();
             let cause = cause.as_deref().unwrap_or("the file is too slow");
-            tracing::warn!(dropped, cause, path = %shown, "cannot write all lines of the access log; check its file, or raise log.access_sample");
+            tracing::warn!(dropped, cause, path = %displayed_path, "cannot write all lines of the access log; check its file, or raise log.access_sample");
             warn_at = Instant::now() + WARNING_INTERVAL;
         }
     }
