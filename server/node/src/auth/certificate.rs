@@ -52,6 +52,7 @@ impl Certificate {
     pub(crate) fn read_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (own, issuers) = chain.split_first()?;
         let mut whole = Self::read(own.as_ref())?;
+
         for issuer in issuers.iter().filter_map(|der| Self::read(der.as_ref())) {
             whole.not_before = whole.not_before.max(issuer.not_before);
             whole.not_after = whole.not_after.min(issuer.not_after);
@@ -64,11 +65,14 @@ impl Certificate {
         let (_, whole) = values(der).next()?;
         let (_, signed) = values(whole).next()?;
         let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION);
+
         // Skip the serial number, the signature algorithm and the issuer.
         let mut validity = values(fields.nth(3)?.1).map(time);
+
         let extensions = fields.find(|(tag, _)| *tag == EXTENSIONS);
         let list = |id| extension_list(extensions?.1, id);
         let has_server_auth = |purposes| values(purposes).any(|(_, id)| id == SERVER_AUTH);
+
         Some(Certificate {
             not_before: validity.next()??,
             not_after: validity.next()??,
@@ -116,12 +120,15 @@ impl Certificate {
         if self == present {
             return Ok(());
         }
+
         self.check_time(now)?;
         if !self.is_for_servers {
             return Err("its extended key usage lacks serverAuth".to_owned());
         }
+
         let host = host.to_ascii_lowercase();
         let shares = |one: &Self, other: &Self| one.hosts.iter().any(|host| other.names(host));
+
         let needed = if self.names(&host) || present.hosts.is_empty() {
             return Ok(());
         } else if present.names(&host) {
@@ -193,6 +200,7 @@ fn values(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
             }
             _ => return None,
         };
+
         let (content, rest) = rest.split_at_checked(length)?;
         der = rest;
         Some((tag, content))

@@ -225,9 +225,11 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
     let Some((path, key)) = section.tls() else {
         return Ok(None);
     };
+
     let chain = certificates(path)?;
     let certificate = Certificate::read_chain(&chain);
     let acceptor = tls::acceptor(chain, path, key)?;
+
     let certificate = certificate.ok_or_else(|| TlsError::Certificate {
         path: path.to_owned(),
         why: "cannot read its validity period".to_owned(),

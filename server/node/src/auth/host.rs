@@ -67,9 +67,11 @@ pub(super) fn is_public_name(host: &[u8]) -> bool {
     while let Some(rest) = name.strip_suffix(b".") {
         name = rest;
     }
+
     let Some(last_dot) = name.iter().rposition(|byte| *byte == b'.') else {
         return false;
     };
+
     let is_localhost = name[last_dot + 1..].eq_ignore_ascii_case(b"localhost");
     let is_ipv4 = || str::from_utf8(name).is_ok_and(|name| name.parse::<Ipv4Addr>().is_ok());
     !is_localhost && !name.starts_with(b"[") && !is_ipv4()

@@ -38,6 +38,7 @@ pub(crate) fn acceptor(
         .with_single_cert(chain, private_key(key)?)
         .map_err(wrong)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
+
     // Clients store their own sessions as encrypted tickets, so the node needs no session cache. A
     // reload creates new ticket keys. Old tickets then stop working, and every client verifies the
     // certificate again.
@@ -56,10 +57,12 @@ pub(crate) async fn accept(
     if stream.peek(&mut first).await.ok()? == 0 {
         return None;
     }
+
     if first != [HANDSHAKE] {
         refuse(stream, &refusal()).await;
         return None;
     }
+
     let accepted = acceptor.accept(stream).await;
     accepted.inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed")).ok()
 }

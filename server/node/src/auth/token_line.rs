@@ -33,14 +33,17 @@ pub(super) fn parse(line: &str) -> Result<KnownToken, String> {
             words.len()
         ));
     };
+
     check_token_name(name)?;
     let roles = roles.split(',').map(str::parse).collect::<Result<_, _>>()?;
+
     let hash = if let Some(digits) = token.strip_prefix(HASH_PREFIX) {
         parse_hash(digits).ok_or("`sha256:` must be followed by 64 hexadecimal digits")?
     } else {
         check_token(token)?;
         hash_token(token.as_bytes())
     };
+
     let name = name.to_owned();
     Ok(KnownToken { name, roles, hash })
 }
@@ -56,6 +59,7 @@ pub fn check_token_name(name: &str) -> Result<(), String> {
             "a token's name must have 1 to {NAME_BYTES_MAX} of the characters A-Z a-z 0-9 - . _ @"
         ));
     }
+
     if [CLIENT_TOKENS, ADMIN_TOKENS].contains(&name) {
         return Err(format!(
             "the names {CLIENT_TOKENS} and {ADMIN_TOKENS} are reserved for the tokens of those settings"
@@ -75,6 +79,7 @@ pub fn generate_token(
 ) -> Result<(String, String), ring::error::Unspecified> {
     let random: [u8; 32] = ring::rand::generate(&ring::rand::SystemRandom::new())?.expose();
     let token = format!("{GENERATED_PREFIX}{}", to_hex(&random));
+
     let hash = to_hex(&hash_token(token.as_bytes()));
     let line = format!("{name} {} {HASH_PREFIX}{hash}", roles.names().join(","));
     Ok((token, line))

@@ -28,6 +28,7 @@ impl TokenTable {
     pub(super) fn read(section: &HttpSection) -> Result<Self, AuthError> {
         let mut table = TokenTable::default();
         table.read_unnamed(section)?;
+
         let key = "http.tokens";
         let read = table.read_named(section);
         match read.map_err(|source| AuthError::Tokens { key, source })? {
@@ -48,6 +49,7 @@ impl TokenTable {
             if tokens.is_empty() && !list.is_empty() {
                 self.empty_settings.push(key);
             }
+
             for token in tokens {
                 let added = self.add(KnownToken {
                     name: name.to_owned(),
@@ -99,11 +101,13 @@ impl TokenTable {
     pub(super) fn fingerprint(&self) -> u32 {
         let mut tokens: Vec<_> = self.tokens.values().collect();
         tokens.sort_unstable_by_key(|token| token.hash);
+
         let mut all = Vec::new();
         for token in tokens {
             all.extend(token.hash);
             all.extend(token.roles.names().join(",").bytes());
         }
+
         let hash = hash_token(&all);
         u32::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
     }

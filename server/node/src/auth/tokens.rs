@@ -83,6 +83,7 @@ impl Tokens {
         if !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len()) {
             return &ClientIdentity::UnknownToken;
         }
+
         let padded = pad(token);
         // A gateway sends the tokens of different clients on one connection. Compare in constant
         // time, so that one client cannot learn another's token from the timing.
@@ -94,6 +95,7 @@ impl Tokens {
                 ..TokenCache::default()
             };
         }
+
         self.identify_again(cache)
     }
 
@@ -122,6 +124,7 @@ impl Tokens {
                 if let Err(denied) = identity.check(permission) {
                     return denied;
                 }
+
                 if table.changed().await.is_err() {
                     return pending().await;
                 }
