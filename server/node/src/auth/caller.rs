@@ -40,8 +40,7 @@ impl<'a> Caller<'a> {
     /// Whether a header of this name shows that a proxy has forwarded the request.
     #[inline]
     pub(crate) fn is_proxy_header(name: &str) -> bool {
-        let mut known = PROXY_HEADERS.iter();
-        known.any(|known| name.eq_ignore_ascii_case(known))
+        PROXY_HEADERS.iter().any(|known| name.eq_ignore_ascii_case(known))
     }
 
     /// The token of `Authorization: Bearer TOKEN`.

@@ -50,20 +50,20 @@ impl Certificate {
     /// Parses a certificate and its intermediates. A peer checks all of them, so the result is
     /// valid only while all are. Returns `None` if the first is malformed.
     pub(crate) fn read_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
-        let (own, issuers) = chain.split_first()?;
-        let mut whole = Self::read(own.as_ref())?;
+        let (leaf, issuers) = chain.split_first()?;
+        let mut certificate = Self::read(leaf.as_ref())?;
 
         for issuer in issuers.iter().filter_map(|der| Self::read(der.as_ref())) {
-            whole.not_before = whole.not_before.max(issuer.not_before);
-            whole.not_after = whole.not_after.min(issuer.not_after);
+            certificate.not_before = certificate.not_before.max(issuer.not_before);
+            certificate.not_after = certificate.not_after.min(issuer.not_after);
         }
-        Some(whole)
+        Some(certificate)
     }
 
     /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let (_, whole) = values(der).next()?;
-        let (_, signed) = values(whole).next()?;
+        let (_, certificate) = values(der).next()?;
+        let (_, signed) = values(certificate).next()?;
         let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION);
 
         // Skip the serial number, the signature algorithm and the issuer.
@@ -165,14 +165,14 @@ fn hosts_in(names: &[u8]) -> Vec<String> {
     let host = |(tag, name): (u8, &[u8])| match tag {
         DNS_NAME => Some(String::from_utf8_lossy(name).to_ascii_lowercase()),
         IP_ADDRESS => {
-            let address = <[u8; 4]>::try_from(name).map(IpAddr::from);
-            let address = address.or_else(|_| <[u8; 16]>::try_from(name).map(IpAddr::from));
+            let address = <[u8; 4]>::try_from(name)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(name).map(IpAddr::from));
             Some(address.ok()?.to_string())
         }
         _ => None,
     };
-    let hosts = values(names).filter_map(host);
-    hosts.filter(|host| host != SHARED_NAME).collect()
+    values(names).filter_map(host).filter(|host| host != SHARED_NAME).collect()
 }
 
 fn time((tag, text): (u8, &[u8])) -> Option<Timestamp> {

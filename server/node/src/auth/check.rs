@@ -108,9 +108,9 @@ impl Auth {
     pub fn reload_certificate(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
         if let (Some(tls), Some(new)) = (&self.tls, read_tls(section)?) {
             let mut tls = tls.write().unwrap_or_else(PoisonError::into_inner);
-            let (next, present) = (&new.certificate, &tls.certificate);
-            let checked = next.check_replacement(present, host, Timestamp::now());
-            checked.map_err(|why| new.unusable(why))?;
+            new.certificate
+                .check_replacement(&tls.certificate, host, Timestamp::now())
+                .map_err(|why| new.unusable(why))?;
             *tls = new;
         }
         Ok(())
@@ -134,8 +134,7 @@ impl Auth {
     /// A warning for operators if the certificate is not currently valid. The node still runs,
     /// because the cluster may need its vote.
     pub fn certificate_warning(&self) -> Option<String> {
-        let tls = self.tls.as_ref()?.read();
-        let tls = tls.unwrap_or_else(PoisonError::into_inner);
+        let tls = self.tls.as_ref()?.read().unwrap_or_else(PoisonError::into_inner);
         let why = tls.certificate.check_time(Timestamp::now()).err()?;
         let path = tls.path.display();
         Some(format!("clients will refuse the certificate in {path}: {why}; replace it and reload"))
@@ -143,8 +142,7 @@ impl Auth {
 
     /// When the certificate expires, if TLS is enabled.
     pub(crate) fn certificate_expiry(&self) -> Option<Timestamp> {
-        let tls = self.tls.as_ref()?.read();
-        let tls = tls.unwrap_or_else(PoisonError::into_inner);
+        let tls = self.tls.as_ref()?.read().unwrap_or_else(PoisonError::into_inner);
         Some(tls.certificate.not_after())
     }
 
@@ -160,8 +158,8 @@ impl Auth {
 
     /// The acceptor for a new connection, if TLS is enabled.
     pub(crate) fn tls(&self) -> Option<TlsAcceptor> {
-        let tls = self.tls.as_ref()?.read();
-        Some(tls.unwrap_or_else(PoisonError::into_inner).acceptor.clone())
+        let tls = self.tls.as_ref()?.read().unwrap_or_else(PoisonError::into_inner);
+        Some(tls.acceptor.clone())
     }
 
     /// Identifies the sender of a request. `cache` belongs to the request's connection.

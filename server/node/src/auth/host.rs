@@ -41,14 +41,14 @@ pub(crate) fn check(
     is_probe: bool,
 ) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
-    let wrong = match (hosts.next(), hosts.next()) {
+    let detail = match (hosts.next(), hosts.next()) {
         (None, _) if is_probe || version == Version::HTTP_10 => return Ok(()),
         (Some(host), None) if is_valid(host.as_bytes()) => return Ok(()),
         (None, _) => "this header is missing: HTTP/1.1 needs it",
         (Some(_), None) => "this header is not a name or an address, with or without a port",
         (Some(_), Some(_)) => "this header is given twice",
     };
-    Err(wrong)
+    Err(detail)
 }
 
 /// Whether this is a valid URI host (RFC 3986, section 3.2.2), with an optional port.
@@ -83,11 +83,11 @@ pub(super) fn is_origin_of(host: &[u8], origin: &[u8]) -> bool {
     let schemes: [(&[u8], &[u8]); 2] = [(b"http://", b"80"), (b"https://", b"443")];
     schemes.into_iter().any(|(scheme, usual_port)| {
         origin.strip_prefix(scheme).is_some_and(|origin| {
-            let [ours, theirs] = [host, origin].map(|host| match split(host) {
+            let [host, origin] = [host, origin].map(|host| match split(host) {
                 (name, []) => (name, usual_port),
                 both => both,
             });
-            ours.0.eq_ignore_ascii_case(theirs.0) && ours.1 == theirs.1
+            host.0.eq_ignore_ascii_case(origin.0) && host.1 == origin.1
         })
     })
 }

@@ -10,8 +10,7 @@ use super::{Denied, Permission, Role, Roles};
 pub(super) type TokenHash = [u8; 32];
 
 pub(super) fn hash_token(token: &[u8]) -> TokenHash {
-    let hash = digest(&SHA256, token).as_ref().try_into();
-    hash.expect("a SHA-256 hash has 32 bytes")
+    digest(&SHA256, token).as_ref().try_into().expect("a SHA-256 hash has 32 bytes")
 }
 
 /// A configured token.

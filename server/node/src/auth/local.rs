@@ -21,10 +21,10 @@ pub(super) fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Resul
 /// address. `Sec-Fetch-Site` takes precedence, because it also works behind a gateway that rewrites
 /// `Host`.
 fn is_foreign_page(caller: &Caller<'_>) -> bool {
-    let is_own = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));
+    let is_same_origin = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));
     match caller.fetch_site {
         Some(b"same-origin") => false,
-        Some(b"none") | None => !caller.origin.is_none_or(is_own),
+        Some(b"none") | None => !caller.origin.is_none_or(is_same_origin),
         Some(_) => true,
     }
 }

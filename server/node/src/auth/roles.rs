@@ -44,8 +44,7 @@ impl FromStr for Role {
     /// The error does not quote `name`. If the columns of a token file are in the wrong order,
     /// `name` may be a secret token.
     fn from_str(name: &str) -> Result<Self, String> {
-        let found = Role::NAMED.into_iter().find(|role| role.name() == name);
-        found.ok_or_else(|| {
+        Role::NAMED.into_iter().find(|role| role.name() == name).ok_or_else(|| {
             let known = Role::NAMED.map(Role::name).join(", ");
             format!("unknown role: the roles are {known}")
         })
@@ -63,22 +62,23 @@ impl Roles {
 
     /// Whether one of these roles has `permission`.
     pub(crate) fn permit(self, permission: Permission) -> bool {
-        let mut holders = permission.holders().iter();
-        self.contains(Role::Admin) || holders.any(|role| self.contains(*role))
+        self.contains(Role::Admin) || permission.holders().iter().any(|role| self.contains(*role))
     }
 
     /// The names of these roles.
     pub fn names(self) -> Vec<&'static str> {
-        let all = Role::NAMED.into_iter().chain([Role::Client]);
-        let own = all.filter(|role| self.contains(*role));
-        own.map(Role::name).collect()
+        Role::NAMED
+            .into_iter()
+            .chain([Role::Client])
+            .filter(|role| self.contains(*role))
+            .map(Role::name)
+            .collect()
     }
 }
 
 impl FromIterator<Role> for Roles {
     fn from_iter<I: IntoIterator<Item = Role>>(roles: I) -> Self {
-        let bits = roles.into_iter().map(|role| 1 << role as u8);
-        Roles(bits.fold(0, |all, bit| all | bit))
+        Roles(roles.into_iter().map(|role| 1 << role as u8).fold(0, |all, bit| all | bit))
     }
 }
 
@@ -172,8 +172,7 @@ impl Permission {
     /// The roles that have this permission. `client` is left out, because a named token cannot have
     /// that role.
     pub(crate) fn roles(self) -> Roles {
-        let named = Role::NAMED.into_iter();
-        named.filter(|role| Roles::from(*role).permit(self)).collect()
+        Role::NAMED.into_iter().filter(|role| Roles::from(*role).permit(self)).collect()
     }
 }
 

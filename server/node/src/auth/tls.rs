@@ -30,19 +30,20 @@ pub(crate) fn acceptor(
     path: &Path,
     key: &Path,
 ) -> Result<TlsAcceptor, TlsError> {
-    let wrong = |error| TlsError::Certificate { path: path.to_owned(), why: format!("{error}") };
+    let certificate_error =
+        |error| TlsError::Certificate { path: path.to_owned(), why: format!("{error}") };
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(wrong)?
+        .map_err(certificate_error)?
         .with_no_client_auth()
         .with_single_cert(chain, private_key(key)?)
-        .map_err(wrong)?;
+        .map_err(certificate_error)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
 
     // Clients store their own sessions as encrypted tickets, so the node needs no session cache. A
     // reload creates new ticket keys. Old tickets then stop working, and every client verifies the
     // certificate again.
-    config.ticketer = ring::Ticketer::new().map_err(wrong)?;
+    config.ticketer = ring::Ticketer::new().map_err(certificate_error)?;
     Ok(Arc::new(config).into())
 }
 
@@ -63,14 +64,17 @@ pub(crate) async fn accept(
         return None;
     }
 
-    let accepted = acceptor.accept(stream).await;
-    accepted.inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed")).ok()
+    acceptor
+        .accept(stream)
+        .await
+        .inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed"))
+        .ok()
 }
 
 /// Sends `refusal` and closes the connection, ignoring errors.
 async fn refuse(mut stream: TcpStream, refusal: &[u8]) {
-    let mut sent = vec![0; DISCARD_BYTES];
-    let _ = stream.read(&mut sent).await;
+    let mut discarded = vec![0; DISCARD_BYTES];
+    let _ = stream.read(&mut discarded).await;
     let _ = stream.write_all(refusal).await;
     let _ = stream.shutdown().await;
 }

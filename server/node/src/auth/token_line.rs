@@ -44,8 +44,7 @@ pub(super) fn parse(line: &str) -> Result<KnownToken, String> {
         hash_token(token.as_bytes())
     };
 
-    let name = name.to_owned();
-    Ok(KnownToken { name, roles, hash })
+    Ok(KnownToken { name: name.to_owned(), roles, hash })
 }
 
 /// Validates the name of a token.
@@ -87,7 +86,7 @@ pub fn generate_token(
 
 fn parse_hash(digits: &str) -> Option<TokenHash> {
     // `parse_hex` alone would accept a plus sign.
-    parse_hex(digits).filter(|_| !digits.contains('+'))
+    if digits.contains('+') { None } else { parse_hex(digits) }
 }
 
 #[cfg(test)]

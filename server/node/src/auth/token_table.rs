@@ -30,33 +30,31 @@ impl TokenTable {
         table.read_unnamed(section)?;
 
         let key = "http.tokens";
-        let read = table.read_named(section);
-        match read.map_err(|source| AuthError::Tokens { key, source })? {
-            0 if !section.tokens.is_empty() => table.empty_settings.push(key),
-            _ => {}
+        let count =
+            table.read_named(section).map_err(|source| AuthError::Tokens { key, source })?;
+        if count == 0 && !section.tokens.is_empty() {
+            table.empty_settings.push(key);
         }
         Ok(table)
     }
 
     fn read_unnamed(&mut self, section: &HttpSection) -> Result<(), AuthError> {
-        let (clients, admins) = (&section.client_tokens, &section.admin_tokens);
         for (key, name, role, list) in [
-            ("http.client_tokens", CLIENT_TOKENS, Role::Client, clients),
-            ("http.admin_tokens", ADMIN_TOKENS, Role::Admin, admins),
+            ("http.client_tokens", CLIENT_TOKENS, Role::Client, &section.client_tokens),
+            ("http.admin_tokens", ADMIN_TOKENS, Role::Admin, &section.admin_tokens),
         ] {
-            let tokens = list.load();
-            let tokens = tokens.map_err(|source| AuthError::Tokens { key, source })?;
+            let tokens = list.load().map_err(|source| AuthError::Tokens { key, source })?;
             if tokens.is_empty() && !list.is_empty() {
                 self.empty_settings.push(key);
             }
 
             for token in tokens {
-                let added = self.add(KnownToken {
+                let token = KnownToken {
                     name: name.to_owned(),
                     roles: role.into(),
                     hash: hash_token(token.as_bytes()),
-                });
-                added.map_err(|_| AuthError::BothRoles)?;
+                };
+                self.add(token).map_err(|_| AuthError::BothRoles)?;
             }
         }
         Ok(())
@@ -67,10 +65,11 @@ impl TokenTable {
         let mut count = 0;
         for path in section.tokens.files()? {
             for (number, line) in tokens::read_lines(path)? {
-                let added = token_line::parse(&line).and_then(|token| self.add(token));
-                added.map_err(|why| tokens::TokenError::Token {
-                    given: format!("{}, line {number}", path.display()),
-                    why,
+                token_line::parse(&line).and_then(|token| self.add(token)).map_err(|why| {
+                    tokens::TokenError::Token {
+                        given: format!("{}, line {number}", path.display()),
+                        why,
+                    }
                 })?;
                 count += 1;
             }
@@ -92,8 +91,7 @@ impl TokenTable {
     }
 
     pub(super) fn find(&self, hash: &TokenHash) -> ClientIdentity {
-        let known = self.tokens.get(hash).cloned();
-        known.map_or(ClientIdentity::UnknownToken, ClientIdentity::Token)
+        self.tokens.get(hash).cloned().map_or(ClientIdentity::UnknownToken, ClientIdentity::Token)
     }
 
     /// A checksum of all tokens and their roles. It is 32 bits of one hash over the whole set, so
@@ -102,13 +100,13 @@ impl TokenTable {
         let mut tokens: Vec<_> = self.tokens.values().collect();
         tokens.sort_unstable_by_key(|token| token.hash);
 
-        let mut all = Vec::new();
+        let mut bytes = Vec::new();
         for token in tokens {
-            all.extend(token.hash);
-            all.extend(token.roles.names().join(",").bytes());
+            bytes.extend(token.hash);
+            bytes.extend(token.roles.names().join(",").bytes());
         }
 
-        let hash = hash_token(&all);
+        let hash = hash_token(&bytes);
         u32::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
     }
 
