@@ -90,9 +90,11 @@ impl Metrics {
         let mut root = Registry::default();
         root.register_collector(Box::new(ProcessCollector));
         let registry = root.sub_registry_with_prefix("qiang");
+
         let requests = Labelled::<RequestLabels, Count>::default();
         let durations = Labelled::<RouteLabel, Durations>::default();
         let refused_connections = Counter::default();
+
         registry.register(
             "requests",
             "Requests completed, by route, status and code",
@@ -114,6 +116,7 @@ impl Metrics {
             "The running binary",
             Info::new([("version", env!("CARGO_PKG_VERSION"))]),
         );
+
         let connections_max = connections.available_permits();
         registry.register_collector(Box::new(NodeCollector {
             service,
@@ -122,6 +125,7 @@ impl Metrics {
             connections_max,
             grabs_in_flight,
         }));
+
         Metrics { registry: root, requests, durations, refused_connections }
     }
 
@@ -185,6 +189,7 @@ impl EncodeMetric for Durations {
             }
             sum_us += part.sum_us.load(Ordering::Relaxed);
         }
+
         encode_histogram(encoder, &DURATION_BOUNDS_US, &counts, sum_us, 1e6)
     }
 

@@ -56,28 +56,36 @@ impl NodeCollector {
         let open = self.connections_max.saturating_sub(free);
         let help = "Open client connections";
         page.gauge("connections", help, open as u64)?;
+
         let help = "Grabs admitted and not yet completed";
         page.gauge("grabs_in_flight", help, (self.grabs_in_flight)())?;
+
         let bound = config.document.effective_grab_concurrency();
         let help = "Current limit of grabs in flight (admission control)";
         page.gauge("grab_concurrency", help, bound)?;
+
         let help = "1 while degraded mode (load shedding) is on";
         page.gauge("degraded", help, config.document.degraded)?;
+
         let help = "How much longer expiry is held, by an operator or after an outage";
         let hold = self.service.node().expiry_hold();
         let held_ms = hold.map_or(0, |hold| hold.until.ms_since(self.service.now()));
         page.gauge("expiry_hold_remaining_seconds", help, held_ms.div_ceil(1000))?;
+
         let help = "Version of the current cluster configuration";
         page.gauge("config_version", help, config.version)?;
+
         let generations = self.service.node().status().generations();
         let other = generations.as_ref().and_then(LineageStatus::split_brain);
         let help = "1 on split brain: this node's generation has lost to another, or one that has lost to it is running";
         page.gauge("second_life", help, other.is_some())?;
+
         let address = other.map_or("", |other| &other.side.peer_address);
         let labels = [("peer_address", address.escape_default().to_string())];
         let help = "1 on split brain, with the peer address of a node on the other side";
         let sample = (labels, u64::from(other.is_some()));
         page.gauges("second_life_peer", help, std::iter::once(sample))?;
+
         let help = "1 during graceful shutdown";
         page.gauge("draining", help, self.service.draining())
     }
@@ -89,12 +97,14 @@ impl NodeCollector {
             let values = groups.map(|group| ([("shard", group.group.as_str())], read(group)));
             page.gauges(name, help, values)
         };
+
         let help = "1 if this node leads the shard";
         per_group("shard_is_leader", help, &|group| (group.leader == Some(status.node_id)).into())?;
         let help = "1 if the shard has a quorum";
         per_group("shard_has_quorum", help, &|group| group.has_quorum.into())?;
         let help = "1 if this node leads the shard and accepts writes";
         per_group("shard_deciding", help, &|group| group.deciding.into())?;
+
         let help = "Raft term";
         per_group("shard_term", help, &|group| group.term)?;
         let help = "Index of the last entry in the log";
@@ -103,21 +113,25 @@ impl NodeCollector {
         per_group("shard_commit_index", help, &|group| group.committed_index)?;
         let help = "Index up to which entries are applied";
         per_group("shard_applied_index", help, &|group| group.applied_index)?;
+
         let help = "Commands queued in the mailbox";
         per_group("shard_queue_depth", help, &|group| group.mailbox_depth as u64)?;
         let help = "Batches proposed and not yet committed";
         per_group("shard_pending_entries", help, &|group| group.pending_entries as u64)?;
         let help = "Orders in memory, in any state";
         per_group("shard_orders", help, &|group| group.orders)?;
+
         let help = "1 if this node has committed entries that the leader lacks: acknowledged writes are lost";
         page.gauge("diverged", help, status.divergence().is_some())?;
         let help = "1 until this node has caught up with the leader, and votes if it should";
         page.gauge("catching_up", help, status.catching_up.0.is_some())?;
+
         let health = status.health.0.unwrap_or_default();
         let help = "1 for the cause for which this node grants no new grabs";
         let found = health.not_selling.map(|stop| stop.cause.as_str());
         let sample = |cause| ([("cause", cause)], u64::from(Some(cause) == found));
         page.gauges("not_selling", help, Cause::NAMES.into_iter().map(sample))?;
+
         let help = "1 once a sync has waited 10 seconds, until none has for 30 seconds";
         page.gauge("storage_stalled", help, health.disk.is_stalled)?;
         let help = "1 if a storage fault has stopped all writes";
@@ -130,6 +144,7 @@ impl NodeCollector {
         let help = "Commands that the shard's actor has decided on this node";
         let decisions = loads.iter().map(|load| load.decisions);
         page.counters("shard_decisions", help, shards().zip(decisions))?;
+
         let help = "Time that threads have spent running the shard's actor";
         let busy = loads.iter().map(|load| load.busy.as_secs_f64());
         page.counters("shard_busy_seconds", help, shards().zip(busy))
@@ -142,9 +157,11 @@ impl NodeCollector {
         let help = "Promotions that have neither ended nor been deleted";
         let open = node.read_view().open_count() as u64;
         page.gauge("promotions_open", help, open)?;
+
         let help = "Availability requests that this node's replica could not answer, and passed to the leader";
         let leader_reads = self.service.availability_leader_reads();
         page.counter("availability_leader_reads", help, leader_reads)?;
+
         let help = "Order ids, pins and addresses in the Bloom filters used for early refusals";
         page.gauge("filter_keys", help, node.filter_keys())
     }
@@ -174,21 +191,26 @@ impl NodeCollector {
             let help = "Free space on the disk of the data directory, including the node's reserve";
             page.gauge("storage_free_bytes", help, free)?;
         }
+
         let help = "Free space that the log, a restart and the snapshots of retention need";
         let needed = self.service.node().disk_needed_bytes();
         page.gauge("storage_needed_bytes", help, needed)?;
+
         let help = "Space that the node keeps from other programs on its disk";
         let reserved = self.service.node().store().reserve().bytes();
         page.gauge("storage_reserve_bytes", help, reserved)?;
+
         let help =
             "1 while too few nodes have disk space for more orders, so new grabs are refused";
         page.gauge("disk_full", help, self.service.node().are_disks_full())?;
+
         let help = "Batches written and synced";
         page.counter("storage_syncs", help, stats.syncs)?;
         let help = "Log entries made durable";
         page.counter("storage_entries", help, stats.entries)?;
         let help = "Bytes of log entries made durable";
         page.counter("storage_bytes", help, stats.bytes)?;
+
         let histograms = [
             (
                 "storage_sync_duration_seconds",

@@ -24,9 +24,11 @@ impl Collector for ProcessCollector {
             let (help, start) = ("Unix time of the start", ConstGauge::new(times.started_at));
             page.single("process_start_time_seconds", help, &start)?;
         }
+
         let mut gauge = |name, help, value: Option<u64>| {
             value.map_or(Ok(()), |value| page.gauge(name, help, value))
         };
+
         let memory = ProcessMemory::read();
         let resident = memory.map(|memory| memory.resident_bytes);
         gauge("process_resident_memory_bytes", "Resident memory", resident)?;
@@ -34,6 +36,7 @@ impl Collector for ProcessCollector {
         gauge("process_virtual_memory_bytes", help, size)?;
         let (help, limit) = ("Limit of the address space", getrlimit(Resource::As));
         gauge("process_virtual_memory_max_bytes", help, limit.current)?;
+
         let threads = memory.map(|memory| memory.threads);
         gauge("process_threads", "Operating system threads", threads)?;
         gauge("process_open_fds", "Open file descriptors", open_files())?;

@@ -20,10 +20,12 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
     let promotions =
         promotions.filter(|one| !matches!(one.promotion.closed, Some((CloseReason::Deleted, _))));
     let promotions: Vec<_> = promotions.collect();
+
     let labels = || promotions.iter().map(|view| [("promotion", view.promotion.id.as_str())]);
     let units = |read: fn(&Counters) -> u64| {
         labels().zip(promotions.iter().map(move |view| read(&view.promotion.counters)))
     };
+
     let help = "Units still available";
     page.gauges("promotion_remaining", help, units(|of| of.remaining))?;
     let help = "Units reserved and not yet paid";
@@ -34,13 +36,16 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
     page.counters("promotion_granted", help, units(|of| of.granted))?;
     let help = "Total units returned (released)";
     page.counters("promotion_returned", help, units(|of| of.returned))?;
+
     let waiting = labels().zip(&promotions);
     let waiting = waiting.filter_map(|(labels, view)| Some((labels, u64::from(view.waiting.0?))));
     page.gauges("promotion_waiting", "Orders on the waiting list", waiting)?;
+
     let kept: Vec<_> = service.read_view().kept_units().take(KEEPING_MAX).collect();
     let kept = (kept.iter()).map(|(id, units)| ([("promotion", id.as_str())], *units));
     let help = "Remaining units that are kept for waiting orders, so that no grab can take them";
     page.gauges("promotion_kept", help, kept)?;
+
     let refusals = busiest.iter().flat_map(|(id, refusals)| {
         refusals.iter().map(move |(reason, grabs)| {
             ([("promotion", id.as_str()), ("reason", reason.as_str())], *grabs)

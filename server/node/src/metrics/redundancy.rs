@@ -17,6 +17,7 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     page.gauge("voters_missing", help, redundancy.missing_voters as u64)?;
     let help = "1 if one of two data centres has a majority, so its loss can lose grabs";
     page.gauge("majority_in_one_dc", help, redundancy.has_majority_in_one_dc)?;
+
     let sites = node.status().site_status();
     let is_alone = sites.as_ref().is_some_and(|it| it.mode.lone_site().is_some());
     let help = "1 while the primary data centre is alone, so grabs are stored in one data centre";
@@ -24,6 +25,7 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let is_waiting = sites.is_some_and(|it| it.needs_confirmation);
     let help = "1 on the leader while sales wait for the other data centre or for an operator";
     page.gauge("primary_waiting", help, is_waiting)?;
+
     let help = "1 while the cluster still uses the protocol of an older release";
     page.gauge("rollback_possible", help, node.upgrade().is_rollback_possible())?;
 

@@ -70,6 +70,7 @@ impl SaleMetrics {
         for reason in UnsoldReason::ALL {
             self.with_unsold_count(reason, |_| {});
         }
+
         let help = "Grabs completed, by result; each grab of a batch counts";
         registry.register("grabs", help, self.grabs.family());
         let help = "Confirms, settles, cancels and changes of orders, by result; each one of a batch counts";
@@ -110,6 +111,7 @@ impl SaleMetrics {
         if operation == Operation::Grab {
             return self.grabs.with(&GrabLabels { result }, act);
         }
+
         let operation = Label(OPERATIONS[operation as usize]);
         self.updates.with(&UpdateLabels { operation, result }, act);
     }
