@@ -21,8 +21,7 @@ impl Count {
 
     /// The current total.
     pub(super) fn get(&self) -> u64 {
-        let parts = self.0.parts();
-        parts.map(|part| part.load(Ordering::Relaxed)).sum()
+        self.0.parts().map(|part| part.load(Ordering::Relaxed)).sum()
     }
 }
 

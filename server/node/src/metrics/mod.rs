@@ -169,9 +169,9 @@ struct Buckets {
 impl Durations {
     #[inline]
     fn observe(&self, Latency { us, bucket }: Latency) {
-        let own = self.0.local();
-        own.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        own.sum_us.fetch_add(us, Ordering::Relaxed);
+        let stripe = self.0.local();
+        stripe.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        stripe.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 }
 

@@ -93,8 +93,8 @@ impl NodeCollector {
     fn encode_shards(&self, page: &mut Page<'_>) -> fmt::Result {
         let status = self.service.status();
         let mut per_group = |name, help, read: &dyn Fn(&GroupStatus) -> u64| {
-            let groups = status.groups.iter();
-            let values = groups.map(|group| ([("shard", group.group.as_str())], read(group)));
+            let values =
+                status.groups.iter().map(|group| ([("shard", group.group.as_str())], read(group)));
             page.gauges(name, help, values)
         };
 
@@ -128,8 +128,8 @@ impl NodeCollector {
 
         let health = status.health.0.unwrap_or_default();
         let help = "1 for the cause for which this node grants no new grabs";
-        let found = health.not_selling.map(|stop| stop.cause.as_str());
-        let sample = |cause| ([("cause", cause)], u64::from(Some(cause) == found));
+        let current_cause = health.not_selling.map(|stop| stop.cause.as_str());
+        let sample = |cause| ([("cause", cause)], u64::from(Some(cause) == current_cause));
         page.gauges("not_selling", help, Cause::NAMES.into_iter().map(sample))?;
 
         let help = "1 once a sync has waited 10 seconds, until none has for 30 seconds";
@@ -180,8 +180,12 @@ impl NodeCollector {
 
     fn encode_clocks(&self, page: &mut Page<'_>) -> fmt::Result {
         let help = "How far a node's clock is ahead of the time that this node uses for decisions";
-        let offsets = self.service.node().clock_offsets_ms().into_iter();
-        let offsets = offsets.map(|(node, ms)| ([("node", node)], ms as f64 / 1e3));
+        let offsets = self
+            .service
+            .node()
+            .clock_offsets_ms()
+            .into_iter()
+            .map(|(node, ms)| ([("node", node)], ms as f64 / 1e3));
         page.gauges("clock_offset_seconds", help, offsets)
     }
 
@@ -220,9 +224,9 @@ impl NodeCollector {
             ),
             ("storage_entries_per_sync", "Entries in one batch", &stats.entries_per_sync, 1.0),
         ];
-        for (name, help, seen, per_unit) in histograms {
+        for (name, help, histogram, per_unit) in histograms {
             let metric = page.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
-            encode_histogram(metric, seen.bounds, &seen.counts, seen.sum, per_unit)?;
+            encode_histogram(metric, histogram.bounds, &histogram.counts, histogram.sum, per_unit)?;
         }
         Ok(())
     }

@@ -21,7 +21,8 @@ impl Collector for ProcessCollector {
         if let Some(times) = ProcessTimes::read() {
             let cpu = ConstCounter::new(times.cpu_seconds);
             page.single("process_cpu_seconds", "User and system CPU time", &cpu)?;
-            let (help, start) = ("Unix time of the start", ConstGauge::new(times.started_at));
+            let help = "Unix time of the start";
+            let start = ConstGauge::new(times.started_at);
             page.single("process_start_time_seconds", help, &start)?;
         }
 
@@ -32,9 +33,11 @@ impl Collector for ProcessCollector {
         let memory = ProcessMemory::read();
         let resident = memory.map(|memory| memory.resident_bytes);
         gauge("process_resident_memory_bytes", "Resident memory", resident)?;
-        let (help, size) = ("Size of the address space", memory.map(|memory| memory.virtual_bytes));
+        let help = "Size of the address space";
+        let size = memory.map(|memory| memory.virtual_bytes);
         gauge("process_virtual_memory_bytes", help, size)?;
-        let (help, limit) = ("Limit of the address space", getrlimit(Resource::As));
+        let help = "Limit of the address space";
+        let limit = getrlimit(Resource::As);
         gauge("process_virtual_memory_max_bytes", help, limit.current)?;
 
         let threads = memory.map(|memory| memory.threads);

@@ -16,10 +16,11 @@ const KEEPING_MAX: usize = 50;
 
 pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>) -> fmt::Result {
     let busiest = timeline.busiest();
-    let promotions = busiest.iter().filter_map(|(id, _)| service.read_view().view(id));
-    let promotions =
-        promotions.filter(|one| !matches!(one.promotion.closed, Some((CloseReason::Deleted, _))));
-    let promotions: Vec<_> = promotions.collect();
+    let promotions: Vec<_> = busiest
+        .iter()
+        .filter_map(|(id, _)| service.read_view().view(id))
+        .filter(|view| !matches!(view.promotion.closed, Some((CloseReason::Deleted, _))))
+        .collect();
 
     let labels = || promotions.iter().map(|view| [("promotion", view.promotion.id.as_str())]);
     let units = |read: fn(&Counters) -> u64| {
@@ -27,22 +28,23 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
     };
 
     let help = "Units still available";
-    page.gauges("promotion_remaining", help, units(|of| of.remaining))?;
+    page.gauges("promotion_remaining", help, units(|counters| counters.remaining))?;
     let help = "Units reserved and not yet paid";
-    page.gauges("promotion_held", help, units(|of| of.held))?;
+    page.gauges("promotion_held", help, units(|counters| counters.held))?;
     let help = "Units that are paid";
-    page.gauges("promotion_confirmed", help, units(|of| of.confirmed))?;
+    page.gauges("promotion_confirmed", help, units(|counters| counters.confirmed))?;
     let help = "Total units granted (reserved)";
-    page.counters("promotion_granted", help, units(|of| of.granted))?;
+    page.counters("promotion_granted", help, units(|counters| counters.granted))?;
     let help = "Total units returned (released)";
-    page.counters("promotion_returned", help, units(|of| of.returned))?;
+    page.counters("promotion_returned", help, units(|counters| counters.returned))?;
 
-    let waiting = labels().zip(&promotions);
-    let waiting = waiting.filter_map(|(labels, view)| Some((labels, u64::from(view.waiting.0?))));
+    let waiting = labels()
+        .zip(&promotions)
+        .filter_map(|(labels, view)| Some((labels, u64::from(view.waiting.0?))));
     page.gauges("promotion_waiting", "Orders on the waiting list", waiting)?;
 
     let kept: Vec<_> = service.read_view().kept_units().take(KEEPING_MAX).collect();
-    let kept = (kept.iter()).map(|(id, units)| ([("promotion", id.as_str())], *units));
+    let kept = kept.iter().map(|(id, units)| ([("promotion", id.as_str())], *units));
     let help = "Remaining units that are kept for waiting orders, so that no grab can take them";
     page.gauges("promotion_kept", help, kept)?;
 

@@ -10,8 +10,8 @@ use super::page::Page;
 pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let redundancy = node.status().redundancy();
     let help = "Voters in the data centre";
-    let voters = redundancy.voters_by_dc.iter();
-    let voters = voters.map(|(dc, voters)| ([("dc", dc.as_str())], *voters as u64));
+    let voters =
+        redundancy.voters_by_dc.iter().map(|(dc, voters)| ([("dc", dc.as_str())], *voters as u64));
     page.gauges("voters", help, voters)?;
     let help = "Voters from which this node has had no heartbeat for 5 seconds";
     page.gauge("voters_missing", help, redundancy.missing_voters as u64)?;
@@ -19,10 +19,10 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     page.gauge("majority_in_one_dc", help, redundancy.has_majority_in_one_dc)?;
 
     let sites = node.status().site_status();
-    let is_alone = sites.as_ref().is_some_and(|it| it.mode.lone_site().is_some());
+    let is_alone = sites.as_ref().is_some_and(|status| status.mode.lone_site().is_some());
     let help = "1 while the primary data centre is alone, so grabs are stored in one data centre";
     page.gauge("primary_alone", help, is_alone)?;
-    let is_waiting = sites.is_some_and(|it| it.needs_confirmation);
+    let is_waiting = sites.is_some_and(|status| status.needs_confirmation);
     let help = "1 on the leader while sales wait for the other data centre or for an operator";
     page.gauge("primary_waiting", help, is_waiting)?;
 
@@ -38,6 +38,7 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let name = "certificate_expiry_timestamp_seconds";
     let help = "When a certificate in use expires, in Unix time";
     let certificates = node.status().certificates().into_iter();
-    let expiries = certificates.map(|one| ([("certificate", one.name)], one.at.0 / 1000));
+    let expiries = certificates
+        .map(|certificate| ([("certificate", certificate.name)], certificate.at.0 / 1000));
     page.gauges(name, help, expiries)
 }

@@ -58,8 +58,8 @@ impl Default for SaleMetrics {
 
 impl SaleMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let of_grabs = ["granted", "sold_out", "memory_full", "disk_full"];
-        for result in of_grabs.into_iter().chain(FAILURES) {
+        let grab_results = ["granted", "sold_out", "memory_full", "disk_full"];
+        for result in grab_results.into_iter().chain(FAILURES) {
             self.with_count(Operation::Grab, result, |_| {});
         }
         for result in ["ok"].into_iter().chain(FAILURES) {
