@@ -49,6 +49,7 @@ impl MemoryLimits {
         let less = |limit: Option<u64>, taken| {
             limit.map(|limit| limit.saturating_sub(taken) / 100 * ADDRESS_SPACE_PERCENT)
         };
+
         let limits = [
             self.physical_bytes,
             less(self.virtual_bytes, reserved + unwritable),
@@ -64,11 +65,13 @@ fn physical_limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
     let machine = field(&read("proc/meminfo".as_ref()), "MemTotal:").map(|kib| kib << 10);
     let mut limits = Vec::from_iter(machine);
+
     for line in read("proc/self/cgroup".as_ref()).lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(cgroup)) = (fields.next(), fields.next()) else {
             continue;
         };
+
         let (mount, files): (&str, &[&str]) = if controllers.is_empty() {
             ("sys/fs/cgroup", &["memory.max", "memory.high"])
         } else if controllers.split(',').any(|name| name == "memory") {
@@ -76,6 +79,7 @@ fn physical_limit(root: &Path) -> Option<u64> {
         } else {
             continue;
         };
+
         // In a container, `/proc/self/cgroup` may show the path on the host, although the cgroup's
         // files are directly at the mount point. The last ancestor is the empty path, so the loop
         // reads those files too.
@@ -86,6 +90,7 @@ fn physical_limit(root: &Path) -> Option<u64> {
             limits.extend(files.iter().filter_map(limit));
         }
     }
+
     limits.into_iter().min()
 }
 

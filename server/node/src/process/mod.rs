@@ -68,6 +68,7 @@ impl ProcessTimes {
             let ticks: u64 = fields.split_whitespace().nth(number - 3)?.parse().ok()?;
             Some(ticks as f64 / TICKS_PER_SECOND)
         };
+
         Some(ProcessTimes {
             cpu_seconds: seconds(14)? + seconds(15)?,
             started_at: booted_at as f64 + seconds(22)?,

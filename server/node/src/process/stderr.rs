@@ -67,6 +67,7 @@ impl Write for LineWriter {
             None => io::stderr().write_all(&bytes).is_ok(),
         };
         DROPPED_LINES.fetch_add(u64::from(!is_taken), Ordering::Relaxed);
+
         // A panic may end in an abort.
         if thread::panicking() {
             flush();
@@ -88,9 +89,11 @@ pub fn start() -> io::Result<()> {
     if file.metadata()?.is_file() {
         return Ok(());
     }
+
     let (queue, messages) = bounded(LINES_MAX);
     thread::Builder::new().name("stderr".into()).spawn(move || write_lines(file, &messages))?;
     QUEUE.get_or_init(|| queue);
+
     std::panic::set_hook(Box::new(|panic| {
         let (thread, trace) = (thread::current(), Backtrace::capture());
         let name = thread.name().unwrap_or("<unnamed>");
