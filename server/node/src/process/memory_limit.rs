@@ -46,14 +46,14 @@ impl MemoryLimits {
     pub(crate) fn budget_bytes(self, memory: ProcessMemory) -> Option<u64> {
         let reserved = memory.threads * STACK_BYTES + ALLOCATOR_SLACK_BYTES;
         let unwritable = memory.virtual_bytes.saturating_sub(memory.data_bytes);
-        let less = |limit: Option<u64>, taken| {
+        let usable = |limit: Option<u64>, taken| {
             limit.map(|limit| limit.saturating_sub(taken) / 100 * ADDRESS_SPACE_PERCENT)
         };
 
         let limits = [
             self.physical_bytes,
-            less(self.virtual_bytes, reserved + unwritable),
-            less(self.data_bytes, reserved),
+            usable(self.virtual_bytes, reserved + unwritable),
+            usable(self.data_bytes, reserved),
         ];
         limits.into_iter().flatten().min()
     }

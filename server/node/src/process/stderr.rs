@@ -95,7 +95,8 @@ pub fn start() -> io::Result<()> {
     QUEUE.get_or_init(|| queue);
 
     std::panic::set_hook(Box::new(|panic| {
-        let (thread, trace) = (thread::current(), Backtrace::capture());
+        let thread = thread::current();
+        let trace = Backtrace::capture();
         let name = thread.name().unwrap_or("<unnamed>");
         match trace.status() {
             BacktraceStatus::Captured => {
