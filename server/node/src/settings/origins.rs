@@ -48,6 +48,7 @@ impl TryFrom<UnparsedOrigins> for Origins {
             UnparsedOrigins::String(text) => text,
             UnparsedOrigins::List(list) => list.join(","),
         };
+
         let entries = text.split(',').map(str::trim);
         let entries = entries.filter(|entry| !entry.is_empty());
         entries.map(parse).collect::<Result<_, _>>().map(Origins)
@@ -66,6 +67,7 @@ fn parse(entry: &str) -> Result<String, String> {
     let is_scheme = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
     let consists_of = |text: &str, is: fn(u8) -> bool| !text.is_empty() && text.bytes().all(is);
+
     match origin.split_once("://") {
         None if origin == ANY => Ok(origin),
         Some((scheme, host)) if consists_of(scheme, is_scheme) && consists_of(host, is_host) => {

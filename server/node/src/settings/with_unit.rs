@@ -22,6 +22,7 @@ impl Written {
             Written::Number(number) => number,
             Written::Text(text) => parse(&text).map_err(E::custom)?,
         };
+
         // It must fit TOML's type of integers, so that the setting can be printed.
         let number = i64::try_from(number).ok();
         let number = number.and_then(|number| number.try_into().ok());

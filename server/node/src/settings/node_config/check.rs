@@ -54,7 +54,9 @@ impl EffectiveConfig {
         if node.data_dir.as_os_str().is_empty() {
             return Err(wrong("node.data_dir", &"empty", "name a directory"));
         }
+
         self.check_auth()?;
+
         if peer.listen == http.listen && http.listen.port() != 0 {
             return Err(wrong(
                 "peer.listen",
@@ -62,6 +64,7 @@ impl EffectiveConfig {
                 "http.listen is the same: give each its own port",
             ));
         }
+
         if let Some(listen) = redis.listen.0
             && listen.port() != 0
             && (listen == http.listen || listen == peer.listen)
@@ -69,19 +72,23 @@ impl EffectiveConfig {
             let detail = "http.listen or peer.listen is the same: give each its own port";
             return Err(wrong("redis.listen", &listen, detail));
         }
+
         if let Some(advertised) = self.config.redis_address().filter(|text| !is_host_and_port(text))
         {
             return Err(wrong("redis.advertise", &advertised, "must be host:port"));
         }
+
         if !(ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX).contains(&peer.election_timeout_ms)
         {
             let detail = format!("must be {ELECTION_TIMEOUT_MS_MIN} to {ELECTION_TIMEOUT_MS_MAX}");
             return Err(wrong("peer.election_timeout_ms", &peer.election_timeout_ms, &detail));
         }
+
         if peer.advertise.is_empty() && peer.listen.ip().is_unspecified() {
             let detail = "other nodes cannot connect to a wildcard address: set peer.advertise";
             return Err(wrong("peer.listen", &peer.listen, detail));
         }
+
         self.check_files(
             &[
                 ("peer.tls_certificate", &peer.tls_certificate),
@@ -91,6 +98,7 @@ impl EffectiveConfig {
             "TLS between nodes needs a certificate, its key and a certificate authority: set all three files, or none",
         )?;
         self.check_discovery()?;
+
         if storage.logs != 0 && LogLayout::over(storage.logs).is_none() {
             let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
             return Err(wrong("storage.logs", &storage.logs, detail));
@@ -99,6 +107,7 @@ impl EffectiveConfig {
             let detail = format!("must be {MEMTABLE_BYTES_MIN} to {MEMTABLE_BYTES_MAX}");
             return Err(wrong("storage.memtable_bytes", &storage.memtable_bytes, &detail));
         }
+
         let not_zero = [
             ("http.connections_max", http.connections_max),
             ("storage.queue_operations_max", storage.queue_operations_max),
@@ -114,11 +123,13 @@ impl EffectiveConfig {
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
             return Err(wrong(key, &value, at_least_one));
         }
+
         if (1..BUDGET_BYTES_MIN).contains(&memory.budget_bytes) {
             let detail =
                 format!("must be at least {BUDGET_BYTES_MIN}, or 0 to follow the system's limit");
             return Err(wrong("memory.budget_bytes", &memory.budget_bytes, &detail));
         }
+
         if runtime.shard_threads > usize::from(SHARDS) {
             let detail = format!("must be 1 to {SHARDS}, or 0 to follow the number of cores");
             return Err(wrong("runtime.shard_threads", &runtime.shard_threads, &detail));
@@ -144,6 +155,7 @@ impl EffectiveConfig {
                 error,
             })?;
         }
+
         for (key, listen) in self.config.callers_listen() {
             if !listen.ip().is_loopback() && !http.has_tokens() {
                 let detail = "others can reach it: without tokens only a loopback address is served; \
@@ -151,6 +163,7 @@ impl EffectiveConfig {
                 return Err(self.wrong(key, &listen, detail));
             }
         }
+
         self.check_files(
             &[("http.tls_certificate", &http.tls_certificate), ("http.tls_key", &http.tls_key)],
             "TLS for clients needs a certificate and its key: set both files, or none",
@@ -165,6 +178,7 @@ impl EffectiveConfig {
             origin: self.source("peer.secret"),
             error,
         })?;
+
         let (has_peers, expect) = (!discovery.peers.0.is_empty(), discovery.expect);
         if expect > NODES_MAX {
             let detail = format!("a cluster has at most {NODES_MAX} nodes");

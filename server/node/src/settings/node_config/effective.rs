@@ -163,29 +163,36 @@ impl EffectiveConfig {
             None => toml::Table::new(),
         };
         let in_file = given.clone();
+
         let mut default_data_dir = None;
         for (name, value) in environment {
             if name == DEFAULT_DATA_DIR {
                 default_data_dir = Some(value);
                 continue;
             }
+
             if !name.starts_with(PREFIX)
                 || NOT_SETTINGS.contains(&name.as_str())
                 || is_service_link(&name, &value)
             {
                 continue;
             }
+
             let key = key_of_variable(&name).ok_or_else(|| unknown_variable(&name))?;
             let origin = SettingSource::Variable(name);
             set(&mut given, &key, &value, &origin)?;
             sources.insert(key, origin);
         }
+
         for (flag, key, value) in flags {
             let origin = SettingSource::Flag(flag);
             set(&mut given, key, value, &origin)?;
             sources.insert((*key).to_owned(), origin);
         }
+
         let overridden = changed_keys(&in_file, &given);
+
+        // This variable only replaces the built-in default, so it ranks below every other source.
         if let Some(default) = &default_data_dir
             && !sources.contains_key(DATA_DIR)
         {
@@ -193,9 +200,11 @@ impl EffectiveConfig {
             set(&mut given, DATA_DIR, default, &origin)?;
             sources.insert(DATA_DIR.to_owned(), origin);
         }
+
         let config = NodeConfig::deserialize(given)
             .expect("the file and every value after it were understood");
         let effective = Self { config, sources, overridden };
+
         effective.check()?;
         if let Some(default) = &default_data_dir {
             effective.check_default_is_unused(Path::new(default))?;
@@ -239,6 +248,7 @@ impl EffectiveConfig {
              # QIANG_HTTP__LISTEN), which override this file. Unknown keys are errors.\n\
              # Durations and sizes also take units, such as \"30s\" or \"8GiB\".\n",
         );
+
         for (section, docs) in &SECTIONS {
             out.push('\n');
             for line in docs.about {
@@ -306,6 +316,7 @@ fn set(
         value: text.to_owned(),
         detail,
     };
+
     let (section, field) = key.split_once('.').expect("a key is a section and a field");
     let value = match NodeConfig::default().to_table()[section][field] {
         toml::Value::Integer(_) if units::is_in("ms", field) || units::is_in("bytes", field) => {
@@ -324,9 +335,11 @@ fn set(
         }
         _ => toml::Value::String(text.to_owned()),
     };
+
     let fields = given.entry(section).or_insert_with(|| toml::Table::new().into());
     let fields = fields.as_table_mut().expect("a section that was understood is a table");
     fields.insert(field.to_owned(), value);
+
     match NodeConfig::deserialize(given.clone()) {
         Ok(_) => Ok(()),
         Err(error) => Err(wrong(error.message().trim().to_owned())),
@@ -361,6 +374,7 @@ fn unknown_variable(name: &str) -> NodeConfigError {
             (right.replace('_', "") == name.to_ascii_uppercase().replace('_', "")).then_some(right)
         })
     });
+
     let hint = match meant {
         Some(right) => format!("; did you mean {right}?"),
         None => "; settings are named QIANG_SECTION__KEY, and `qiang serve --print-config` lists them: unset it".to_owned(),
@@ -379,8 +393,10 @@ fn read_file(
         path: path.to_owned(),
         detail: describe_toml_error(error, &text),
     };
+
     toml::from_str::<NodeConfig>(&text).map_err(wrong)?;
     let given: toml::Table = toml::from_str(&text).map_err(wrong)?;
+
     for (section, fields) in &given {
         for field in fields.as_table().into_iter().flat_map(toml::Table::keys) {
             sources.insert(format!("{section}.{field}"), SettingSource::File(path.to_owned()));
