@@ -24,8 +24,7 @@ impl TryFrom<Written> for MaybeNumber {
             Written::Text(text) if text.trim().is_empty() => return Ok(MaybeNumber(None)),
             // Parsed as TOML's type of integers, so that the setting can be printed.
             Written::Text(text) => {
-                let signed = text.trim().parse::<i64>().ok();
-                signed.and_then(|number| number.try_into().ok())
+                text.trim().parse::<i64>().ok().and_then(|number| number.try_into().ok())
             }
         };
         let number = number.ok_or("must be a whole number from 0, or empty")?;

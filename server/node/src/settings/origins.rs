@@ -19,8 +19,7 @@ impl Origins {
         if self.has_any() {
             return Some(ANY);
         }
-        let mut entries = self.0.iter().map(String::as_str);
-        entries.find(|entry| Some(entry.as_bytes()) == origin)
+        self.0.iter().map(String::as_str).find(|entry| Some(entry.as_bytes()) == origin)
     }
 
     /// Whether the result of [`Self::allow`] depends on the origin.
@@ -49,9 +48,12 @@ impl TryFrom<UnparsedOrigins> for Origins {
             UnparsedOrigins::List(list) => list.join(","),
         };
 
-        let entries = text.split(',').map(str::trim);
-        let entries = entries.filter(|entry| !entry.is_empty());
-        entries.map(parse).collect::<Result<_, _>>().map(Origins)
+        text.split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .map(parse)
+            .collect::<Result<_, _>>()
+            .map(Origins)
     }
 }
 

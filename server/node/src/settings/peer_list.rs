@@ -26,14 +26,19 @@ impl FromStr for PeerList {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let entries = text.split(',').map(str::trim);
-        let entries = entries.filter(|entry| !entry.is_empty()).map(|entry| {
-            if is_peer_address(entry) {
-                return Ok(entry.to_owned());
-            }
-            Err(format!("{entry:?} is not a peer address: write HOST:PORT, such as 10.0.0.1:7500"))
-        });
-        entries.collect::<Result<_, _>>().map(PeerList)
+        text.split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .map(|entry| {
+                if is_peer_address(entry) {
+                    return Ok(entry.to_owned());
+                }
+                Err(format!(
+                    "{entry:?} is not a peer address: write HOST:PORT, such as 10.0.0.1:7500"
+                ))
+            })
+            .collect::<Result<_, _>>()
+            .map(PeerList)
     }
 }
 

@@ -24,9 +24,10 @@ impl Written {
         };
 
         // It must fit TOML's type of integers, so that the setting can be printed.
-        let number = i64::try_from(number).ok();
-        let number = number.and_then(|number| number.try_into().ok());
-        number.ok_or_else(|| E::custom("must be a smaller whole number"))
+        i64::try_from(number)
+            .ok()
+            .and_then(|number| number.try_into().ok())
+            .ok_or_else(|| E::custom("must be a smaller whole number"))
     }
 }
 

@@ -29,40 +29,47 @@ const BUDGET_BYTES_MIN: u64 = 64 << 20;
 impl EffectiveConfig {
     /// Validates all settings.
     pub(super) fn check(&self) -> Result<(), NodeConfigError> {
-        let NodeConfig {
-            node,
-            http,
-            redis,
-            peer,
-            discovery: _,
-            upgrade: _,
-            storage,
-            memory,
-            runtime,
-            log,
-        } = &self.config;
-        let wrong = |key, value: &dyn Display, detail: &str| self.wrong(key, value, detail);
-        let at_least_one = "must be at least 1";
-        if node.id == 0 {
-            return Err(wrong("node.id", &node.id, "nodes are numbered from 1"));
+        self.check_node()?;
+        self.check_auth()?;
+        self.check_addresses()?;
+        self.check_peer()?;
+        self.check_discovery()?;
+        self.check_limits()?;
+
+        let log = &self.config.log;
+        if let Err(error) = log.filter() {
+            return Err(self.invalid("log.level", &quoted(&log.level), &error));
         }
-        check_name(&node.dc).map_err(|detail| wrong("node.dc", &quoted(&node.dc), &detail))?;
+        Ok(())
+    }
+
+    /// Validates the node's identity and its data directory.
+    fn check_node(&self) -> Result<(), NodeConfigError> {
+        let node = &self.config.node;
+        if node.id == 0 {
+            return Err(self.invalid("node.id", &node.id, "nodes are numbered from 1"));
+        }
+
+        check_name(&node.dc)
+            .map_err(|detail| self.invalid("node.dc", &quoted(&node.dc), &detail))?;
         if !node.name.is_empty() {
             check_name(&node.name)
-                .map_err(|detail| wrong("node.name", &quoted(&node.name), &detail))?;
-        }
-        if node.data_dir.as_os_str().is_empty() {
-            return Err(wrong("node.data_dir", &"empty", "name a directory"));
+                .map_err(|detail| self.invalid("node.name", &quoted(&node.name), &detail))?;
         }
 
-        self.check_auth()?;
+        if node.data_dir.as_os_str().is_empty() {
+            return Err(self.invalid("node.data_dir", &"empty", "name a directory"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the listen addresses differ, and that `redis.advertise` is well formed.
+    fn check_addresses(&self) -> Result<(), NodeConfigError> {
+        let NodeConfig { http, redis, peer, .. } = &self.config;
 
         if peer.listen == http.listen && http.listen.port() != 0 {
-            return Err(wrong(
-                "peer.listen",
-                &peer.listen,
-                "http.listen is the same: give each its own port",
-            ));
+            let detail = "http.listen is the same: give each its own port";
+            return Err(self.invalid("peer.listen", &peer.listen, detail));
         }
 
         if let Some(listen) = redis.listen.0
@@ -70,23 +77,34 @@ impl EffectiveConfig {
             && (listen == http.listen || listen == peer.listen)
         {
             let detail = "http.listen or peer.listen is the same: give each its own port";
-            return Err(wrong("redis.listen", &listen, detail));
+            return Err(self.invalid("redis.listen", &listen, detail));
         }
 
-        if let Some(advertised) = self.config.redis_address().filter(|text| !is_host_and_port(text))
+        if let Some(advertised) = self.config.redis_address()
+            && !is_host_and_port(&advertised)
         {
-            return Err(wrong("redis.advertise", &advertised, "must be host:port"));
+            return Err(self.invalid("redis.advertise", &advertised, "must be host:port"));
         }
+        Ok(())
+    }
+
+    /// Validates the election timeout, the advertised address and the TLS files for other nodes.
+    fn check_peer(&self) -> Result<(), NodeConfigError> {
+        let peer = &self.config.peer;
 
         if !(ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX).contains(&peer.election_timeout_ms)
         {
             let detail = format!("must be {ELECTION_TIMEOUT_MS_MIN} to {ELECTION_TIMEOUT_MS_MAX}");
-            return Err(wrong("peer.election_timeout_ms", &peer.election_timeout_ms, &detail));
+            return Err(self.invalid(
+                "peer.election_timeout_ms",
+                &peer.election_timeout_ms,
+                &detail,
+            ));
         }
 
         if peer.advertise.is_empty() && peer.listen.ip().is_unspecified() {
             let detail = "other nodes cannot connect to a wildcard address: set peer.advertise";
-            return Err(wrong("peer.listen", &peer.listen, detail));
+            return Err(self.invalid("peer.listen", &peer.listen, detail));
         }
 
         self.check_files(
@@ -96,46 +114,48 @@ impl EffectiveConfig {
                 ("peer.tls_authority", &peer.tls_authority),
             ],
             "TLS between nodes needs a certificate, its key and a certificate authority: set all three files, or none",
-        )?;
-        self.check_discovery()?;
+        )
+    }
+
+    /// Validates the sizes, counts and timeouts of the node's resources.
+    fn check_limits(&self) -> Result<(), NodeConfigError> {
+        let NodeConfig { http, storage, memory, runtime, .. } = &self.config;
 
         if storage.logs != 0 && LogLayout::over(storage.logs).is_none() {
             let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
-            return Err(wrong("storage.logs", &storage.logs, detail));
+            return Err(self.invalid("storage.logs", &storage.logs, detail));
         }
         if !(MEMTABLE_BYTES_MIN..=MEMTABLE_BYTES_MAX).contains(&storage.memtable_bytes) {
             let detail = format!("must be {MEMTABLE_BYTES_MIN} to {MEMTABLE_BYTES_MAX}");
-            return Err(wrong("storage.memtable_bytes", &storage.memtable_bytes, &detail));
+            return Err(self.invalid("storage.memtable_bytes", &storage.memtable_bytes, &detail));
         }
 
+        let at_least_one = "must be at least 1";
         let not_zero = [
             ("http.connections_max", http.connections_max),
             ("storage.queue_operations_max", storage.queue_operations_max),
             ("storage.batch_bytes_max", storage.batch_bytes_max),
         ];
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
-            return Err(wrong(key, &value, at_least_one));
+            return Err(self.invalid(key, &value, at_least_one));
         }
         let not_zero = [
             ("http.header_timeout_ms", http.header_timeout_ms),
             ("http.request_timeout_ms", http.request_timeout_ms),
         ];
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
-            return Err(wrong(key, &value, at_least_one));
+            return Err(self.invalid(key, &value, at_least_one));
         }
 
         if (1..BUDGET_BYTES_MIN).contains(&memory.budget_bytes) {
             let detail =
                 format!("must be at least {BUDGET_BYTES_MIN}, or 0 to follow the system's limit");
-            return Err(wrong("memory.budget_bytes", &memory.budget_bytes, &detail));
+            return Err(self.invalid("memory.budget_bytes", &memory.budget_bytes, &detail));
         }
 
         if runtime.shard_threads > usize::from(SHARDS) {
             let detail = format!("must be 1 to {SHARDS}, or 0 to follow the number of cores");
-            return Err(wrong("runtime.shard_threads", &runtime.shard_threads, &detail));
-        }
-        if let Err(error) = log.filter() {
-            return Err(wrong("log.level", &quoted(&log.level), &error));
+            return Err(self.invalid("runtime.shard_threads", &runtime.shard_threads, &detail));
         }
         Ok(())
     }
@@ -143,12 +163,12 @@ impl EffectiveConfig {
     /// Validates the authentication settings. Token files are not read until the node starts.
     fn check_auth(&self) -> Result<(), NodeConfigError> {
         let http = &self.config.http;
-        let checked = [
+        let results = [
             ("http.tokens", http.tokens.files().map(drop)),
             ("http.client_tokens", http.client_tokens.check()),
             ("http.admin_tokens", http.admin_tokens.check()),
         ];
-        for (key, result) in checked {
+        for (key, result) in results {
             result.map_err(|error| NodeConfigError::Tokens {
                 key,
                 origin: self.source(key),
@@ -160,7 +180,7 @@ impl EffectiveConfig {
             if !listen.ip().is_loopback() && !http.has_tokens() {
                 let detail = "others can reach it: without tokens only a loopback address is served; \
                               set http.tokens, or http.admin_tokens and http.client_tokens";
-                return Err(self.wrong(key, &listen, detail));
+                return Err(self.invalid(key, &listen, detail));
             }
         }
 
@@ -179,18 +199,19 @@ impl EffectiveConfig {
             error,
         })?;
 
-        let (has_peers, expect) = (!discovery.peers.0.is_empty(), discovery.expect);
+        let has_peers = !discovery.peers.0.is_empty();
+        let expect = discovery.expect;
         if expect > NODES_MAX {
             let detail = format!("a cluster has at most {NODES_MAX} nodes");
-            return Err(self.wrong("discovery.expect", &expect, &detail));
+            return Err(self.invalid("discovery.expect", &expect, &detail));
         }
         if expect > 0 && !has_peers {
             let detail = "the nodes need addresses to meet at: set discovery.peers (--peers)";
-            return Err(self.wrong("discovery.expect", &expect, detail));
+            return Err(self.invalid("discovery.expect", &expect, detail));
         }
         if has_peers && !self.config.allows_admission() {
             let detail = "others can reach it, so discovery.peers (--peers) needs peer.secret or TLS between nodes";
-            return Err(self.wrong("peer.listen", &peer.listen, detail));
+            return Err(self.invalid("peer.listen", &peer.listen, detail));
         }
         Ok(())
     }
@@ -204,13 +225,13 @@ impl EffectiveConfig {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
         match files.iter().find(|(_, path)| is_empty(path)) {
             Some((key, _)) if !files.iter().all(|(_, path)| is_empty(path)) => {
-                Err(self.wrong(key, &"empty", detail))
+                Err(self.invalid(key, &"empty", detail))
             }
             _ => Ok(()),
         }
     }
 
-    fn wrong(&self, key: &'static str, value: &dyn Display, detail: &str) -> NodeConfigError {
+    fn invalid(&self, key: &'static str, value: &dyn Display, detail: &str) -> NodeConfigError {
         NodeConfigError::Setting {
             key,
             value: value.to_string(),

@@ -311,7 +311,7 @@ fn set(
     text: &str,
     origin: &SettingSource,
 ) -> Result<(), NodeConfigError> {
-    let wrong = |detail: String| NodeConfigError::Value {
+    let invalid_value = |detail: String| NodeConfigError::Value {
         origin: origin.clone(),
         value: text.to_owned(),
         detail,
@@ -320,29 +320,35 @@ fn set(
     let (section, field) = key.split_once('.').expect("a key is a section and a field");
     let value = match NodeConfig::default().to_table()[section][field] {
         toml::Value::Integer(_) if units::is_in("ms", field) || units::is_in("bytes", field) => {
-            let number = text.trim().parse();
-            number.map_or_else(|_| text.into(), toml::Value::Integer)
+            text.trim().parse().map_or_else(|_| text.into(), toml::Value::Integer)
         }
         toml::Value::Integer(_) => {
-            let number = text.trim().parse();
-            let number = number.map_err(|_| wrong("must be a whole number".to_owned()))?;
+            let number = text
+                .trim()
+                .parse()
+                .map_err(|_| invalid_value("must be a whole number".to_owned()))?;
             toml::Value::Integer(number)
         }
         toml::Value::Boolean(_) => {
-            let flag = text.trim().parse();
-            let flag = flag.map_err(|_| wrong("must be true or false".to_owned()))?;
+            let flag = text
+                .trim()
+                .parse()
+                .map_err(|_| invalid_value("must be true or false".to_owned()))?;
             toml::Value::Boolean(flag)
         }
         _ => toml::Value::String(text.to_owned()),
     };
 
-    let fields = given.entry(section).or_insert_with(|| toml::Table::new().into());
-    let fields = fields.as_table_mut().expect("a section that was understood is a table");
+    let fields = given
+        .entry(section)
+        .or_insert_with(|| toml::Table::new().into())
+        .as_table_mut()
+        .expect("a section that was understood is a table");
     fields.insert(field.to_owned(), value);
 
     match NodeConfig::deserialize(given.clone()) {
         Ok(_) => Ok(()),
-        Err(error) => Err(wrong(error.message().trim().to_owned())),
+        Err(error) => Err(invalid_value(error.message().trim().to_owned())),
     }
 }
 
@@ -370,13 +376,14 @@ fn key_of_variable(name: &str) -> Option<String> {
 fn unknown_variable(name: &str) -> NodeConfigError {
     let meant = SECTIONS.iter().find_map(|(section, docs)| {
         docs.fields.iter().find_map(|(field, _)| {
-            let right = format!("{PREFIX}{section}__{field}").to_ascii_uppercase();
-            (right.replace('_', "") == name.to_ascii_uppercase().replace('_', "")).then_some(right)
+            let spelling = format!("{PREFIX}{section}__{field}").to_ascii_uppercase();
+            (spelling.replace('_', "") == name.to_ascii_uppercase().replace('_', ""))
+                .then_some(spelling)
         })
     });
 
     let hint = match meant {
-        Some(right) => format!("; did you mean {right}?"),
+        Some(spelling) => format!("; did you mean {spelling}?"),
         None => "; settings are named QIANG_SECTION__KEY, and `qiang serve --print-config` lists them: unset it".to_owned(),
     };
     NodeConfigError::UnknownVariable { name: name.to_owned(), hint }
@@ -389,13 +396,13 @@ fn read_file(
 ) -> Result<toml::Table, NodeConfigError> {
     let text = std::fs::read_to_string(path)
         .map_err(|source| NodeConfigError::Read { path: path.to_owned(), source })?;
-    let wrong = |error: toml::de::Error| NodeConfigError::File {
+    let invalid_file = |error: toml::de::Error| NodeConfigError::File {
         path: path.to_owned(),
         detail: describe_toml_error(error, &text),
     };
 
-    toml::from_str::<NodeConfig>(&text).map_err(wrong)?;
-    let given: toml::Table = toml::from_str(&text).map_err(wrong)?;
+    toml::from_str::<NodeConfig>(&text).map_err(invalid_file)?;
+    let given: toml::Table = toml::from_str(&text).map_err(invalid_file)?;
 
     for (section, fields) in &given {
         for field in fields.as_table().into_iter().flat_map(toml::Table::keys) {
@@ -411,6 +418,6 @@ fn describe_toml_error(mut error: toml::de::Error, text: &str) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.unwrap_or_default().matches('\n').count() + 1;
     error.set_input(None);
-    let what = error.to_string().trim_end().replace('\n', " ");
-    format!("line {line}: {what}")
+    let detail = error.to_string().trim_end().replace('\n', " ");
+    format!("line {line}: {detail}")
 }

@@ -359,7 +359,8 @@ impl HttpSection {
 
     /// The paths of the certificate and key, if TLS for clients is enabled.
     pub fn tls(&self) -> Option<(&Path, &Path)> {
-        let (certificate, key) = (&*self.tls_certificate, &*self.tls_key);
+        let certificate = &*self.tls_certificate;
+        let key = &*self.tls_key;
         (!certificate.as_os_str().is_empty()).then_some((certificate, key))
     }
 }
@@ -391,9 +392,12 @@ impl NodeConfig {
 
     /// The `host:port` advertised to Redis clients, if the node serves them.
     pub fn redis_address(&self) -> Option<String> {
-        let (listen, advertise) = (self.redis.listen.0?, &self.redis.advertise);
-        let advertised = (!advertise.is_empty()).then(|| advertise.clone());
-        Some(advertised.unwrap_or_else(|| self.reachable(listen)))
+        let listen = self.redis.listen.0?;
+        if self.redis.advertise.is_empty() {
+            Some(self.reachable(listen))
+        } else {
+            Some(self.redis.advertise.clone())
+        }
     }
 
     fn reachable(&self, listen: SocketAddr) -> String {

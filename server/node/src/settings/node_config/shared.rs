@@ -39,7 +39,6 @@ impl NodeConfig {
             (name.to_owned(), value)
         };
 
-        let names = MUST_BE_EQUAL.into_iter().chain(SHOULD_BE_EQUAL);
-        names.map(entry).collect()
+        MUST_BE_EQUAL.into_iter().chain(SHOULD_BE_EQUAL).map(entry).collect()
     }
 }
