@@ -35,12 +35,14 @@ impl<'a> RunningBatch<'a> {
         let identity = cache.identify(context, caller).clone();
         let authorized = context.authorize(&identity, Route::Batch, &Method::POST, caller);
         let body = authorized.map(|()| request.body.to_vec());
+
         let mut trace = RequestTrace {
             ids: RequestIds::new(request.request_id, request.traceparent),
             method: Some("POST"),
             identity,
             ..RequestTrace::default()
         };
+
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
@@ -51,12 +53,14 @@ impl<'a> RunningBatch<'a> {
                 }
                 Err(problem) => Err(problem.clone()),
             };
+
             let mut reply = outcome.unwrap_or_else(Problem::into_reply);
             let route = Route::Batch.name();
             if reply.status == 500 {
                 trace.ids.log_internal_error(route);
             }
             trace.ids.echo(&mut reply);
+
             let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
             context.record_request(Some(&trace), route, response, took, |_, log| {
                 let body = body.as_deref().unwrap_or_default();

@@ -95,6 +95,7 @@ impl<'a> EventLoop<'a> {
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut buffer = vec![0; READ_BYTES];
+
         while !self.inbox.is_stopped.load(Ordering::Acquire) {
             let timeout = if self.ready.is_empty() && self.inbox.is_empty() && !self.has_checks() {
                 TICK
@@ -107,8 +108,10 @@ impl<'a> EventLoop<'a> {
                 tracing::error!(%error, "cannot wait for connections; trying again");
                 sleep(TICK);
             }
+
             self.drain_inbox();
             events.iter().for_each(|event| self.on_event(event));
+
             // Process input before checking timeouts, because the input may prevent a timeout.
             self.serve(&mut buffer);
             if self.checked_at.elapsed() >= TICK {
@@ -134,11 +137,13 @@ impl<'a> EventLoop<'a> {
         // The results of one connection follow each other, so it is looked up only once.
         let mut token = INBOX;
         let mut recipient = None;
+
         for (reply_to, result) in results {
             if token.0 != reply_to.connection {
                 token = Token(reply_to.connection);
                 recipient = self.connections.get_mut(&token);
             }
+
             if let Some(connection) = &mut recipient {
                 connection.pipeline.on_result(reply_to.sequence, result);
                 if !std::mem::replace(&mut connection.is_ready, true) {
@@ -151,6 +156,7 @@ impl<'a> EventLoop<'a> {
     fn register(&mut self, new_connection: NewConnection) {
         let token = self.inbox.next_token();
         let mut connection = Connection::new(self.context, token, new_connection, self.inbox);
+
         let interests = Interest::READABLE | Interest::WRITABLE;
         let registry = self.poll.registry();
         match registry.register(connection.socket(), token, interests) {
@@ -185,14 +191,18 @@ impl<'a> EventLoop<'a> {
     /// Starts a tick: selects the connections that the next iterations check.
     fn schedule_checks(&mut self) {
         self.checked_at = Instant::now();
+
         let generation = self.context.auth.token_generation();
         let were_reloaded = std::mem::replace(&mut self.token_generation, generation) != generation;
+
         let master = self.context.service.redis_master();
         let has_new_master = master.as_ref().map(RedisNode::address)
             != self.redis_master.as_ref().map(RedisNode::address);
         self.redis_master = master;
+
         let is_stopping = *self.context.phase.borrow() > Phase::Serving;
         let starts_to_stop = std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping;
+
         if were_reloaded || has_new_master || starts_to_stop {
             self.full_check_from = Some(Token(0));
         }
@@ -215,6 +225,7 @@ impl<'a> EventLoop<'a> {
             }
             self.full_check_from = rest.next().map(|(token, _)| *token);
         }
+
         let (now, checks) = (Instant::now(), self.checks_due.min(CHECKS_MAX));
         self.checks_due -= checks;
         #[cfg(test)]
@@ -222,15 +233,18 @@ impl<'a> EventLoop<'a> {
             (self.inbox.timeout_checks).fetch_add(checks, Ordering::Relaxed);
             (self.inbox.timeout_checks_max).fetch_max(checks, Ordering::Relaxed);
         }
+
         for _ in 0..checks {
             let token = self.watched.pop_front().expect("due checks are queued");
             let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
+
             let has_changed = connection.check_timeouts(now, self.redis_master.as_ref());
             if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
                 self.ready.push(token);
             }
+
             connection.is_watched = connection.needs_checks();
             if connection.is_watched {
                 self.watched.push_back(token);
@@ -243,6 +257,7 @@ impl<'a> EventLoop<'a> {
         let ready = std::mem::take(&mut self.ready);
         self.submission.begin(Instant::now());
         self.headers.refresh(self.context);
+
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
                 connection.read_requests(&mut self.submission, &mut self.headers, buffer);
@@ -252,15 +267,18 @@ impl<'a> EventLoop<'a> {
             }
         }
         self.submit();
+
         let now = Instant::now();
         for token in ready {
             let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
+
             connection.is_ready = false;
             if !std::mem::replace(&mut connection.is_watched, true) {
                 self.watched.push_back(token);
             }
+
             match connection.write_responses(now, &mut self.headers) {
                 NextAction::Wait => {}
                 NextAction::Continue => self.on_ready(token),
@@ -283,6 +301,7 @@ impl<'a> EventLoop<'a> {
         let Some((stream, client)) = self.remove(token) else {
             return;
         };
+
         let inbox = self.inbox.clone();
         serve_by_hyper(self.context, stream, client, move |stream, client| {
             inbox.add_connection(NewConnection { stream, client, session: None });
@@ -292,6 +311,7 @@ impl<'a> EventLoop<'a> {
     fn remove(&mut self, token: Token) -> Option<(ClientStream, ClientInfo)> {
         let (mut stream, client) = self.connections.remove(&token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
+
         if let Err(error) = self.poll.registry().deregister(&mut stream.socket) {
             tracing::warn!(%error, "cannot deregister a connection from the fast path; closing it");
             return None;

@@ -45,6 +45,7 @@ impl HeaderCache {
     pub(super) fn refresh(&mut self, context: &ServerContext) {
         self.leader = context.leader_elsewhere();
         self.agreed_time = context.service.now();
+
         let now = Timestamp::now();
         if now.as_second() != self.second {
             self.second = now.as_second();
@@ -89,6 +90,7 @@ pub(super) fn parse<'a>(
     if context.service.draining() {
         return Parsed::Other;
     }
+
     let request = match http_request::parse(input, &mut cache.host) {
         HttpParse::Sale(request) if request.route.is_availability() => {
             return Parsed::Availability(request);
@@ -100,11 +102,13 @@ pub(super) fn parse<'a>(
         HttpParse::Incomplete => return Parsed::Incomplete,
         HttpParse::Other => return Parsed::Other,
     };
+
     let (route, caller) = (request.route, &request.caller);
     let identity = cache.identify(context, caller);
     let admitted = context.authorize(identity, route, &request.method, caller);
     let parse = || sale::parse(context, route, request.query, request.body);
     let mut command = admitted.and_then(|()| catch(parse).flatten());
+
     let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let method = if request.method == Method::GET { "GET" } else { "POST" };
@@ -112,7 +116,9 @@ pub(super) fn parse<'a>(
         Ok(command) => command.order_id().cloned(),
         Err(_) => sale::order_in_path(route),
     });
+
     context.sale.prepare(identity, &mut command);
+
     let operation = Operation::of(route, &request.method);
     let format = HttpFormat {
         route: route.name(),
@@ -138,6 +144,7 @@ pub(super) fn write_availability(
     let caller = &request.caller;
     let identity = cache.identify(context, caller);
     context.authorize(identity, route, &Method::GET, caller).ok()?;
+
     let body = &mut headers.body;
     body.clear();
     let try_reply = || {
@@ -147,6 +154,7 @@ pub(super) fn write_availability(
     };
     let mut reply = catch(try_reply).ok()??;
     add_shared_headers(&context.auth, identity, caller, &mut reply);
+
     let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let trace = RequestTrace::start(log, ids, Some("GET"), identity, || None);
@@ -154,9 +162,11 @@ pub(super) fn write_availability(
     if let Some(trace) = trace.as_ref().filter(|_| !context.is_made_public(route)) {
         trace.ids.echo(&mut reply);
     }
+
     let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
     let trace = trace.as_deref();
     context.record_request(trace, route.name(), response, took, LoggedOrders::traced);
+
     reply.write(&headers.date, body, out);
     Some(())
 }
@@ -185,20 +195,25 @@ impl HttpFormat {
     ) {
         let completion = Completion { took, now: headers.agreed_time, to_admin: self.to_admin };
         let outcome = (context.sale).finish(self.operation, outcome, &completion, None);
+
         let body = &mut headers.body;
         let mut reply_to = |outcome| {
             body.clear();
             sale::reply(context, outcome, body)
         };
         let mut reply = catch(|| reply_to(outcome)).unwrap_or_else(|bug| reply_to(Err(bug)));
+
         if reply.status == 500 {
             let trace = self.trace.get_or_insert_default();
             trace.ids.log_internal_error(self.route);
         }
+
         reply.leader.clone_from(&headers.leader);
         reply.close |= closes;
+
         let (trace, response) = (self.trace.as_deref(), (reply.status, reply.code));
         context.record_request(trace, self.route, response, took, LoggedOrders::traced);
+
         if let Some(trace) = trace {
             trace.ids.echo(&mut reply);
         }

@@ -65,12 +65,14 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
         let is_cut_off = POST_START.starts_with(input) || GET_START.starts_with(input);
         return is_cut_off.then_some(HttpParse::Incomplete);
     };
+
     let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
     let mut request = httparse::Request::new(&mut []);
     let status = request.parse_with_uninit_headers(input, &mut headers);
     let httparse::Status::Complete(head) = status.ok()? else {
         return Some(HttpParse::Incomplete);
     };
+
     let target = request.path.filter(|target| is_plain_target(target))?;
     let (path, query) = match memchr::memchr(b'?', target.as_bytes()) {
         Some(at) => (&target[..at], Some(&target[at + 1..])),
@@ -80,6 +82,7 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
     if request.version != Some(1) || !is_for_fast_path(route, &method, query) {
         return None;
     }
+
     let mut caller = Caller::default();
     let (mut length, mut request_id, mut traceparent) = (None, None, None);
     let mut if_none_match = None;
@@ -115,11 +118,13 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
             return None;
         }
     }
+
     let end = head.checked_add(length.unwrap_or(0))?;
     let has_unused_body = method == Method::GET && end > head;
     if end > REQUEST_BYTES_MAX || has_unused_body {
         return None;
     }
+
     caller.is_host_private = !hosts.is_public_name(caller.host?)?;
     Some(match input.get(head..end) {
         Some(body) => HttpParse::Sale(HttpRequest {

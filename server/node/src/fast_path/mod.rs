@@ -62,6 +62,7 @@ impl FastPath {
         for _ in 0..context.workers.count() {
             let poll = Poll::new()?;
             let inbox = Inbox::new(poll.registry(), INBOX)?;
+
             let (own, context, runtime) = (inbox.clone(), context.clone(), Handle::current());
             let thread = std::thread::Builder::new().name("fast-path".into()).spawn(move || {
                 let _entered = runtime.enter();
@@ -129,6 +130,7 @@ impl Drop for FastPath {
             inbox.is_stopped.store(true, Ordering::Release);
             inbox.notify();
         }
+
         for (_, thread) in &mut self.0 {
             let _ = thread.take().map(JoinHandle::join);
         }

@@ -82,6 +82,7 @@ impl<'a> RedisState<'a> {
             (Ok(None), _) => return Parsed::Incomplete,
             _ => return Parsed::Other,
         };
+
         // If parsing panics, the command runs outside the pipeline and gets its error reply there.
         match catch(|| parse_pipelined(&read.args, session, context)) {
             Ok(Some((command, format))) => {
@@ -103,10 +104,12 @@ impl<'a> RedisState<'a> {
         let Some(command) = &mut self.command else {
             return self.begin(context, input, out);
         };
+
         let polled = command.as_mut().poll(&mut Context::from_waker(waker));
         let Poll::Ready((session, replies, after)) = polled else {
             return RedisStep::Pending;
         };
+
         (self.session, self.command) = (Some(session), None);
         out.extend_from_slice(&replies.bytes);
         match after {
@@ -124,12 +127,14 @@ impl<'a> RedisState<'a> {
                 return RedisStep::Close;
             }
         };
+
         if let Some(mut session) = self.session.take_if(|_| !read.args.is_empty()) {
             let args: Vec<Vec<u8>> = read.args.iter().map(|arg| arg.to_vec()).collect();
             self.command = Some(Box::pin(async move {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 let mut replies = Replies::new(session.protocol);
                 let after = catch_async(run(&args, &mut session, context, &mut replies)).await;
+
                 // After a panic, the reply may be incomplete and the session may be inconsistent.
                 let after = after.unwrap_or_else(|bug| {
                     replies.bytes.clear();

@@ -94,11 +94,13 @@ impl<'a> Connection<'a> {
     ) -> Self {
         let mut client = new_connection.client;
         let waker = inbox.waker(token);
+
         if new_connection.session.is_some() {
             client.tracker.untrack();
         } else {
             client.tracker.set_waker(waker.clone());
         }
+
         Connection {
             context,
             waker,
@@ -149,9 +151,11 @@ impl<'a> Connection<'a> {
                 break;
             }
         }
+
         if self.state == ConnectionState::AwaitingResponses && self.pipeline.is_empty() {
             self.state = ConnectionState::Pipelining;
         }
+
         let is_http = self.redis.is_none();
         match self.state {
             ConnectionState::Broken => NextAction::Close,
@@ -229,6 +233,7 @@ impl<'a> Connection<'a> {
         let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {
             return;
         };
+
         let mut used = 0;
         while self.state == ConnectionState::OtherRequest && self.socket.has_output_room() {
             match redis.step(

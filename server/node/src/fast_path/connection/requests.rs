@@ -28,7 +28,9 @@ impl<'a> Connection<'a> {
             }
             return;
         }
+
         self.poll_batch(headers, self.read_buffer.is_empty());
+
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
         // The buffer may hold requests from before reading was paused. Parse these first.
         let mut used = self.parse_requests(submission, headers, &read_buffer);
@@ -47,10 +49,12 @@ impl<'a> Connection<'a> {
                 used = self.parse_requests(submission, headers, &read_buffer);
             }
         }
+
         read_buffer.drain(..used);
         if !read_buffer.is_empty() {
             self.read_buffer = read_buffer;
         }
+
         self.pipeline.end_submission();
         // The event loop calls this function after every result, so `busy` is cleared after the
         // last one.
@@ -82,6 +86,7 @@ impl<'a> Connection<'a> {
                 Some(redis) => redis.parse(self.context, &input[used..]),
                 None => http::parse(self.context, &mut self.caller_cache, &input[used..]),
             };
+
             match parsed {
                 Parsed::Sale { length, command, format } => {
                     self.client.has_sent_request = true;
@@ -109,10 +114,12 @@ impl<'a> Connection<'a> {
                 Parsed::Batch(request) => {
                     self.client.has_sent_request = true;
                     used += request.length;
+
                     let cache = &mut self.caller_cache;
                     let batch =
                         RunningBatch::new(self.context, cache, &request, submission.started_at);
                     self.batch = Some(batch);
+
                     // A batch whose grabs are all refused early completes in this first poll.
                     self.poll_batch(headers, used == input.len());
                 }
@@ -122,6 +129,7 @@ impl<'a> Connection<'a> {
                 }
                 Parsed::Other => self.state = ConnectionState::OtherRequest,
             }
+
             self.partial_since = None;
         }
         used
@@ -133,6 +141,7 @@ impl<'a> Connection<'a> {
         let Some(mut reply) = self.batch.as_mut().and_then(|batch| batch.poll(&self.waker)) else {
             return;
         };
+
         self.batch = None;
         reply.close |= is_last && self.close_if_draining();
         headers.write(reply, self.socket.output());

@@ -38,18 +38,22 @@ impl Connection<'_> {
         if !self.can_read_requests() {
             self.partial_since = None;
         }
+
         let has_elapsed = |since: Option<Instant>, time| {
             since.is_some_and(|since| now.saturating_duration_since(since) > time)
         };
+
         if let Some(redis) = &self.redis {
             let unauthenticated_since = redis.unauthenticated_since(self.context);
             let stalled_since =
                 [self.partial_since, self.socket.write_blocked_since(), unauthenticated_since];
             let stalled_since = stalled_since.into_iter().flatten().min();
+
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
             let is_busy = redis.is_busy();
             let must_close = is_stopping || redis.is_revoked(self.context);
+
             self.state = match self.state {
                 ConnectionState::Lingering { until } if now > until => ConnectionState::Broken,
                 _ if has_elapsed(stalled_since, self.context.settings.header_timeout) => {
@@ -75,6 +79,7 @@ impl Connection<'_> {
                 None => self.state,
             };
         }
+
         let written = self.socket.output().len();
         if let Some((redis, master)) = self.redis.as_mut().zip(master)
             && self.state == ConnectionState::Pipelining
@@ -82,6 +87,7 @@ impl Connection<'_> {
             redis.write_messages(master, self.socket.output());
         }
         let has_messages = self.socket.output().len() > written;
+
         self.pipeline.check_timeouts(now) || self.state != before || has_messages
     }
 }
