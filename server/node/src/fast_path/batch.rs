@@ -48,8 +48,7 @@ impl<'a> RunningBatch<'a> {
                 Ok(body) => {
                     let served =
                         pin!(batches::serve(context, Route::Batch, &trace, started_at, body));
-                    let handled = catch_async(served);
-                    handled.instrument(trace.ids.span()).await.flatten()
+                    catch_async(served).instrument(trace.ids.span()).await.flatten()
                 }
                 Err(problem) => Err(problem.clone()),
             };
@@ -61,7 +60,8 @@ impl<'a> RunningBatch<'a> {
             }
             trace.ids.echo(&mut reply);
 
-            let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
+            let response = (reply.status, reply.code);
+            let took = started_at.elapsed().into();
             context.record_request(Some(&trace), route, response, took, |_, log| {
                 let body = body.as_deref().unwrap_or_default();
                 log.batch_orders(|| batches::parse(context, Route::Batch, body))

@@ -146,7 +146,8 @@ impl<'a> EventLoop<'a> {
 
             if let Some(connection) = &mut recipient {
                 connection.pipeline.on_result(reply_to.sequence, result);
-                if !std::mem::replace(&mut connection.is_ready, true) {
+                if !connection.is_ready {
+                    connection.is_ready = true;
                     self.ready.push(token);
                 }
             }
@@ -158,8 +159,7 @@ impl<'a> EventLoop<'a> {
         let mut connection = Connection::new(self.context, token, new_connection, self.inbox);
 
         let interests = Interest::READABLE | Interest::WRITABLE;
-        let registry = self.poll.registry();
-        match registry.register(connection.socket(), token, interests) {
+        match self.poll.registry().register(connection.socket(), token, interests) {
             Ok(()) => {
                 self.connections.insert(token, Box::new(connection));
                 self.on_ready(token);
@@ -182,8 +182,10 @@ impl<'a> EventLoop<'a> {
 
     /// Adds the connection to the ready list.
     fn on_ready(&mut self, token: Token) {
-        let connection = self.connections.get_mut(&token);
-        if connection.is_some_and(|connection| !std::mem::replace(&mut connection.is_ready, true)) {
+        if let Some(connection) = self.connections.get_mut(&token)
+            && !connection.is_ready
+        {
+            connection.is_ready = true;
             self.ready.push(token);
         }
     }
@@ -218,7 +220,8 @@ impl<'a> EventLoop<'a> {
         if let Some(from) = self.full_check_from {
             let mut rest = self.connections.range_mut(from..);
             for (token, connection) in rest.by_ref().take(CHECKS_MAX) {
-                if !std::mem::replace(&mut connection.is_watched, true) {
+                if !connection.is_watched {
+                    connection.is_watched = true;
                     self.watched.push_front(*token);
                     self.checks_due += 1;
                 }
@@ -226,12 +229,13 @@ impl<'a> EventLoop<'a> {
             self.full_check_from = rest.next().map(|(token, _)| *token);
         }
 
-        let (now, checks) = (Instant::now(), self.checks_due.min(CHECKS_MAX));
+        let now = Instant::now();
+        let checks = self.checks_due.min(CHECKS_MAX);
         self.checks_due -= checks;
         #[cfg(test)]
         {
-            (self.inbox.timeout_checks).fetch_add(checks, Ordering::Relaxed);
-            (self.inbox.timeout_checks_max).fetch_max(checks, Ordering::Relaxed);
+            self.inbox.timeout_checks.fetch_add(checks, Ordering::Relaxed);
+            self.inbox.timeout_checks_max.fetch_max(checks, Ordering::Relaxed);
         }
 
         for _ in 0..checks {
@@ -241,7 +245,8 @@ impl<'a> EventLoop<'a> {
             };
 
             let has_changed = connection.check_timeouts(now, self.redis_master.as_ref());
-            if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
+            if has_changed && !connection.is_ready {
+                connection.is_ready = true;
                 self.ready.push(token);
             }
 
@@ -275,7 +280,8 @@ impl<'a> EventLoop<'a> {
             };
 
             connection.is_ready = false;
-            if !std::mem::replace(&mut connection.is_watched, true) {
+            if !connection.is_watched {
+                connection.is_watched = true;
                 self.watched.push_back(token);
             }
 

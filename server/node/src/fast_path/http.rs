@@ -103,11 +103,12 @@ pub(super) fn parse<'a>(
         HttpParse::Other => return Parsed::Other,
     };
 
-    let (route, caller) = (request.route, &request.caller);
+    let route = request.route;
+    let caller = &request.caller;
     let identity = cache.identify(context, caller);
-    let admitted = context.authorize(identity, route, &request.method, caller);
+    let authorized = context.authorize(identity, route, &request.method, caller);
     let parse = || sale::parse(context, route, request.query, request.body);
-    let mut command = admitted.and_then(|()| catch(parse).flatten());
+    let mut command = authorized.and_then(|()| catch(parse).flatten());
 
     let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
@@ -149,8 +150,9 @@ pub(super) fn write_availability(
     body.clear();
     let try_reply = || {
         let tags = request.if_none_match.unwrap_or_default();
-        let parsed = AvailabilityRequest::parse(context, identity, route, request.query, tags);
-        parsed.ok()?.try_reply(body)
+        AvailabilityRequest::parse(context, identity, route, request.query, tags)
+            .ok()?
+            .try_reply(body)
     };
     let mut reply = catch(try_reply).ok()??;
     add_shared_headers(&context.auth, identity, caller, &mut reply);
@@ -159,11 +161,14 @@ pub(super) fn write_availability(
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let trace = RequestTrace::start(log, ids, Some("GET"), identity, || None);
     // A shared cache would pass the ids to other clients.
-    if let Some(trace) = trace.as_ref().filter(|_| !context.is_made_public(route)) {
+    if let Some(trace) = &trace
+        && !context.is_made_public(route)
+    {
         trace.ids.echo(&mut reply);
     }
 
-    let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
+    let response = (reply.status, reply.code);
+    let took = started_at.elapsed().into();
     let trace = trace.as_deref();
     context.record_request(trace, route.name(), response, took, LoggedOrders::traced);
 
@@ -194,7 +199,7 @@ impl HttpFormat {
         out: &mut Vec<u8>,
     ) {
         let completion = Completion { took, now: headers.agreed_time, to_admin: self.to_admin };
-        let outcome = (context.sale).finish(self.operation, outcome, &completion, None);
+        let outcome = context.sale.finish(self.operation, outcome, &completion, None);
 
         let body = &mut headers.body;
         let mut reply_to = |outcome| {
@@ -211,7 +216,8 @@ impl HttpFormat {
         reply.leader.clone_from(&headers.leader);
         reply.close |= closes;
 
-        let (trace, response) = (self.trace.as_deref(), (reply.status, reply.code));
+        let trace = self.trace.as_deref();
+        let response = (reply.status, reply.code);
         context.record_request(trace, self.route, response, took, LoggedOrders::traced);
 
         if let Some(trace) = trace {

@@ -83,43 +83,10 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
         return None;
     }
 
-    let mut caller = Caller::default();
-    let (mut length, mut request_id, mut traceparent) = (None, None, None);
-    let mut if_none_match = None;
-    for header in request.headers.iter() {
-        let is = |known: &str| is_named(header.name, known);
-        let value = header.value;
-        if is("content-length") {
-            let before = length.replace(parse_decimal(value)?);
-            if before.is_some() {
-                return None;
-            }
-        } else if is("host") {
-            if caller.host.replace(value).is_some() {
-                return None;
-            }
-        } else if is("origin") {
-            caller.origin.get_or_insert(value);
-        } else if is("authorization") {
-            caller.authorization.get_or_insert(value);
-        } else if is(SEC_FETCH_SITE) {
-            caller.fetch_site.get_or_insert(value);
-        } else if is(REQUEST_ID) {
-            request_id.get_or_insert(value);
-        } else if is(TRACEPARENT) {
-            traceparent.get_or_insert(value);
-        } else if is("if-none-match") {
-            if if_none_match.replace(value).is_some() {
-                return None;
-            }
-        } else if Caller::is_proxy_header(header.name) {
-            caller.is_proxied = true;
-        } else if needs_hyper(header.name, value) {
-            return None;
-        }
-    }
+    let KnownHeaders { mut caller, content_length, request_id, traceparent, if_none_match } =
+        read_headers(request.headers)?;
 
-    let end = head.checked_add(length.unwrap_or(0))?;
+    let end = head.checked_add(content_length.unwrap_or(0))?;
     let has_unused_body = method == Method::GET && end > head;
     if end > REQUEST_BYTES_MAX || has_unused_body {
         return None;
@@ -140,6 +107,55 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
         }),
         None => HttpParse::Incomplete,
     })
+}
+
+/// The headers of a request that the fast path uses.
+#[derive(Default)]
+struct KnownHeaders<'a> {
+    caller: Caller<'a>,
+    content_length: Option<usize>,
+    request_id: Option<&'a [u8]>,
+    traceparent: Option<&'a [u8]>,
+    if_none_match: Option<&'a [u8]>,
+}
+
+/// Returns `None` if a header leaves the request to hyper.
+#[inline]
+fn read_headers<'a>(headers: &[httparse::Header<'a>]) -> Option<KnownHeaders<'a>> {
+    let mut known = KnownHeaders::default();
+    for header in headers {
+        let is = |name: &str| is_named(header.name, name);
+        let value = header.value;
+
+        if is("content-length") {
+            if known.content_length.replace(parse_decimal(value)?).is_some() {
+                return None;
+            }
+        } else if is("host") {
+            if known.caller.host.replace(value).is_some() {
+                return None;
+            }
+        } else if is("origin") {
+            known.caller.origin.get_or_insert(value);
+        } else if is("authorization") {
+            known.caller.authorization.get_or_insert(value);
+        } else if is(SEC_FETCH_SITE) {
+            known.caller.fetch_site.get_or_insert(value);
+        } else if is(REQUEST_ID) {
+            known.request_id.get_or_insert(value);
+        } else if is(TRACEPARENT) {
+            known.traceparent.get_or_insert(value);
+        } else if is("if-none-match") {
+            if known.if_none_match.replace(value).is_some() {
+                return None;
+            }
+        } else if Caller::is_proxy_header(header.name) {
+            known.caller.is_proxied = true;
+        } else if needs_hyper(header.name, value) {
+            return None;
+        }
+    }
+    Some(known)
 }
 
 /// Whether a request target has only characters that every URL parser treats alike.

@@ -63,10 +63,12 @@ impl FastPath {
             let poll = Poll::new()?;
             let inbox = Inbox::new(poll.registry(), INBOX)?;
 
-            let (own, context, runtime) = (inbox.clone(), context.clone(), Handle::current());
+            let thread_inbox = inbox.clone();
+            let context = context.clone();
+            let runtime = Handle::current();
             let thread = std::thread::Builder::new().name("fast-path".into()).spawn(move || {
                 let _entered = runtime.enter();
-                run(&context, poll, &own);
+                run(&context, poll, &thread_inbox);
             })?;
             fast_path.0.push((inbox, Some(thread)));
         }
@@ -106,8 +108,7 @@ impl FastPathHandle {
     /// Assigns the connection to the thread with the fewest connections.
     fn serve(&self, new_connection: NewConnection) {
         let open = |inbox: &&Arc<Inbox>| inbox.connections.load(Ordering::Relaxed);
-        let inbox = self.0.iter().min_by_key(open);
-        let inbox = inbox.expect("there is at least one thread");
+        let inbox = self.0.iter().min_by_key(open).expect("there is at least one thread");
         inbox.add_connection(new_connection);
     }
 }

@@ -53,8 +53,7 @@ impl<'a> RedisState<'a> {
 
     /// Whether the client's token was revoked. Always false while a command is running.
     pub(super) fn is_revoked(&self, context: &ServerContext) -> bool {
-        let session = self.session.as_ref();
-        session.is_some_and(|session| session.is_revoked(context))
+        self.session.as_ref().is_some_and(|session| session.is_revoked(context))
     }
 
     /// Appends the messages that were published for this client, unless a command is running.
@@ -66,8 +65,7 @@ impl<'a> RedisState<'a> {
 
     /// Whether an idle client needs periodic checks for a timeout.
     pub(super) fn needs_checks(&self, context: &ServerContext) -> bool {
-        let session = self.session.as_ref();
-        session.is_none_or(|session| session.needs_auth(context))
+        self.session.as_ref().is_none_or(|session| session.needs_auth(context))
     }
 
     /// Whether a command is running.
@@ -110,7 +108,8 @@ impl<'a> RedisState<'a> {
             return RedisStep::Pending;
         };
 
-        (self.session, self.command) = (Some(session), None);
+        self.session = Some(session);
+        self.command = None;
         out.extend_from_slice(&replies.bytes);
         match after {
             AfterCommand::Continue => RedisStep::Consumed(0),
@@ -128,7 +127,9 @@ impl<'a> RedisState<'a> {
             }
         };
 
-        if let Some(mut session) = self.session.take_if(|_| !read.args.is_empty()) {
+        if !read.args.is_empty()
+            && let Some(mut session) = self.session.take()
+        {
             let args: Vec<Vec<u8>> = read.args.iter().map(|arg| arg.to_vec()).collect();
             self.command = Some(Box::pin(async move {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();

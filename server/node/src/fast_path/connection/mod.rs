@@ -230,7 +230,10 @@ impl<'a> Connection<'a> {
     /// If the pipeline is empty, runs the buffered Redis commands. Stops at the next sale request.
     fn run_redis_commands(&mut self) {
         let can_run = self.state == ConnectionState::OtherRequest && self.pipeline.is_empty();
-        let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {
+        if !can_run {
+            return;
+        }
+        let Some(redis) = &mut self.redis else {
             return;
         };
 

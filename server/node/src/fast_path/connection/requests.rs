@@ -115,9 +115,12 @@ impl<'a> Connection<'a> {
                     self.client.has_sent_request = true;
                     used += request.length;
 
-                    let cache = &mut self.caller_cache;
-                    let batch =
-                        RunningBatch::new(self.context, cache, &request, submission.started_at);
+                    let batch = RunningBatch::new(
+                        self.context,
+                        &mut self.caller_cache,
+                        &request,
+                        submission.started_at,
+                    );
                     self.batch = Some(batch);
 
                     // A batch whose grabs are all refused early completes in this first poll.

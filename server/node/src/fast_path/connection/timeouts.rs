@@ -23,7 +23,7 @@ impl Connection<'_> {
         self.state != ConnectionState::Pipelining
             || !self.is_idle()
             || self.partial_since.is_some()
-            || (self.redis.as_ref()).is_some_and(|redis| redis.needs_checks(self.context))
+            || self.redis.as_ref().is_some_and(|redis| redis.needs_checks(self.context))
     }
 
     /// Checks for timeouts, shutdown and published messages. Returns whether the connection now
@@ -33,7 +33,7 @@ impl Connection<'_> {
         now: Instant,
         master: Option<&RedisNode>,
     ) -> bool {
-        let before = self.state;
+        let previous_state = self.state;
         // An incomplete request must not time out while this node has paused reading.
         if !self.can_read_requests() {
             self.partial_since = None;
@@ -46,8 +46,10 @@ impl Connection<'_> {
         if let Some(redis) = &self.redis {
             let unauthenticated_since = redis.unauthenticated_since(self.context);
             let stalled_since =
-                [self.partial_since, self.socket.write_blocked_since(), unauthenticated_since];
-            let stalled_since = stalled_since.into_iter().flatten().min();
+                [self.partial_since, self.socket.write_blocked_since(), unauthenticated_since]
+                    .into_iter()
+                    .flatten()
+                    .min();
 
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
@@ -88,6 +90,6 @@ impl Connection<'_> {
         }
         let has_messages = self.socket.output().len() > written;
 
-        self.pipeline.check_timeouts(now) || self.state != before || has_messages
+        self.pipeline.check_timeouts(now) || self.state != previous_state || has_messages
     }
 }
