@@ -63,10 +63,12 @@ pub(crate) fn after_handshake(
     let Some(acceptor) = context.auth.tls() else {
         return serve(stream, client);
     };
+
     context.workers.spawn(async move {
         let Some(stream) = stream.try_map_socket(TcpStream::from_std) else {
             return;
         };
+
         let mut secured = None;
         // The handshake has the same timeout as the first request.
         let handshake = async { secured = tls::accept(&acceptor, stream.socket, refusal).await };
@@ -74,6 +76,7 @@ pub(crate) fn after_handshake(
         let Some((socket, session)) = secured.map(TlsStream::into_inner) else {
             return;
         };
+
         let tls = Some(Box::new(session));
         if let Some(stream) = (ClientStream { socket, tls }).try_map_socket(TcpStream::into_std) {
             serve(stream, client);

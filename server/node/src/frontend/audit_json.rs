@@ -52,6 +52,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
             (json!({}), views)
         }
     };
+
     let mut changes = Vec::new();
     diff(String::new(), &old, &new, &mut changes);
     AuditEntryJson {
@@ -79,6 +80,7 @@ fn of_promotion(promotion: &AuditedPromotion) -> Described {
         }
         view
     };
+
     let before = promotion.before.as_ref().map_or(Value::Null, view);
     let subject = json!({"promotion_id": promotion.promotion_id, "version": promotion.version});
     (subject, [before, view(&promotion.after)])
@@ -98,6 +100,7 @@ fn of_order(order: &AuditedOrder) -> Described {
         }
         view
     };
+
     let subject = json!({
         "order_id": order.order_id,
         "paid": order.stage == OrderStage::Confirmed,
@@ -106,11 +109,13 @@ fn of_order(order: &AuditedOrder) -> Described {
         "restocked": order.has_released().then_some(order.restocked),
         "items": order.items.iter().map(item).collect::<Value>(),
     });
+
     let quantities = |quantity: fn(&AuditedItem) -> u32| {
         let item =
             |item: &AuditedItem| (item.promotion_id.to_string(), Value::from(quantity(item)));
         order.items.iter().map(item).collect::<Map<_, _>>()
     };
+
     let state = order.stage.as_str();
     let (pay_by_before, pay_by) = order.pay_by.unzip();
     let before = json!({
@@ -135,6 +140,7 @@ fn of_entry(entry: &AuditedWaitingOrder) -> Described {
         "order_id": entry.order_id, "paid": false, "handed_over": false, "reason": null,
         "restocked": null, "items": [item],
     });
+
     let after = json!({"items": {list: after}, "position": entry.is_moved.then_some(1)});
     (subject, [json!({"items": {list: before}}), after])
 }
@@ -183,6 +189,7 @@ fn of_cluster(request: &ClusterChange, before: &Cluster, after: &Cluster) -> Des
         }
         _ => {}
     }
+
     if let ClusterChange::Remove { force, .. } = request {
         subject["force"] = (*force).into();
     }
@@ -215,10 +222,12 @@ pub(crate) fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<Fi
     if old == new {
         return;
     }
+
     if !is_nested(old) || !is_nested(new) {
         let (old, new) = (old.clone(), new.clone());
         return changes.push(FieldChange { field, old, new });
     }
+
     let objects = [old, new].into_iter().filter_map(Value::as_object);
     for name in objects.flat_map(Map::keys).collect::<BTreeSet<_>>() {
         let dot = if field.is_empty() { "" } else { "." };

@@ -102,6 +102,7 @@ impl ServerContext {
         if self.is_made_public(route) {
             return Ok(());
         }
+
         let is_health_check = matches!(route, Route::Livez | Route::Readyz);
         self.auth.check_local(method, caller, is_health_check)?;
         authorize_route(identity, route, method)

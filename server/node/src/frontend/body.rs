@@ -30,10 +30,12 @@ pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<By
     if body.is_end_stream() {
         return Ok(Bytes::new());
     }
+
     let declared = body.size_hint().lower();
     if declared > BODY_BYTES_MAX as u64 {
         return Err(refuse(body));
     }
+
     let collected = {
         let mut collecting = pin!(collect(&mut body));
         // Most bodies arrive together with the headers and need no timer.
@@ -42,6 +44,7 @@ pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<By
             Poll::Pending => timeout(within, collecting).await,
         }
     };
+
     match collected {
         Ok(Ok(Some(bytes))) => Ok(bytes),
         Ok(Ok(None)) => Err(refuse(body)),
@@ -60,6 +63,7 @@ async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
     // Reserve the declared length, but never more than the limit.
     let expected =
         usize::try_from(body.size_hint().lower()).map_or(0, |bytes| bytes.min(BODY_BYTES_MAX));
+
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else {
             continue;
@@ -67,17 +71,20 @@ async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
         if first.len().max(whole.len()) + data.len() > BODY_BYTES_MAX {
             return Ok(None);
         }
+
         // Most bodies arrive in one frame, which needs no copy.
         if first.is_empty() && whole.is_empty() {
             first = data;
             continue;
         }
+
         if whole.is_empty() {
             whole.reserve(expected);
             whole.extend_from_slice(&first);
         }
         whole.extend_from_slice(&data);
     }
+
     if whole.is_empty() { Ok(Some(first)) } else { Ok(Some(whole.into())) }
 }
 

@@ -72,6 +72,7 @@ impl LastStates {
                 });
             }
         };
+
         let mut before = std::mem::replace(&mut self.0, HashMap::with_capacity(states.len()));
         let mut postponed = Vec::new();
         for (id, state) in states {
@@ -82,11 +83,13 @@ impl LastStates {
                 }
                 continue;
             }
+
             // A promotion that closed during the scan is listed twice in `states`.
             let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
             note(&id, known, state);
             self.0.insert(id, state);
         }
+
         for (id, known) in &before {
             // An open promotion that is gone was discarded.
             let is_open = !matches!(known, PromotionState::Ended | PromotionState::Deleted);
@@ -94,6 +97,7 @@ impl LastStates {
                 note(id, Some(*known), state);
             }
         }
+
         (changes, before.into_keys().chain(postponed).collect())
     }
 }
@@ -193,6 +197,7 @@ impl EventFeed {
             self.messages.remove(&before);
             self.open.remove(&before);
         }
+
         self.messages.insert(self.last, text);
         self.open.insert(self.last);
     }
@@ -216,6 +221,7 @@ impl EventFeed {
             else {
                 return false;
             };
+
             let ((_, number), id) = expired.remove_entry();
             // If a newer message has replaced this one, the promotion's entry in `numbers` refers
             // to the newer message and must stay.

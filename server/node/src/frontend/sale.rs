@@ -132,10 +132,12 @@ pub(crate) async fn serve(
 ) -> ApiResult {
     let operation = Operation::of(route, request.method);
     let list = [SaleRequest { operation, command }].into();
+
     let (mut head, mut body) = (None, Vec::with_capacity(result_bytes(operation)));
     let encode = |result| head = Some(reply(context, result, &mut body));
     let (sale, trace, started_at) = (&context.sale, request.trace, request.started_at);
     sale.serve(trace, started_at, SaleList::Single, list, encode).await?;
+
     let (head, body) = (head.expect("a request has a result"), body.into());
     Ok(Reply { body, ..head })
 }

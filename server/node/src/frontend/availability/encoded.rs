@@ -63,9 +63,11 @@ impl Encoded {
     fn new(view: &AvailabilityView) -> Self {
         let mut fields = Vec::new();
         write_json(&view.json(), &mut fields);
+
         let hash = digest(&SHA256, &fields);
         let hash = hash.as_ref().first_chunk().expect("a hash has 32 bytes");
         let fingerprint = Fingerprint(u128::from_be_bytes(*hash));
+
         fields.pop();
         Encoded {
             view: view.clone(),
@@ -88,6 +90,7 @@ impl Encoded {
             if let Some(encoded) = cached.filter(|encoded| encoded.view == *view) {
                 return send(encoded);
             }
+
             if cache.len() >= PROMOTIONS_MAX && !cache.contains_key(id) {
                 cache.clear();
             }

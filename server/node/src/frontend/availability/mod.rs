@@ -91,6 +91,7 @@ impl<'a> AvailabilityRequest<'a> {
                 (Target::All(&context.service, query), channel)
             }
         };
+
         let is_public = gets_public_view(&context.auth, identity);
         let disclosure = context.auth.availability_public.filter(|_| is_public);
         let storefront =
@@ -127,6 +128,7 @@ impl<'a> AvailabilityRequest<'a> {
                 self.reply_page(&service.sales_page(query).await?, &mut body)
             }
         };
+
         let body = body.into();
         Ok(Reply { body, ..reply })
     }
@@ -149,27 +151,32 @@ impl<'a> AvailabilityRequest<'a> {
     ) -> Reply {
         let time = write_time(self.storefront.now);
         let mut fingerprint = Fingerprint::default().then(1 + u128::from(list.is_stale));
+
         body.extend_from_slice(b"{\"promotions\":[");
         for (number, (view, sku_positions)) in list.entries.iter().enumerate() {
             if number > 0 {
                 body.push(b',');
             }
+
             let own = Encoded::with(view, self.is_public, |encoded| {
                 body.extend_from_slice(&encoded.fields);
                 encoded.fingerprint
             });
             // A tag belongs to one URL, so the positions of the SKUs stand for their ids.
             fingerprint = fingerprint.then(own.0).then(sku_positions.0);
+
             let mut sku_ids = SmallVec::<[&str; 8]>::new();
             for sku_id in sku_positions.iter().map(|position| &*query.sku_ids[position]) {
                 if !sku_ids.contains(&sku_id) {
                     sku_ids.push(sku_id);
                 }
             }
+
             body.extend_from_slice(b",\"sku_ids\":");
             write_json(sku_ids.as_slice(), body);
             end_object(&time, body);
         }
+
         body.extend_from_slice(b"],\"stale\":");
         write_json(&list.is_stale, body);
         end_object(&time, body);
@@ -192,6 +199,7 @@ impl<'a> AvailabilityRequest<'a> {
             reply.status = 304;
             body.clear();
         }
+
         let time = HeaderValue::from_bytes(time).expect("a time is printable ASCII");
         reply.computed_headers.push(("etag", tag));
         reply.computed_headers.push((SERVER_TIME, time));
@@ -246,6 +254,7 @@ pub(crate) fn add_shared_headers(
         reply.add_header("access-control-allow-origin", origin);
         reply.add_header("access-control-expose-headers", EXPOSED_HEADERS);
     }
+
     // Vary by origin even if this one is not allowed. Otherwise a cache could serve this response,
     // which has no CORS headers, to an allowed origin. Likewise, a caller with a token must not get
     // the public view from a cache.
@@ -256,6 +265,7 @@ pub(crate) fn add_shared_headers(
         (false, true) => Some("authorization"),
         (false, false) => None,
     };
+
     let cache_control = match (reply.status, gets_public_view(auth, identity)) {
         (204, _) => None,
         (200 | 304, true) => Some(CACHE_PUBLIC),
@@ -263,6 +273,7 @@ pub(crate) fn add_shared_headers(
         (200 | 304 | 404, false) => Some(CACHE_PRIVATE),
         _ => Some("no-store"),
     };
+
     for (name, value) in [("vary", vary), (CACHE_CONTROL, cache_control)] {
         let header = value.map(|value| (name, HeaderValue::from_static(value)));
         reply.computed_headers.extend(header);

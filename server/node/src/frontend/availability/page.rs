@@ -32,14 +32,17 @@ pub(super) fn write(page: &SalesPage, time: &[u8], body: &mut Vec<u8>) {
         if number > 0 {
             body.push(b',');
         }
+
         write_json(&sale.view.json(), body);
         // More fields follow, so the closing brace is removed.
         body.pop();
+
         body.extend_from_slice(b",\"sku_ids\":");
         let sku_ids: SmallVec<[&str; 8]> = sale.sku_ids().collect();
         write_json(sku_ids.as_slice(), body);
         end_object(time, body);
     }
+
     body.extend_from_slice(b"],\"next\":");
     write_json(&page.next, body);
     body.extend_from_slice(b",\"stale\":");

@@ -117,8 +117,10 @@ impl Connections {
             waker: Mutex::default(),
             end: Mutex::default(),
         });
+
         let schedule = &mut *self.lock();
         (0..SWEEP_STEPS).for_each(|_| schedule.sweep_one());
+
         schedule.opened += 1;
         let key = (connection.deadline(), schedule.opened);
         schedule.checks.insert(key, Arc::downgrade(&connection));
@@ -132,16 +134,19 @@ impl Connections {
             let Some(check) = checks.first_entry().filter(|check| check.key().0 < now) else {
                 return false;
             };
+
             let ((_, number), weak) = check.remove_entry();
             let is_tracked =
                 |open: &Arc<OpenConnection>| !open.is_untracked.load(Ordering::Relaxed);
             let Some(connection) = weak.upgrade().filter(is_tracked) else {
                 continue;
             };
+
             let deadline = connection.is_idle().then(|| connection.deadline());
             if deadline.is_some_and(|deadline| deadline < now) {
                 connection.wake(&connection.is_timed_out);
             }
+
             let next = deadline.filter(|deadline| *deadline >= now);
             checks.insert((next.unwrap_or(now + self.header_timeout), number), weak);
         }
@@ -226,6 +231,7 @@ impl OpenConnection {
             if !std::mem::replace(&mut is_known, true) {
                 self.set_waker(context.waker().clone());
             }
+
             // Poll the connection first, so that a request that has already arrived is served.
             if connection.as_mut().poll(context).is_ready() {
                 return Poll::Ready(ConnectionEnd::Finished);
@@ -240,6 +246,7 @@ impl OpenConnection {
         if self.is_draining.load(Ordering::Acquire) {
             return Some(ConnectionEnd::Draining);
         }
+
         let is_timed_out = self.is_timed_out.load(Ordering::Acquire)
             && self.is_timed_out.swap(false, Ordering::AcqRel);
         // A request may have arrived since the check.

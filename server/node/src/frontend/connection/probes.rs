@@ -42,6 +42,7 @@ impl Probes {
             let _ = (&mut self.end).await;
             PAUSE_FIRST
         };
+
         self.pause = Some(pause);
         sleep(pause).await;
     }

@@ -47,6 +47,7 @@ impl<S: Read + Write> ClientStream<S> {
         let Some(tls) = &mut self.tls else {
             return received(socket.read(buffer)?, socket.is_drained);
         };
+
         let mut length = 0;
         while length < buffer.len() {
             match tls.reader().read(&mut buffer[length..]) {
@@ -79,9 +80,11 @@ impl<S: Read + Write> ClientStream<S> {
             0 => Err(ErrorKind::WriteZero.into()),
             taken => Ok(taken),
         };
+
         while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
             tls.write_tls(&mut self.socket).and_then(some)?;
         }
+
         match &mut self.tls {
             _ if bytes.is_empty() => Ok(0),
             Some(tls) => tls.writer().write(bytes).and_then(some),

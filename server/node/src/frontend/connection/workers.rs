@@ -50,6 +50,7 @@ impl Workers {
         let open = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
         let worker = self.0.iter().min_by_key(open);
         let worker = worker.expect("there is at least one worker");
+
         let slot = WorkerSlot::on(worker);
         worker.runtime.spawn(async move {
             connection.await;
