@@ -132,7 +132,8 @@ fn of_order(order: &AuditedOrder) -> Described {
 }
 
 fn of_entry(entry: &AuditedWaitingOrder) -> Described {
-    let (list, (before, after)) = (entry.promotion_ids[0].as_str(), entry.quantity);
+    let list = entry.promotion_ids[0].as_str();
+    let (before, after) = entry.quantity;
     let item = json!({
         "promotion_id": list, "quantity": after, "released": 0, "price_cents": null, "currency": null,
     });
@@ -224,8 +225,7 @@ pub(crate) fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<Fi
     }
 
     if !is_nested(old) || !is_nested(new) {
-        let (old, new) = (old.clone(), new.clone());
-        return changes.push(FieldChange { field, old, new });
+        return changes.push(FieldChange { field, old: old.clone(), new: new.clone() });
     }
 
     let objects = [old, new].into_iter().filter_map(Value::as_object);

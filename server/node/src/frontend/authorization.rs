@@ -116,7 +116,11 @@ impl ServerContext {
         route: Route<'_>,
         method: &Method,
     ) -> Option<impl Future<Output = Denied> + use<>> {
-        let needed = required_permission(route, method).filter(|_| !self.is_made_public(route))?;
+        if self.is_made_public(route) {
+            return None;
+        }
+
+        let needed = required_permission(route, method)?;
         self.auth.revocation(identity, needed)
     }
 

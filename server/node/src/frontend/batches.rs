@@ -47,16 +47,15 @@ pub(crate) async fn serve(
         _ => SaleList::Mixed,
     };
 
-    let results = requests.iter().map(|it| result_bytes(it.operation));
-    let mut out = Vec::with_capacity(16 + results.sum::<usize>());
+    let result_sizes = requests.iter().map(|request| result_bytes(request.operation));
+    let mut out = Vec::with_capacity(16 + result_sizes.sum::<usize>());
     out.extend_from_slice(b"{\"results\":[");
 
     let encode = |result| {
         write_result(result, || context.service.now(), &mut out);
         out.push(b',');
     };
-    let sale = &context.sale;
-    sale.serve(trace, started_at, list, requests.into(), encode).await?;
+    &context.sale.serve(trace, started_at, list, requests.into(), encode).await?;
 
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(b"]}");

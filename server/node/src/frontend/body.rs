@@ -49,8 +49,8 @@ pub(crate) async fn read_body(mut body: Incoming, within: Duration) -> Result<By
         Ok(Ok(Some(bytes))) => Ok(bytes),
         Ok(Ok(None)) => Err(refuse(body)),
         Ok(Err(error)) => {
-            let what = format!("cannot read the request body: {error}");
-            Err(Problem::invalid("", &what))
+            let detail = format!("cannot read the request body: {error}");
+            Err(Problem::invalid("", &detail))
         }
         Err(_) => Err(Problem::body_too_slow()),
     }
@@ -103,8 +103,8 @@ pub(crate) fn discard(mut body: Incoming) {
         let until = Instant::now() + DISCARD_TIME;
         let mut discarded = 0;
         while discarded < DISCARD_BYTES_MAX {
-            let left = until.saturating_duration_since(Instant::now());
-            let Ok(Some(Ok(frame))) = timeout(left, body.frame()).await else {
+            let time_left = until.saturating_duration_since(Instant::now());
+            let Ok(Some(Ok(frame))) = timeout(time_left, body.frame()).await else {
                 return;
             };
             discarded += frame.data_ref().map_or(0, Bytes::len);

@@ -94,8 +94,9 @@ impl ServerContext {
         let connection_permits = Arc::new(Semaphore::new(settings.connection_limit()));
         let sale = Arc::new(Sale::new(service.clone()).observed(timeline, access_log.clone()));
 
-        let (permits, scraped) = (connection_permits.clone(), sale.clone());
-        let in_flight = Box::new(move || scraped.grabs_in_flight());
+        let permits = connection_permits.clone();
+        let scraped_sale = sale.clone();
+        let in_flight = Box::new(move || scraped_sale.grabs_in_flight());
         let metrics = Metrics::new(service.clone(), timeline, permits, &sale.metrics, in_flight);
 
         // The node id and the start time identify this process.

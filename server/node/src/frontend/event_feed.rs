@@ -63,7 +63,7 @@ impl LastStates {
         state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
     ) -> ScanResult {
         let mut changes = Vec::new();
-        let mut note = |promotion_id: &PromotionId, before, state| {
+        let mut record_change = |promotion_id: &PromotionId, before, state| {
             if before != Some(state) {
                 changes.push(StateChange {
                     promotion_id: promotion_id.clone(),
@@ -78,7 +78,7 @@ impl LastStates {
         for (id, state) in states {
             if state == PromotionState::Scheduled {
                 if let Some(known) = before.remove(&id) {
-                    note(&id, Some(known), state);
+                    record_change(&id, Some(known), state);
                     postponed.push(id);
                 }
                 continue;
@@ -86,7 +86,7 @@ impl LastStates {
 
             // A promotion that closed during the scan is listed twice in `states`.
             let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
-            note(&id, known, state);
+            record_change(&id, known, state);
             self.0.insert(id, state);
         }
 
@@ -94,7 +94,7 @@ impl LastStates {
             // An open promotion that is gone was discarded.
             let is_open = !matches!(known, PromotionState::Ended | PromotionState::Deleted);
             if let Some(state) = state_of(id).or(is_open.then_some(PromotionState::Deleted)) {
-                note(id, Some(*known), state);
+                record_change(id, Some(*known), state);
             }
         }
 
@@ -216,8 +216,8 @@ impl EventFeed {
     /// be more.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
         for _ in 0..MESSAGES_MAX {
-            let oldest = self.closed.first_entry();
-            let Some(expired) = oldest.filter(|entry| entry.key().0 + CLOSED_RETENTION <= now)
+            let Some(expired) =
+                self.closed.first_entry().filter(|entry| entry.key().0 + CLOSED_RETENTION <= now)
             else {
                 return false;
             };
@@ -248,9 +248,9 @@ impl EventFeed {
     /// Extracts the message number from an event id. An id from another process gives 0, which
     /// precedes all messages.
     pub(crate) fn number_of(&self, id: &str) -> u64 {
-        let number = id.strip_prefix(&self.origin);
-        let number = number.and_then(|rest| rest.strip_prefix('-')?.parse().ok());
-        number.unwrap_or(0)
+        id.strip_prefix(&self.origin)
+            .and_then(|rest| rest.strip_prefix('-')?.parse().ok())
+            .unwrap_or(0)
     }
 
     /// Formats the next messages after `number` as [server-sent
@@ -269,15 +269,19 @@ impl EventFeed {
         number: u64,
         since: u64,
     ) -> impl Iterator<Item = (u64, &str)> {
-        let numbers = self.numbers_after(number, since).take(MESSAGES_MAX);
-        numbers.map(|number| (*number, self.messages[number].as_str()))
+        self.numbers_after(number, since)
+            .take(MESSAGES_MAX)
+            .map(|number| (*number, self.messages[number].as_str()))
     }
 
     fn numbers_after(&self, number: u64, since: u64) -> impl Iterator<Item = &u64> {
         let after = |number: u64| (Bound::Excluded(number), Bound::Unbounded);
-        let older = self.open.range(after(number)).take_while(move |own| **own <= since);
+        let older = self
+            .open
+            .range(after(number))
+            .take_while(move |message_number| **message_number <= since);
         let newer = self.messages.range(after(number.max(since)));
-        older.chain(newer.map(|(own, _)| own))
+        older.chain(newer.map(|(message_number, _)| message_number))
     }
 
     /// Like [`Self::after`], but only for the promotions `ids`. The cost does not depend on the
@@ -288,14 +292,19 @@ impl EventFeed {
         number: u64,
         since: u64,
     ) -> Option<(Bytes, u64)> {
-        let numbers = ids.iter().filter_map(|id| self.numbers.get(id));
-        let later = numbers.filter(|own| **own > number);
-        let shown = later.filter(|own| **own > since || self.open.contains(*own));
+        let shown = ids
+            .iter()
+            .filter_map(|id| self.numbers.get(id))
+            .filter(|message_number| **message_number > number)
+            .filter(|message_number| {
+                **message_number > since || self.open.contains(*message_number)
+            });
         self.render(shown.collect::<BTreeSet<_>>().into_iter())
     }
 
     fn render<'a>(&self, numbers: impl Iterator<Item = &'a u64>) -> Option<(Bytes, u64)> {
-        let (mut text, mut last) = (String::new(), None);
+        let mut text = String::new();
+        let mut last = None;
         for number in numbers.take(MESSAGES_MAX) {
             let message = &self.messages[number];
             write!(text, "id: {}-{number}\n{message}", self.origin)

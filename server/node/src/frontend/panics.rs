@@ -26,8 +26,7 @@ pub(crate) fn catch<T>(handler: impl FnOnce() -> T) -> Result<T, Problem> {
 pub(crate) fn catch_async<T>(
     handler: impl Future<Output = T>,
 ) -> impl Future<Output = Result<T, Problem>> {
-    let caught = AssertUnwindSafe(handler).catch_unwind();
-    caught.map(|result| result.map_err(|_| problem()))
+    AssertUnwindSafe(handler).catch_unwind().map(|result| result.map_err(|_| problem()))
 }
 
 #[cold]

@@ -133,13 +133,13 @@ pub(crate) async fn serve(
     let operation = Operation::of(route, request.method);
     let list = [SaleRequest { operation, command }].into();
 
-    let (mut head, mut body) = (None, Vec::with_capacity(result_bytes(operation)));
+    let mut head = None;
+    let mut body = Vec::with_capacity(result_bytes(operation));
     let encode = |result| head = Some(reply(context, result, &mut body));
-    let (sale, trace, started_at) = (&context.sale, request.trace, request.started_at);
-    sale.serve(trace, started_at, SaleList::Single, list, encode).await?;
+    context.sale.serve(request.trace, request.started_at, SaleList::Single, list, encode).await?;
 
-    let (head, body) = (head.expect("a request has a result"), body.into());
-    Ok(Reply { body, ..head })
+    let head = head.expect("a request has a result");
+    Ok(Reply { body: body.into(), ..head })
 }
 
 /// Builds the HTTP response to a sale request. The body is appended to `body`, so that one buffer

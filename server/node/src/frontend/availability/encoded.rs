@@ -43,8 +43,7 @@ impl Fingerprint {
     pub(super) fn entity_tag(self) -> HeaderValue {
         let mut tag = *b"W/\"0123456789abcdef\"";
         let hash = &self.0.to_be_bytes()[..TAG_BYTES];
-        let written = URL_SAFE_NO_PAD.encode_slice(hash, &mut tag[3..19]);
-        written.expect("12 bytes have 16 digits");
+        URL_SAFE_NO_PAD.encode_slice(hash, &mut tag[3..19]).expect("12 bytes have 16 digits");
         HeaderValue::from_bytes(&tag).expect("the tag is printable ASCII")
     }
 }
@@ -65,8 +64,8 @@ impl Encoded {
         write_json(&view.json(), &mut fields);
 
         let hash = digest(&SHA256, &fields);
-        let hash = hash.as_ref().first_chunk().expect("a hash has 32 bytes");
-        let fingerprint = Fingerprint(u128::from_be_bytes(*hash));
+        let prefix = hash.as_ref().first_chunk().expect("a hash has 32 bytes");
+        let fingerprint = Fingerprint(u128::from_be_bytes(*prefix));
 
         fields.pop();
         Encoded {

@@ -93,7 +93,7 @@ impl<'a> AvailabilityRequest<'a> {
         };
 
         let is_public = gets_public_view(&context.auth, identity);
-        let disclosure = context.auth.availability_public.filter(|_| is_public);
+        let disclosure = if is_public { context.auth.availability_public } else { None };
         let storefront =
             context.service.storefront(disclosure.unwrap_or(Disclosure::FULL)).on_channel(channel);
         Ok(AvailabilityRequest { storefront, target, is_public, known_tags })
@@ -129,8 +129,7 @@ impl<'a> AvailabilityRequest<'a> {
             }
         };
 
-        let body = body.into();
-        Ok(Reply { body, ..reply })
+        Ok(Reply { body: body.into(), ..reply })
     }
 
     fn reply_one(&self, view: &AvailabilityView, body: &mut Vec<u8>) -> Reply {
@@ -158,12 +157,12 @@ impl<'a> AvailabilityRequest<'a> {
                 body.push(b',');
             }
 
-            let own = Encoded::with(view, self.is_public, |encoded| {
+            let view_fingerprint = Encoded::with(view, self.is_public, |encoded| {
                 body.extend_from_slice(&encoded.fields);
                 encoded.fingerprint
             });
             // A tag belongs to one URL, so the positions of the SKUs stand for their ids.
-            fingerprint = fingerprint.then(own.0).then(sku_positions.0);
+            fingerprint = fingerprint.then(view_fingerprint.0).then(sku_positions.0);
 
             let mut sku_ids = SmallVec::<[&str; 8]>::new();
             for sku_id in sku_positions.iter().map(|position| &*query.sku_ids[position]) {
@@ -224,8 +223,10 @@ fn has_tag(known_tags: &[u8], tag: &[u8]) -> bool {
     fn opaque(tag: &[u8]) -> &[u8] {
         tag.strip_prefix(b"W/").unwrap_or(tag)
     }
-    let known = known_tags.split(|byte| *byte == b',');
-    known.map(<[u8]>::trim_ascii).any(|known| known == b"*" || opaque(known) == opaque(tag))
+    known_tags
+        .split(|byte| *byte == b',')
+        .map(<[u8]>::trim_ascii)
+        .any(|known| known == b"*" || opaque(known) == opaque(tag))
 }
 
 /// Responds to a CORS preflight request. The response permits nothing unless

@@ -119,7 +119,9 @@ impl Connections {
         });
 
         let schedule = &mut *self.lock();
-        (0..SWEEP_STEPS).for_each(|_| schedule.sweep_one());
+        for _ in 0..SWEEP_STEPS {
+            schedule.sweep_one();
+        }
 
         schedule.opened += 1;
         let key = (connection.deadline(), schedule.opened);
@@ -247,15 +249,19 @@ impl OpenConnection {
             return Some(ConnectionEnd::Draining);
         }
 
-        let is_timed_out = self.is_timed_out.load(Ordering::Acquire)
-            && self.is_timed_out.swap(false, Ordering::AcqRel);
+        // The load avoids a write to the flag in the usual case.
+        if !self.is_timed_out.load(Ordering::Acquire)
+            || !self.is_timed_out.swap(false, Ordering::AcqRel)
+        {
+            return None;
+        }
+
         // A request may have arrived since the check.
-        (is_timed_out && self.is_idle() && self.deadline() <= Instant::now())
-            .then_some(ConnectionEnd::TimedOut)
+        (self.is_idle() && self.deadline() <= Instant::now()).then_some(ConnectionEnd::TimedOut)
     }
 
-    fn wake(&self, how: &AtomicBool) {
-        how.store(true, Ordering::Release);
+    fn wake(&self, reason: &AtomicBool) {
+        reason.store(true, Ordering::Release);
         let waker = self.lock().clone();
         if let Some(waker) = waker {
             waker.wake();

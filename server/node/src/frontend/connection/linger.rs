@@ -17,7 +17,8 @@ pub(crate) const LINGER_AFTER_INPUT: Duration = Duration::from_secs(1);
 
 /// Discards input until the client closes the connection or stops sending.
 pub(crate) async fn linger(mut stream: impl AsyncRead + Unpin) {
-    let (mut discarded, mut wait) = (vec![0; 16 << 10], LINGER_IDLE);
+    let mut discarded = vec![0; 16 << 10];
+    let mut wait = LINGER_IDLE;
     while let Ok(Ok(1..)) = timeout(wait, stream.read(&mut discarded)).await {
         wait = LINGER_AFTER_INPUT;
     }

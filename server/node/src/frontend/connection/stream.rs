@@ -76,19 +76,19 @@ impl<S: Read + Write> ClientStream<S> {
     /// With TLS, accepted bytes may stay buffered until the next call. To flush them, call this
     /// with empty `bytes` until it succeeds.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let some = |taken| match taken {
+        let require_progress = |taken| match taken {
             0 => Err(ErrorKind::WriteZero.into()),
             taken => Ok(taken),
         };
 
         while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
-            tls.write_tls(&mut self.socket).and_then(some)?;
+            tls.write_tls(&mut self.socket).and_then(require_progress)?;
         }
 
         match &mut self.tls {
             _ if bytes.is_empty() => Ok(0),
-            Some(tls) => tls.writer().write(bytes).and_then(some),
-            None => self.socket.write(bytes).and_then(some),
+            Some(tls) => tls.writer().write(bytes).and_then(require_progress),
+            None => self.socket.write(bytes).and_then(require_progress),
         }
     }
 

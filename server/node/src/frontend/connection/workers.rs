@@ -48,8 +48,7 @@ impl Workers {
     /// Runs `connection` on the worker with the fewest connections.
     pub(crate) fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let open = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
-        let worker = self.0.iter().min_by_key(open);
-        let worker = worker.expect("there is at least one worker");
+        let worker = self.0.iter().min_by_key(open).expect("there is at least one worker");
 
         let slot = WorkerSlot::on(worker);
         worker.runtime.spawn(async move {
