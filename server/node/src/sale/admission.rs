@@ -54,6 +54,7 @@ impl AdmissionControl {
             1 => SINGLE_GRAB_WEIGHT + 1,
             _ => grabs,
         };
+
         let add = |now| fits(now, grabs, limit).then(|| now + counted);
         self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(GrabPermit { in_flight: &self.in_flight, counted })
@@ -76,6 +77,7 @@ fn fits(in_flight: u64, grabs: u64, limit: u64) -> bool {
     let (singles, all) = (in_flight / SINGLE_GRAB_WEIGHT, in_flight % SINGLE_GRAB_WEIGHT);
     let batch_reserve = BATCH_GRABS_MAX as u64;
     let singles_limit = limit - batch_reserve.min(limit.saturating_sub(batch_reserve));
+
     // With nothing in flight, any batch is admitted. Otherwise an oversized batch could never run.
     (all == 0 || all + grabs <= limit) && (grabs != 1 || singles < singles_limit)
 }

@@ -133,6 +133,7 @@ impl Sale {
         if self.access_log.is_some() && list != SaleList::Single {
             order_ids.extend(requests.iter().map(SaleRequest::order_id));
         }
+
         let mut commands = PerCommand::with_capacity(requests.len());
         let mut checked = PerCommand::with_capacity(requests.len());
         for mut request in requests {
@@ -140,8 +141,10 @@ impl Sale {
             let queued = request.command.map(|command| commands.push(command));
             checked.push((request.operation, queued));
         }
+
         let Executed { results, is_admitted } = self.execute(list, commands).await;
         let fails_whole = !is_admitted && list != SaleList::Mixed;
+
         let completion = self.completion(started_at, caller.identity.may(Permission::Administer));
         let mut results = results.into_iter();
         for (position, (operation, queued)) in checked.into_iter().enumerate() {
@@ -153,12 +156,14 @@ impl Sale {
                     result => result.map_err(Failure::Refused),
                 },
             };
+
             let in_batch = order_ids.get(position).map(|id| (caller, id.as_ref()));
             let result = self.finish(operation, outcome, &completion, in_batch);
             if !fails_whole {
                 encode(result);
             }
         }
+
         if fails_whole {
             return Err(Failure::NotAdmitted.into());
         }
@@ -189,6 +194,7 @@ impl Sale {
         let grabs = commands.iter().filter(|command| is_grab(command)).count();
         let permit = (grabs > 0).then(|| self.admit(grabs));
         let is_admitted = !matches!(permit, Some(None));
+
         let (node, deadline) = (self.service.node(), self.service.deadline());
         // The confirms and cancels of a transaction keep waiting, and so its grabs must wait too.
         let may_fail_fast = list != SaleList::Transaction || grabs == commands.len();
@@ -241,11 +247,13 @@ impl Sale {
             Err(failure) if operation == Operation::Grab => self.chart(failure, completion.now),
             Err(_) => {}
         }
+
         if let Ok(Answer::Settled(settlement)) = &outcome
             && let Some(reasons) = &settlement.unsold_reasons.0
         {
             self.metrics.on_unsold(reasons);
         }
+
         outcome.map_err(|failure| {
             let problem = Problem::from(failure);
             count(problem.metric_label());
@@ -300,6 +308,7 @@ fn authorize(identity: &ClientIdentity, command: &Command) -> Result<(), Denied>
         Command::GetPromotion { .. } => (Permission::ReadPromotions, false),
         _ => (Permission::Administer, false),
     };
+
     identity.check(permission)?;
     // Without the flag, the engine refuses to release paid units. So a concurrent payment cannot be
     // refunded by accident.

@@ -119,6 +119,7 @@ impl<'a, F> Pipeline<'a, F> {
             in_flight.blocks_next = true;
             return false;
         }
+
         let progress = match command {
             Ok(command) => self.execute(command, submission),
             Err(problem) => RequestProgress::Done(Err(Failure::Problem(problem))),
@@ -148,13 +149,16 @@ impl<'a, F> Pipeline<'a, F> {
         {
             return RequestProgress::Done(result.map_err(Failure::Refused));
         }
+
         if is_grab && self.sale.service.fails_fast() {
             return RequestProgress::Done(Err(Failure::Refused(Refusal::Unavailable)));
         }
+
         let permit = is_grab.then(|| self.sale.admit(1)).flatten();
         if is_grab && permit.is_none() {
             return RequestProgress::Done(Err(Failure::NotAdmitted));
         }
+
         let is_read = !is_grab && command.is_read();
         let reply_to = ReplyTo {
             connection: self.connection,
@@ -162,6 +166,7 @@ impl<'a, F> Pipeline<'a, F> {
         };
         submission.commands.push(command);
         submission.recipients.push(reply_to);
+
         let in_flight = self.in_flight.get_or_insert(CommandsInFlight {
             count: 0,
             only_grabs: true,
@@ -196,6 +201,7 @@ impl<'a, F> Pipeline<'a, F> {
         let is_overdue = |request: &&PendingRequest<'_, F>| {
             now.saturating_duration_since(request.started_at) > timeout
         };
+
         for at in 0..self.requests.iter().take_while(is_overdue).count() {
             self.complete(at, |is_read| {
                 Err(if is_read { Refusal::Unavailable } else { Refusal::OutcomeUnknown })
@@ -291,6 +297,7 @@ impl<'a> Submission<'a> {
         if is_grab(command) && !self.sampler.selects(self.commands.len()) {
             return None;
         }
+
         // If this panics, the command goes to the sequencer instead.
         let answer = AssertUnwindSafe(|| self.service.node.answer_early(command, &self.commands));
         let result = catch_unwind(answer).ok()??;
@@ -308,9 +315,11 @@ impl<'a> Submission<'a> {
         if count == 0 {
             return;
         }
+
         // The next submission is likely to have a similar size.
         let commands = std::mem::replace(&mut self.commands, Vec::with_capacity(count));
         let recipients = std::mem::replace(&mut self.recipients, Vec::with_capacity(count));
+
         let deadline = (self.started_at + self.service.request_timeout()).into();
         let on_results = move |results| on_complete(zip(recipients, results));
         self.service.node.submit(commands, deadline, on_results);

@@ -39,6 +39,7 @@ impl Sale {
             let results = node.execute(ListKind::Batch, commands, deadline);
             results.await.into_vec()
         };
+
         let closing = requests.iter().filter(|request| !is_grab(request));
         let closing = u32::try_from(closing.count()).expect("a batch is limited in size");
         let permits = self.closing_requests.acquire_many(closing);
@@ -91,6 +92,7 @@ fn first_round(requests: &[Command]) -> &[Command] {
     if requests.iter().all(is_grab) {
         return requests;
     }
+
     let mut closed = HashSet::with_capacity(requests.len());
     for (position, request) in requests.iter().enumerate() {
         let was_closed = if !is_grab(request) || request.states_items() {
@@ -113,6 +115,7 @@ async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
     let mut results = send_unblocked(round, unresolved, send).await;
     let to_resend = review_round(round, &mut results, unresolved);
     send_positions(round, &to_resend, &mut results, send).await;
+
     for (request, result) in zip(round, &results) {
         note_if_unresolved(request, result, unresolved);
     }
@@ -128,6 +131,7 @@ async fn send_unblocked<F: Future<Output = Vec<CommandResult>>>(
     if unresolved.is_empty() && !round.is_empty() {
         return send(round.to_vec()).await;
     }
+
     let mut results = vec![Err(Refusal::OutcomeUnknown); round.len()];
     let mut to_send = Vec::with_capacity(round.len());
     for (position, request) in round.iter().enumerate() {
@@ -136,6 +140,7 @@ async fn send_unblocked<F: Future<Output = Vec<CommandResult>>>(
             None => to_send.push(position),
         }
     }
+
     send_positions(round, &to_send, &mut results, send).await;
     results
 }
@@ -150,6 +155,7 @@ async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
     if positions.is_empty() {
         return;
     }
+
     let commands = positions.iter().map(|at| round[*at].clone()).collect();
     let outcomes = send(commands).await;
     for (position, outcome) in zip(positions, outcomes) {
@@ -170,6 +176,7 @@ fn review_round<'a>(
         |(request, result): (&Command, _)| !is_grab(request) && found_no_order(result);
     // Hashing every order id is costly, and only a missing order needs the granted ones.
     let needs_granted = zip(round, &*results).any(is_order_missing);
+
     let mut granted = HashSet::new();
     let mut to_resend = Vec::new();
     for (position, (request, result)) in zip(round, results).enumerate() {
@@ -181,6 +188,7 @@ fn review_round<'a>(
             note_if_unresolved(request, result, unresolved);
             continue;
         }
+
         let found_no_order = found_no_order(result);
         // The mailbox has extra capacity for lists that contain no grabs. So a confirm or cancel
         // that was refused together with grabs may succeed when resent without them.
@@ -215,6 +223,7 @@ fn note_if_unresolved<'a>(
         Refusal::Rejected(rejection) => matches!(rejection.code, Code::MemoryFull | Code::DiskFull),
         Refusal::Overloaded | Refusal::Unavailable | Refusal::OutcomeUnknown => true,
     };
+
     if let Err(refusal) = result
         && is_temporary(refusal)
     {
