@@ -55,7 +55,7 @@ impl AdmissionControl {
             _ => grabs,
         };
 
-        let add = |now| fits(now, grabs, limit).then(|| now + counted);
+        let add = |in_flight| fits(in_flight, grabs, limit).then(|| in_flight + counted);
         self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(GrabPermit { in_flight: &self.in_flight, counted })
     }

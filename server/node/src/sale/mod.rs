@@ -113,7 +113,8 @@ impl Sale {
     }
 
     pub(crate) fn observed(mut self, timeline: &'static Timeline, log: Option<AccessLog>) -> Self {
-        (self.timeline, self.access_log) = (Some(timeline), log);
+        self.timeline = Some(timeline);
+        self.access_log = log;
         self
     }
 
@@ -192,10 +193,11 @@ impl Sale {
     /// Admits and executes prepared commands. All share one deadline.
     pub async fn execute(&self, list: SaleList, commands: PerCommand<Command>) -> Executed {
         let grabs = commands.iter().filter(|command| is_grab(command)).count();
-        let permit = (grabs > 0).then(|| self.admit(grabs));
-        let is_admitted = !matches!(permit, Some(None));
+        let permit = if grabs > 0 { self.admit(grabs) } else { None };
+        let is_admitted = grabs == 0 || permit.is_some();
 
-        let (node, deadline) = (self.service.node(), self.service.deadline());
+        let node = self.service.node();
+        let deadline = self.service.deadline();
         // The confirms and cancels of a transaction keep waiting, and so its grabs must wait too.
         let may_fail_fast = list != SaleList::Transaction || grabs == commands.len();
         let results = match list {

@@ -100,7 +100,7 @@ impl<'a, F> Pipeline<'a, F> {
 
     /// Whether it is worth parsing another request.
     pub fn has_room(&self) -> bool {
-        let is_blocked = self.in_flight.as_ref().is_some_and(|all| all.blocks_next);
+        let is_blocked = self.in_flight.as_ref().is_some_and(|in_flight| in_flight.blocks_next);
         self.requests.len() < REQUESTS_MAX && !is_blocked
     }
 
@@ -154,7 +154,7 @@ impl<'a, F> Pipeline<'a, F> {
             return RequestProgress::Done(Err(Failure::Refused(Refusal::Unavailable)));
         }
 
-        let permit = is_grab.then(|| self.sale.admit(1)).flatten();
+        let permit = if is_grab { self.sale.admit(1) } else { None };
         if is_grab && permit.is_none() {
             return RequestProgress::Done(Err(Failure::NotAdmitted));
         }
@@ -189,8 +189,9 @@ impl<'a, F> Pipeline<'a, F> {
     /// Stores the result of the request with this sequence number.
     pub fn on_result(&mut self, sequence: u64, result: CommandResult) {
         // The request may have timed out and been removed.
-        let at = sequence.checked_sub(self.first_sequence);
-        if let Some(at) = at.and_then(|at| usize::try_from(at).ok()) {
+        if let Some(at) =
+            sequence.checked_sub(self.first_sequence).and_then(|at| usize::try_from(at).ok())
+        {
             self.complete(at, |_| result);
         }
     }
@@ -218,10 +219,12 @@ impl<'a, F> Pipeline<'a, F> {
         };
         if let RequestProgress::InFlight { is_read, .. } = request.progress {
             request.progress = RequestProgress::Done(result(is_read).map_err(Failure::Refused));
-            self.in_flight.take_if(|in_flight| {
+            if let Some(in_flight) = &mut self.in_flight {
                 in_flight.count -= 1;
-                in_flight.count == 0
-            });
+                if in_flight.count == 0 {
+                    self.in_flight = None;
+                }
+            }
         }
     }
 

@@ -30,18 +30,18 @@ pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 impl Sale {
     /// Executes the admitted requests of a mixed batch, and returns one result for each.
     pub(super) async fn execute_mixed(&self, requests: &[Command]) -> Vec<CommandResult> {
-        let (node, deadline) = (self.service.node(), self.service.deadline());
+        let node = self.service.node();
+        let deadline = self.service.deadline();
         let send = |commands: Vec<Command>| async move {
             // Do not send commands after the deadline, because their outcome would be unknown.
             if Instant::now() >= deadline {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
-            let results = node.execute(ListKind::Batch, commands, deadline);
-            results.await.into_vec()
+            node.execute(ListKind::Batch, commands, deadline).await.into_vec()
         };
 
-        let closing = requests.iter().filter(|request| !is_grab(request));
-        let closing = u32::try_from(closing.count()).expect("a batch is limited in size");
+        let closing = requests.iter().filter(|request| !is_grab(request)).count();
+        let closing = u32::try_from(closing).expect("a batch is limited in size");
         let permits = self.closing_requests.acquire_many(closing);
         match timeout_at(deadline, permits).await {
             Ok(_permits) => execute_in_rounds(requests, send).await,
@@ -56,7 +56,8 @@ fn order_of(request: &Command) -> &OrderId {
 
 /// The positions of the confirms and cancels whose order has no earlier grab in the batch.
 pub(super) fn independent_of_grabs(requests: &[Command]) -> Vec<usize> {
-    let (mut grabbed, mut positions) = (HashSet::new(), Vec::new());
+    let mut grabbed = HashSet::new();
+    let mut positions = Vec::new();
     for (position, request) in requests.iter().enumerate() {
         if is_grab(request) {
             grabbed.insert(order_of(request));
@@ -227,8 +228,7 @@ fn note_if_unresolved<'a>(
     if let Err(refusal) = result
         && is_temporary(refusal)
     {
-        let entry = unresolved.entry(order_of(request));
-        entry.or_insert_with(|| refusal.clone());
+        unresolved.entry(order_of(request)).or_insert_with(|| refusal.clone());
     }
 }
 
