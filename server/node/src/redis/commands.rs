@@ -129,6 +129,7 @@ pub(crate) fn parse_pipelined(
     if session.transaction.is_some() || session.only_listens() {
         return None;
     }
+
     match parse_sale(name_of(args)?, args, session, context)? {
         SaleCommand::Single(command, format) => Some((command, format)),
         SaleCommand::Counters(..) | SaleCommand::Rollback(..) => None,
@@ -144,6 +145,7 @@ pub(super) fn name_of(args: &[&[u8]]) -> Option<CommandName> {
         CommandName::Eval => Script::of_text(args[1]),
         _ => None,
     };
+
     Some(match script {
         Some(Script::Grab) => Sale(SaleName::GrabScript),
         Some(Script::Rollback) => Sale(SaleName::RollbackScript),
@@ -175,9 +177,11 @@ pub(crate) async fn run(
         refuse(args[0], replies);
         return AfterCommand::Continue;
     };
+
     let sale = parse_sale(name, args, session, context);
     let (needs_auth, only_listens) = (session.needs_auth(context), session.only_listens());
     let subscribes = matches!(name, Topology(Subscribe(_) | Unsubscribe(_)));
+
     match (name, &mut session.transaction, sale) {
         (CommandName::Quit, ..) => {
             replies.ok();
@@ -229,6 +233,7 @@ async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Repl
         let completion = context.sale.completion(started, false);
         return format.write_rollback(context, released, &completion, replies);
     }
+
     match transaction::execute(vec![sale], context).await {
         Ok(written) => replies.bytes.extend(written.concat()),
         Err(problem) => replies.problem(&problem),
@@ -247,11 +252,13 @@ async fn exec(
         let detail = "Transaction discarded because of previous errors.";
         return replies.error("EXECABORT", detail);
     };
+
     let commands = queued.iter().map(|args| {
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         (name_of(&args).expect("it was queued"), args)
     });
     let commands: Vec<_> = commands.collect();
+
     let sales = commands.iter();
     let sales = sales.filter_map(|(name, args)| parse_sale(*name, args, session, context));
     let mut sale_replies = match transaction::execute(sales.collect(), context).await {
@@ -262,6 +269,7 @@ async fn exec(
             return replies.error("EXECABORT", &detail);
         }
     };
+
     replies.array(commands.len());
     for (name, args) in &commands {
         if let Sale(_) = name {
@@ -336,11 +344,13 @@ impl CommandInfo {
             Protocol::Resp2 => 0,
             Protocol::Resp3 => 4,
         };
+
         replies.array(6 + empty_lists);
         replies.bulk(self.arg.as_bytes());
         replies.number(self.arity.into());
         replies.array(1);
         replies.simple(self.flag);
+
         for number in [self.key, self.key, self.key] {
             replies.number(number.into());
         }

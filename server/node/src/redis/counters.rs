@@ -35,6 +35,7 @@ impl CounterRead {
                 "qiang has no hashes of pins, ips or orders: use GRAB.ORDER or GET /v1/orders";
             return Err(Problem::invalid("key", what));
         }
+
         Ok(CounterRead(promotions_of_key(key)))
     }
 
@@ -143,6 +144,7 @@ fn write_value(hash: Option<&PromotionView>, field: Option<u8>, replies: &mut Re
             _ => view.attempts,
         }
     });
+
     match number {
         Some(number) => replies.bulk(itoa::Buffer::new().format(number).as_bytes()),
         None => replies.null(),
@@ -164,6 +166,7 @@ fn promotions_of_key(key: &[u8]) -> SmallVec<[KeyTarget; 1]> {
         };
         Some((PromotionId::new(name).ok()?, kind))
     };
+
     // A key that starts with `C_` has no prefix. Any later `C_` is part of the promotion id.
     let starts = if key.starts_with("C_") { 1 } else { KEY_STARTS_MAX };
     key.match_indices("C_").take(starts).filter_map(parse).collect()

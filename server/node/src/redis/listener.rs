@@ -37,9 +37,11 @@ pub(crate) async fn serve(
             accepted = accept(&listener, &context) => accepted,
             () = wait_past_phase(&mut phase, Phase::Serving) => return,
         };
+
         if let Err(error) = SockRef::from(&accepted.0.socket).set_tcp_keepalive(&KEEPALIVE) {
             tracing::debug!(%error, "cannot enable TCP keepalive");
         }
+
         let fast_path = fast_path.clone();
         let session = Session::new(number, reports_replica_role);
         let serve = move |stream, client| fast_path(stream, client, session);

@@ -28,11 +28,13 @@ pub(super) fn parse<'a, 'w>(
         let is_word = |arg: &&[u8]| arg.first().is_some_and(u8::is_ascii_alphabetic);
         pair.get(1).is_none_or(is_word) && (is(pair[0], flag) || is(pair[0], "KEY"))
     };
+
     let options_at = args.chunks(2).position(is_option);
     let (items, mut options) = args.split_at(options_at.map_or(args.len(), |pair| 2 * pair));
     let (items, []) = items.as_chunks() else {
         return Err(Problem::invalid(field, "the last promotion has no quantity"));
     };
+
     let (mut has_flag, mut keys) = (false, KeysBody::default());
     loop {
         options = match options {

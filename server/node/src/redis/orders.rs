@@ -37,6 +37,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     let reason = str::from_utf8(args[2]).ok().and_then(CancelReason::of);
     let what = "must be one of user, stock, downstream";
     let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;
+
     let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
     let mut refund = false;
     let mut missing: Option<Vec<PromotionId>> = None;
@@ -70,6 +71,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
             }
         };
     };
+
     Ok(CancelOrder {
         order_id: parse_id_arg("order_id", args[1])?,
         reason,
@@ -87,6 +89,7 @@ pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
         let what = format!("needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
         return Err(Problem::invalid("take", &what));
     }
+
     let take = rest.items.iter().enumerate().map(|(at, [id, quantity])| {
         let quantity = str::from_utf8(quantity).ok().and_then(|text| text.parse::<u32>().ok());
         let quantity = quantity.filter(|units| u64::from(*units) <= QUANTITY_MAX);
@@ -98,10 +101,12 @@ pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
             })?,
         })
     });
+
     let exchange = Exchange {
         take: distinct_items("take", take.collect::<Result<_, Problem>>()?, &[])?,
         keys: rest.keys.into_keys(),
     };
+
     Ok(OrderChange {
         order_id: parse_id_arg("order_id", args[1])?,
         promotion_hint: None,

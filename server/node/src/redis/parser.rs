@@ -80,6 +80,7 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
     if count > ARGS_MAX {
         return Err(RespError::ArgCount);
     }
+
     let mut args = Args::new();
     for _ in 0..count {
         match input.get(at) {
@@ -87,18 +88,22 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
             Some(b'$') => {}
             Some(_) => return Err(RespError::ExpectedBulk),
         }
+
         let Some((length, begin)) = length_at(input, at + 1, RespError::Length)? else {
             return Ok(None);
         };
+
         let end = begin + length;
         if end + 2 > COMMAND_BYTES_MAX {
             return Err(RespError::TooLong);
         }
+
         match input.get(end..end + 2) {
             None => return Ok(None),
             Some(b"\r\n") => {}
             Some(_) => return Err(RespError::MissingTerminator),
         }
+
         args.push(&input[begin..end]);
         at = end + 2;
     }
@@ -137,6 +142,7 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
         return Ok(None);
     };
     let line = input[..end].trim_ascii_end();
+
     let mut args = Args::new();
     let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {
@@ -147,18 +153,22 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
             let length = rest.iter().position(u8::is_ascii_whitespace);
             rest.split_at(length.unwrap_or(rest.len()))
         };
+
         if after.first().is_some_and(|next| !next.is_ascii_whitespace()) {
             return Err(RespError::Quotes);
         }
+
         args.push(arg);
         rest = after.trim_ascii_start();
     }
+
     if args.len() > ARGS_MAX {
         return Err(RespError::ArgCount);
     }
     if is_http(&args) {
         return Err(RespError::Http);
     }
+
     let bytes = end + 1;
     Ok(Some(ParsedCommand { args, bytes }))
 }

@@ -51,6 +51,7 @@ impl Replies {
         let code = code.bytes().map(|byte| byte.to_ascii_uppercase());
         self.bytes.extend(code);
         self.bytes.push(b' ');
+
         let one_line = |byte: u8| if byte < b' ' { b' ' } else { byte };
         self.bytes.extend(detail.bytes().map(one_line));
         self.bytes.extend_from_slice(b"\r\n");

@@ -46,6 +46,7 @@ impl Rollback {
             let what = "must be the order id, optionally followed by `text`";
             return Err(Problem::invalid("arguments", what));
         };
+
         let rollback = Rollback {
             order_id: parse_id_arg("order_id", order_id)?,
             promotion_id: parse_id_arg("promotion_id", promotion.as_bytes())?,
@@ -93,6 +94,7 @@ impl Rollback {
         if is_returned(before) {
             return Ok(false);
         }
+
         if has_code(&cancelled, Code::PromotionNotFound) {
             cancelled = cancel_without_promotion(service, &self.order_id).await;
             // The real promotion was created meanwhile, and has granted the order. Cancel the order
@@ -101,6 +103,7 @@ impl Rollback {
                 cancelled = service.execute_one(self.cancel()).await;
             }
         }
+
         let Answer::Order(after) = cancelled? else {
             return Ok(false);
         };
@@ -126,6 +129,7 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
     if !has_code(&cancelled, Code::PromotionNotFound) {
         return cancelled;
     }
+
     // The start time is far in the future, so the placeholder never goes on sale, even if this node
     // crashes before ending it.
     let terms = Terms {
@@ -139,6 +143,7 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
         terms: Box::new(terms),
     };
     let end = Command::EndPromotion { promotion_id: holder.clone() };
+
     for command in [create, end] {
         match service.promotion(&holder, command).await {
             // A concurrent rollback may have done this step already.
@@ -146,6 +151,7 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
             Err(refusal) => return Err(refusal),
         }
     }
+
     cancel(service, order_id, &holder).await
 }
 

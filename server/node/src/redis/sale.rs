@@ -81,6 +81,7 @@ pub(super) fn parse(
         let (service, protocol) = (&context.service, session.protocol);
         let has_order_options = service.has_order_options();
         let mut sale = parse_as(service, identity, name, args, protocol, has_order_options);
+
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
                 (format, command.as_ref().ok().and_then(Command::order_id))
@@ -90,8 +91,10 @@ pub(super) fn parse(
         };
         #[cfg(test)]
         crate::frontend::panics::fail_point("parse", order_id);
+
         let (log, ids) = (context.access_log.as_ref(), RequestIds::default());
         format.trace = RequestTrace::start(log, ids, None, identity, || order_id.cloned());
+
         if let SaleCommand::Single(command, _) = &mut sale {
             context.sale.prepare(identity, command);
         }
@@ -115,6 +118,7 @@ pub(super) fn parse_as(
         SaleName::Order => (Route::Order(""), Method::GET),
         SaleName::HGetAll | SaleName::HGet | SaleName::HMGet => (Route::Promotion(""), Method::GET),
     };
+
     let format = |shape| RedisFormat {
         route: route.name(),
         operation: Operation::of(route, &method),
@@ -122,9 +126,11 @@ pub(super) fn parse_as(
         trace: None,
     };
     let json = |command| SaleCommand::Single(command, format(ReplyShape::Json));
+
     if let Err(problem) = authorize_route(identity, route, &method) {
         return json(Err(problem));
     }
+
     let hash = |fields| match CounterRead::parse(args[1]) {
         Ok(read) => {
             let only = read.only_command();
@@ -140,6 +146,7 @@ pub(super) fn parse_as(
         }
         Err(problem) => json(Err(problem)),
     };
+
     match name {
         SaleName::Grab => json(parse_grab(args, declared)),
         SaleName::Order => json(orders::parse_read(args)),
@@ -181,6 +188,7 @@ fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Command
         wait: rest.has_flag,
         keys: rest.keys,
     };
+
     let items = rest.items.iter().map(|[id, quantity]| (*id, *quantity));
     parse_grab_fields(grab, items, declared).map(Command::Grab)
 }
@@ -197,6 +205,7 @@ impl RedisFormat {
         replies: &mut Replies,
     ) {
         let outcome = (context.sale).finish(self.operation, outcome, completion, None);
+
         let start = replies.bytes.len();
         let written = catch(|| self.write_outcome(context, outcome, scratch, replies));
         let written = written.inspect_err(|_| replies.bytes.truncate(start));
@@ -249,6 +258,7 @@ impl RedisFormat {
         let as_text = matches!(self.shape, ReplyShape::Number { as_text: true });
         let number = (released == Ok(true)).into();
         let outcome = released.map(|_| Answer::Done).map_err(Failure::Refused);
+
         let outcome = (context.sale).finish(self.operation, outcome, completion, None);
         let written = outcome.map(|_| {
             script::write_number(number, as_text, replies);
@@ -278,6 +288,7 @@ impl RedisFormat {
                 (problem.status(), problem.code())
             }
         };
+
         let trace = self.trace.as_deref();
         context.record_request(trace, self.route, response, took, LoggedOrders::traced);
     }

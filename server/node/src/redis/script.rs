@@ -54,6 +54,7 @@ static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
     ];
     // A shell strips only the LF of a final CRLF.
     let line_ends = [("\n", "\n"), ("\n", ""), ("\r\n", "\r\n"), ("\r\n", "\r"), ("\r\n", "")];
+
     let mut published = Vec::new();
     for mark in ["", "\u{feff}"] {
         for (line_end, last) in line_ends {
@@ -128,6 +129,7 @@ pub(super) fn parse_call<'a, 'w>(
     if count.and_then(|count| count.parse().ok()) != Some(KEYS) || args.len() < 3 + KEYS {
         return Err(wrong("the script takes exactly four keys"));
     }
+
     let (keys, arguments) = args[3..].split_at(KEYS);
     let named = |key: &'w [u8]| tagged_promotion(str::from_utf8(key).ok()?);
     let first = named(keys[0]);
@@ -145,6 +147,7 @@ pub(super) fn parse_call<'a, 'w>(
 /// `invalid_request`, naming the invalid argument.
 pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
     let (promotion, arguments) = parse_call(args)?;
+
     let wanted = arguments.split_at_checked(GRAB_ARGUMENTS);
     let (about, channel) = match wanted {
         Some((about, [])) => (about, CHANNEL),
@@ -155,6 +158,7 @@ pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Res
         let what = "must be order id, pin, ip, quantity, attempts, units per pin and units per ip, optionally followed by a channel and `text`";
         return Err(Problem::invalid("arguments", what));
     };
+
     let about = GrabFields { order_id, pin, ip, channel, wait: false, keys: KeysBody::default() };
     let item = (promotion.as_bytes(), *quantity);
     Ok(Grab {

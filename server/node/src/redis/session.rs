@@ -82,6 +82,7 @@ impl Session {
             [_, user, token] => (*user, *token),
             _ => return replies.error("ERR", "AUTH takes an optional user and a token"),
         };
+
         if self.log_in(user, token, context, replies) {
             replies.ok();
         }
@@ -102,10 +103,12 @@ impl Session {
             );
             return false;
         }
+
         // Use a separate cache, because a failed attempt must leave the current token in effect.
         let mut cache = TokenCache::default();
         let identity = context.auth.identify(Some(token), &mut cache);
         let is_known = user == USER && matches!(identity, ClientIdentity::Token(_));
+
         if is_known {
             self.token = RefCell::new(cache);
         } else {
@@ -127,6 +130,7 @@ impl Session {
                 return replies.error("NOPROTO", "this node supports protocol versions 2 and 3");
             }
         };
+
         let mut rest = args.get(2..).unwrap_or_default();
         while !rest.is_empty() {
             rest = match rest {
@@ -143,7 +147,9 @@ impl Session {
                 _ => return replies.error("ERR", "HELLO takes AUTH user token, and SETNAME name"),
             };
         }
+
         (self.protocol, replies.protocol) = (protocol, protocol);
+
         let texts = [
             ("server", "redis"),
             ("version", REDIS_VERSION),
@@ -155,6 +161,7 @@ impl Session {
             replies.bulk(name.as_bytes());
             replies.bulk(value.as_bytes());
         }
+
         replies.bulk(b"proto");
         replies.number(match protocol {
             Protocol::Resp2 => 2,
@@ -222,6 +229,7 @@ pub(super) fn info(session: &Session, context: &ServerContext, replies: &mut Rep
     let shows_topology = session.reports_replica_role && !session.needs_auth(context);
     let topology = shows_topology.then(|| context.service.redis_topology());
     let replication = replication_info(topology.as_ref());
+
     let open = context.open_connections();
     let text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nqiang_version:{}\r\n\r\n\

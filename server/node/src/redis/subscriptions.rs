@@ -50,6 +50,7 @@ impl Subscriptions {
             );
             return replies.error("ERR", &detail);
         }
+
         if self.is_empty() {
             self.master = Some(master);
         }
@@ -72,6 +73,7 @@ impl Subscriptions {
             let all = self.names.iter().filter(|(known, _)| *known == kind);
             names.extend(all.map(|(_, name)| name.clone()));
         }
+
         if names.is_empty() {
             self.acknowledge(kind, "unsubscribe", None, replies);
         }
@@ -106,6 +108,7 @@ impl Subscriptions {
         if old.address() == master.address() {
             return;
         }
+
         let RedisNode { host, port, .. } = master;
         let message = format!("{MASTER_NAME} {} {} {host} {port}", old.host, old.port);
         for (kind, name) in &self.names {
@@ -114,6 +117,7 @@ impl Subscriptions {
                 SubscriptionKind::Pattern if matches(name, SWITCH_MASTER) => &[b"pmessage", name],
                 _ => continue,
             };
+
             replies.push(parts.len() + 2);
             for part in parts.iter().chain(&[SWITCH_MASTER, message.as_bytes()]) {
                 replies.bulk(part);

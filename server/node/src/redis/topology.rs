@@ -51,6 +51,7 @@ fn write_slots(topology: &RedisTopology, replies: &mut Replies) {
     replies.array(2 + nodes.len());
     replies.number(0);
     replies.number(SLOTS - 1);
+
     for node in nodes {
         replies.array(3);
         replies.bulk(node.host.as_bytes());
@@ -63,10 +64,12 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
     let nodes = live_nodes(topology);
     replies.array(1);
     replies.map(2);
+
     replies.bulk(b"slots");
     replies.array(2);
     replies.number(0);
     replies.number(SLOTS - 1);
+
     replies.bulk(b"nodes");
     replies.array(nodes.len());
     for (position, node) in nodes.into_iter().enumerate() {
@@ -78,6 +81,7 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
             ("health", "online"),
         ];
         let numbers = [("port", node.port.into()), ("replication-offset", 0)];
+
         replies.map(texts.len() + numbers.len());
         replies.pairs(&texts);
         for (name, number) in numbers {
@@ -110,6 +114,7 @@ pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut R
             write_instance(node, role, topology, replies);
         }
     };
+
     let is_known = args.get(2) == Some(&MASTER_NAME.as_bytes());
     match (&*args[1].to_ascii_uppercase(), args.len()) {
         (b"MASTERS", 2) => write_list(&[master], "master", replies),
@@ -143,6 +148,7 @@ fn write_instance(node: &RedisNode, role: &str, topology: &RedisTopology, replie
     let (master_port, others) = (master.port.to_string(), topology.replicas.len().to_string());
     let address = format!("{}:{port}", node.host);
     let name = if role == "master" { MASTER_NAME } else { &address };
+
     let mut fields =
         vec![("name", name), ("ip", &node.host), ("port", &port), ("runid", &id), ("flags", role)];
     match role {
@@ -154,6 +160,7 @@ fn write_instance(node: &RedisNode, role: &str, topology: &RedisTopology, replie
         ]),
         _ => {}
     }
+
     replies.map(fields.len());
     replies.pairs(&fields);
 }
@@ -169,6 +176,7 @@ pub(super) fn role(topology: &RedisTopology, replies: &mut Replies) {
         replies.bulk(b"connected");
         return replies.number(0);
     }
+
     let replicas = &live_nodes(topology)[1..];
     replies.array(3);
     replies.bulk(b"master");
@@ -196,6 +204,7 @@ pub(super) fn replication_info(topology: Option<&RedisTopology>) -> String {
         Some(topology) => live_nodes(topology).split_off(1),
         None => Vec::new(),
     };
+
     let mut text = format!("role:master\r\nconnected_slaves:{}\r\n", replicas.len());
     for (number, RedisNode { host, port, .. }) in replicas.into_iter().enumerate() {
         let _ = write!(text, "slave{number}:ip={host},port={port},state=online,offset=0,lag=0\r\n");

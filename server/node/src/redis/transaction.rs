@@ -56,6 +56,7 @@ impl Transaction {
             Some(SaleCommand::Rollback(rollback, _)) => rollback.commands().len(),
             Some(SaleCommand::Single(..)) | None => 1,
         };
+
         let sizes = args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES);
         self.bytes += sizes.sum::<usize>();
         if self.commands > CONTIGUOUS_COMMANDS_MAX || self.bytes > QUEUED_BYTES_MAX {
@@ -66,6 +67,7 @@ impl Transaction {
             );
             return replies.error("ERR", &detail);
         }
+
         if !self.is_aborted {
             let args = args.iter().map(|arg| arg.to_vec());
             self.queued.push(args.collect());
@@ -97,6 +99,7 @@ pub(super) async fn execute(
     let commands = sales.iter().flat_map(commands_of).collect();
     let executed = context.sale.execute(SaleList::Transaction, commands).await;
     let completion = context.sale.completion(started, false);
+
     let mut results = executed.results.into_iter();
     let (mut all_replies, mut scratch) = (Vec::with_capacity(sales.len()), Vec::new());
     for sale in sales {
@@ -104,6 +107,7 @@ pub(super) async fn execute(
         let mut write = |format: RedisFormat, outcome| {
             format.write(context, outcome, &completion, &mut scratch, &mut replies);
         };
+
         match sale {
             SaleCommand::Single(Err(problem), format) => {
                 write(format, Err(Failure::Problem(problem)));
@@ -123,6 +127,7 @@ pub(super) async fn execute(
         }
         all_replies.push(replies.bytes);
     }
+
     if !executed.is_admitted {
         return Err(Failure::NotAdmitted.into());
     }
