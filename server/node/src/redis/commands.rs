@@ -173,13 +173,16 @@ pub(crate) async fn run(
     replies: &mut Replies,
 ) -> AfterCommand {
     let Some(name) = name_of(args) else {
-        session.transaction.iter_mut().for_each(Transaction::abort);
+        if let Some(transaction) = &mut session.transaction {
+            transaction.abort();
+        }
         refuse(args[0], replies);
         return AfterCommand::Continue;
     };
 
     let sale = parse_sale(name, args, session, context);
-    let (needs_auth, only_listens) = (session.needs_auth(context), session.only_listens());
+    let needs_auth = session.needs_auth(context);
+    let only_listens = session.only_listens();
     let subscribes = matches!(name, Topology(Subscribe(_) | Unsubscribe(_)));
 
     match (name, &mut session.transaction, sale) {
@@ -253,18 +256,21 @@ async fn exec(
         return replies.error("EXECABORT", detail);
     };
 
-    let commands = queued.iter().map(|args| {
-        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        (name_of(&args).expect("it was queued"), args)
-    });
-    let commands: Vec<_> = commands.collect();
+    let commands: Vec<_> = queued
+        .iter()
+        .map(|args| {
+            let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+            (name_of(&args).expect("it was queued"), args)
+        })
+        .collect();
 
-    let sales = commands.iter();
-    let sales = sales.filter_map(|(name, args)| parse_sale(*name, args, session, context));
+    let sales =
+        commands.iter().filter_map(|(name, args)| parse_sale(*name, args, session, context));
     let mut sale_replies = match transaction::execute(sales.collect(), context).await {
         Ok(written) => written.into_iter(),
         Err(problem) => {
-            let (code, detail) = (problem.code().to_ascii_uppercase(), problem.detail());
+            let code = problem.code().to_ascii_uppercase();
+            let detail = problem.detail();
             let detail = format!("Transaction discarded because of: {code} {detail}");
             return replies.error("EXECABORT", &detail);
         }
@@ -320,7 +326,8 @@ fn run_topology(
     context: &ServerContext,
     replies: &mut Replies,
 ) {
-    let (nodes, subscriptions) = (context.service.redis_topology(), &mut session.subscriptions);
+    let nodes = context.service.redis_topology();
+    let subscriptions = &mut session.subscriptions;
     match name {
         TopologyName::Cluster => topology::cluster(args, &nodes, replies),
         TopologyName::Sentinel => topology::sentinel(args, &nodes, replies),
@@ -361,8 +368,8 @@ impl CommandInfo {
 }
 
 fn find(arg: &[u8]) -> Option<&'static CommandInfo> {
-    let is = |known: &&CommandInfo| known.arg.as_bytes().eq_ignore_ascii_case(arg);
-    ALL.iter().find(is)
+    let has_name = |known: &&CommandInfo| known.arg.as_bytes().eq_ignore_ascii_case(arg);
+    ALL.iter().find(has_name)
 }
 
 /// Writes the error for an unknown command or a wrong number of arguments.

@@ -31,9 +31,9 @@ impl CounterRead {
         // because an empty hash would wrongly suggest that no buyer holds any units.
         let ends = [b"}_P", b"}_I", b"}_R"];
         if ends.iter().any(|end| key.ends_with(*end)) {
-            let what =
+            let detail =
                 "qiang has no hashes of pins, ips or orders: use GRAB.ORDER or GET /v1/orders";
-            return Err(Problem::invalid("key", what));
+            return Err(Problem::invalid("key", detail));
         }
 
         Ok(CounterRead(promotions_of_key(key)))

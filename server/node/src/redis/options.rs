@@ -35,7 +35,8 @@ pub(super) fn parse<'a, 'w>(
         return Err(Problem::invalid(field, "the last promotion has no quantity"));
     };
 
-    let (mut has_flag, mut keys) = (false, KeysBody::default());
+    let mut has_flag = false;
+    let mut keys = KeysBody::default();
     loop {
         options = match options {
             [] => {
@@ -46,13 +47,14 @@ pub(super) fn parse<'a, 'w>(
                 rest
             }
             [option, name, value, rest @ ..] if is(option, "KEY") => {
-                add_key(&mut keys, name, value).map_err(|what| Problem::invalid("keys", &what))?;
+                add_key(&mut keys, name, value)
+                    .map_err(|detail| Problem::invalid("keys", &detail))?;
                 rest
             }
             _ => {
-                let what =
+                let detail =
                     format!("after the items, expected {flag}, or KEY with a name and a value");
-                return Err(Problem::invalid("", &what));
+                return Err(Problem::invalid("", &detail));
             }
         };
     }

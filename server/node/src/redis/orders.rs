@@ -27,16 +27,15 @@ pub(super) fn parse_confirm(args: &[&[u8]]) -> Result<Command, Problem> {
 
 fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
     let order_id = parse_id_arg("order_id", args[1])?;
-    let promotion_id = args.get(2);
-    let promotion_id = promotion_id.map(|arg| parse_id_arg("promotion_id", arg));
+    let promotion_id = args.get(2).map(|arg| parse_id_arg("promotion_id", arg));
     Ok((order_id, promotion_id.transpose()?))
 }
 
 /// `GRAB.CANCEL order reason [REFUND] [NORESTOCK] [MISSING promotion]… [OF promotion …]`
 pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     let reason = str::from_utf8(args[2]).ok().and_then(CancelReason::of);
-    let what = "must be one of user, stock, downstream";
-    let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;
+    let detail = "must be one of user, stock, downstream";
+    let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", detail))?;
 
     let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
     let mut refund = false;
@@ -46,8 +45,10 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
         rest = match rest {
             [] => break Vec::new(),
             [of, ids @ ..] if is(of, "OF") && (1..=ITEMS_MAX).contains(&ids.len()) => {
-                let ids = ids.iter().map(|id| parse_id_arg("promotion_ids", id));
-                break ids.collect::<Result<_, _>>()?;
+                break ids
+                    .iter()
+                    .map(|id| parse_id_arg("promotion_ids", id))
+                    .collect::<Result<_, _>>()?;
             }
             [option, rest @ ..] if is(option, "REFUND") && !refund => {
                 refund = true;
@@ -64,10 +65,10 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
                 rest
             }
             _ => {
-                let what = format!(
+                let detail = format!(
                     "after the order and the reason, expected REFUND (for a paid order), NORESTOCK, MISSING with a promotion, or at the end OF with 1 to {ITEMS_MAX} promotions"
                 );
-                return Err(Problem::invalid("", &what));
+                return Err(Problem::invalid("", &detail));
             }
         };
     };
@@ -86,18 +87,20 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
 pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
     let rest = options::parse(&args[2..], "take", "REFUND")?;
     if !(1..=ITEMS_MAX).contains(&rest.items.len()) {
-        let what = format!("needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
-        return Err(Problem::invalid("take", &what));
+        let detail = format!("needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
+        return Err(Problem::invalid("take", &detail));
     }
 
     let take = rest.items.iter().enumerate().map(|(at, [id, quantity])| {
-        let quantity = str::from_utf8(quantity).ok().and_then(|text| text.parse::<u32>().ok());
-        let quantity = quantity.filter(|units| u64::from(*units) <= QUANTITY_MAX);
+        let quantity = str::from_utf8(quantity)
+            .ok()
+            .and_then(|text| text.parse::<u32>().ok())
+            .filter(|units| u64::from(*units) <= QUANTITY_MAX);
         Ok(Item {
             promotion_id: parse_id_arg(&format!("take[{at}].promotion_id"), id)?,
             quantity: quantity.ok_or_else(|| {
-                let what = format!("must be a whole number from 0 to {QUANTITY_MAX}");
-                Problem::invalid(&format!("take[{at}].quantity"), &what)
+                let detail = format!("must be a whole number from 0 to {QUANTITY_MAX}");
+                Problem::invalid(&format!("take[{at}].quantity"), &detail)
             })?,
         })
     });

@@ -114,7 +114,7 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
 fn length_at(
     input: &[u8],
     at: usize,
-    wrong: RespError,
+    error: RespError,
 ) -> Result<Option<(usize, usize)>, RespError> {
     let mut length = 0;
     for (digits, byte) in input[at..].iter().enumerate() {
@@ -127,10 +127,10 @@ fn length_at(
                 return match input.get(next) {
                     None => Ok(None),
                     Some(b'\n') => Ok(Some((length, next + 1))),
-                    Some(_) => Err(wrong),
+                    Some(_) => Err(error),
                 };
             }
-            _ => return Err(wrong),
+            _ => return Err(error),
         }
     }
     Ok(None)
@@ -169,8 +169,7 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
         return Err(RespError::Http);
     }
 
-    let bytes = end + 1;
-    Ok(Some(ParsedCommand { args, bytes }))
+    Ok(Some(ParsedCommand { args, bytes: end + 1 }))
 }
 
 /// Whether the line is an HTTP request line or header. Such input is rejected, because a malicious

@@ -24,8 +24,7 @@ pub(crate) struct Replies {
 
 impl Replies {
     pub(crate) fn new(protocol: Protocol) -> Self {
-        let bytes = Vec::new();
-        Replies { bytes, protocol }
+        Replies { bytes: Vec::new(), protocol }
     }
 
     /// Lets `write` append to `out`. If the reply differs between RESP2 and RESP3, `write` must set
@@ -48,8 +47,7 @@ impl Replies {
     /// Writes an error. Its first word is the machine-readable code.
     pub(crate) fn error(&mut self, code: &str, detail: &str) {
         self.bytes.push(b'-');
-        let code = code.bytes().map(|byte| byte.to_ascii_uppercase());
-        self.bytes.extend(code);
+        self.bytes.extend(code.bytes().map(|byte| byte.to_ascii_uppercase()));
         self.bytes.push(b' ');
 
         let one_line = |byte: u8| if byte < b' ' { b' ' } else { byte };

@@ -43,8 +43,8 @@ impl Rollback {
     pub(super) fn parse(args: &[&[u8]], has_carts: bool) -> Result<(Self, bool), Problem> {
         let (promotion, arguments) = parse_call(args)?;
         let ([order_id] | [order_id, TEXT]) = arguments else {
-            let what = "must be the order id, optionally followed by `text`";
-            return Err(Problem::invalid("arguments", what));
+            let detail = "must be the order id, optionally followed by `text`";
+            return Err(Problem::invalid("arguments", detail));
         };
 
         let rollback = Rollback {
@@ -67,8 +67,7 @@ impl Rollback {
     }
 
     fn item_in<'a>(&self, order: &'a Order) -> Option<&'a OrderLine> {
-        let mut items = order.items.iter();
-        items.find(|item| item.promotion_id == self.promotion_id)
+        order.items.iter().find(|item| item.promotion_id == self.promotion_id)
     }
 
     /// Cancels the order. Returns whether this call released any units.
@@ -124,8 +123,8 @@ impl Rollback {
 
 /// Records a cancellation under [`EARLY_ROLLBACKS`], and creates that promotion if it is absent.
 async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> CommandResult {
-    let holder = PromotionId::new(EARLY_ROLLBACKS).expect("a valid id");
-    let cancelled = cancel(service, order_id, &holder).await;
+    let placeholder = PromotionId::new(EARLY_ROLLBACKS).expect("a valid id");
+    let cancelled = cancel(service, order_id, &placeholder).await;
     if !has_code(&cancelled, Code::PromotionNotFound) {
         return cancelled;
     }
@@ -138,21 +137,21 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
         ..Terms::default()
     };
     let create = Command::CreatePromotion {
-        promotion_id: holder.clone(),
+        promotion_id: placeholder.clone(),
         quantity: 1,
         terms: Box::new(terms),
     };
-    let end = Command::EndPromotion { promotion_id: holder.clone() };
+    let end = Command::EndPromotion { promotion_id: placeholder.clone() };
 
     for command in [create, end] {
-        match service.promotion(&holder, command).await {
+        match service.promotion(&placeholder, command).await {
             // A concurrent rollback may have done this step already.
             Ok(_) | Err(Refusal::Rejected(_)) => {}
             Err(refusal) => return Err(refusal),
         }
     }
 
-    cancel(service, order_id, &holder).await
+    cancel(service, order_id, &placeholder).await
 }
 
 async fn cancel(service: &Service, order_id: &OrderId, promotion: &PromotionId) -> CommandResult {

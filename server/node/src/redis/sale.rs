@@ -78,7 +78,8 @@ pub(super) fn parse(
     context: &ServerContext,
 ) -> SaleCommand {
     session.with_identity(context, |identity| {
-        let (service, protocol) = (&context.service, session.protocol);
+        let service = &context.service;
+        let protocol = session.protocol;
         let has_order_options = service.has_order_options();
         let mut sale = parse_as(service, identity, name, args, protocol, has_order_options);
 
@@ -92,7 +93,8 @@ pub(super) fn parse(
         #[cfg(test)]
         crate::frontend::panics::fail_point("parse", order_id);
 
-        let (log, ids) = (context.access_log.as_ref(), RequestIds::default());
+        let log = context.access_log.as_ref();
+        let ids = RequestIds::default();
         format.trace = RequestTrace::start(log, ids, None, identity, || order_id.cloned());
 
         if let SaleCommand::Single(command, _) = &mut sale {
@@ -152,7 +154,9 @@ pub(super) fn parse_as(
         SaleName::Order => json(orders::parse_read(args)),
         SaleName::Confirm => json(orders::parse_confirm(args)),
         SaleName::Cancel => json(orders::parse_cancel(args).map(CancelOrder::into_command)),
-        SaleName::Take => json(orders::parse_take(args).map(|it| Command::ChangeOrder(it.into()))),
+        SaleName::Take => {
+            json(orders::parse_take(args).map(|change| Command::ChangeOrder(change.into())))
+        }
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args, declared).map(|mut grab| {
@@ -178,13 +182,13 @@ pub(super) fn parse_as(
 /// `GRAB order pin ip channel promotion quantity [promotion quantity …] [WAIT]
 /// [KEY name value …]`
 fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Command, Problem> {
-    let (about, items) = args.split_at(5);
+    let (fields, items) = args.split_at(5);
     let rest = options::parse(items, "items", "WAIT")?;
     let grab = GrabFields {
-        order_id: about[1],
-        pin: about[2],
-        ip: about[3],
-        channel: about[4],
+        order_id: fields[1],
+        pin: fields[2],
+        ip: fields[3],
+        channel: fields[4],
         wait: rest.has_flag,
         keys: rest.keys,
     };
@@ -204,11 +208,11 @@ impl RedisFormat {
         scratch: &mut Vec<u8>,
         replies: &mut Replies,
     ) {
-        let outcome = (context.sale).finish(self.operation, outcome, completion, None);
+        let outcome = context.sale.finish(self.operation, outcome, completion, None);
 
         let start = replies.bytes.len();
-        let written = catch(|| self.write_outcome(context, outcome, scratch, replies));
-        let written = written.inspect_err(|_| replies.bytes.truncate(start));
+        let written = catch(|| self.write_outcome(context, outcome, scratch, replies))
+            .inspect_err(|_| replies.bytes.truncate(start));
         self.end_reply(context, written.flatten(), completion.took, replies);
     }
 
@@ -259,7 +263,7 @@ impl RedisFormat {
         let number = (released == Ok(true)).into();
         let outcome = released.map(|_| Answer::Done).map_err(Failure::Refused);
 
-        let outcome = (context.sale).finish(self.operation, outcome, completion, None);
+        let outcome = context.sale.finish(self.operation, outcome, completion, None);
         let written = outcome.map(|_| {
             script::write_number(number, as_text, replies);
             "ok"

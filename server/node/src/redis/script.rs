@@ -75,8 +75,9 @@ fn sha_of(text: &str) -> String {
 impl Script {
     /// The script with this SHA-1, as passed to `EVALSHA`.
     pub(super) fn of_sha(sha: &[u8]) -> Option<Script> {
-        let is = |published: &&PublishedScript| published.sha.as_bytes().eq_ignore_ascii_case(sha);
-        PUBLISHED.iter().find(is).map(|published| published.script)
+        let has_sha =
+            |published: &&PublishedScript| published.sha.as_bytes().eq_ignore_ascii_case(sha);
+        PUBLISHED.iter().find(has_sha).map(|published| published.script)
     }
 
     /// The script with this source, as passed to `EVAL`.
@@ -124,18 +125,20 @@ pub(super) fn script(args: &[&[u8]], replies: &mut Replies) {
 pub(super) fn parse_call<'a, 'w>(
     args: &'a [&'w [u8]],
 ) -> Result<(&'w str, &'a [&'w [u8]]), Problem> {
-    let wrong = |what: &str| Problem::invalid("keys", what);
+    let invalid_keys = |detail: &str| Problem::invalid("keys", detail);
     let count = str::from_utf8(args[2]).ok();
     if count.and_then(|count| count.parse().ok()) != Some(KEYS) || args.len() < 3 + KEYS {
-        return Err(wrong("the script takes exactly four keys"));
+        return Err(invalid_keys("the script takes exactly four keys"));
     }
 
     let (keys, arguments) = args[3..].split_at(KEYS);
-    let named = |key: &'w [u8]| tagged_promotion(str::from_utf8(key).ok()?);
-    let first = named(keys[0]);
+    let promotion_of = |key: &'w [u8]| tagged_promotion(str::from_utf8(key).ok()?);
+    let first = promotion_of(keys[0]);
     match first {
-        Some(promotion) if keys.iter().all(|key| named(key) == first) => Ok((promotion, arguments)),
-        _ => Err(wrong(
+        Some(promotion) if keys.iter().all(|key| promotion_of(key) == first) => {
+            Ok((promotion, arguments))
+        }
+        _ => Err(invalid_keys(
             "must be C_{promotion}_S, _P, _I and _R, with the same promotion between the braces",
         )),
     }
@@ -148,18 +151,17 @@ pub(super) fn parse_call<'a, 'w>(
 pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
     let (promotion, arguments) = parse_call(args)?;
 
-    let wanted = arguments.split_at_checked(GRAB_ARGUMENTS);
-    let (about, channel) = match wanted {
-        Some((about, [])) => (about, CHANNEL),
-        Some((about, [channel] | [channel, TEXT])) => (about, *channel),
+    let (required, channel) = match arguments.split_at_checked(GRAB_ARGUMENTS) {
+        Some((required, [])) => (required, CHANNEL),
+        Some((required, [channel] | [channel, TEXT])) => (required, *channel),
         _ => (&[][..], CHANNEL),
     };
-    let [order_id, pin, ip, quantity, attempts, per_pin, per_ip] = about else {
-        let what = "must be order id, pin, ip, quantity, attempts, units per pin and units per ip, optionally followed by a channel and `text`";
-        return Err(Problem::invalid("arguments", what));
+    let [order_id, pin, ip, quantity, attempts, per_pin, per_ip] = required else {
+        let detail = "must be order id, pin, ip, quantity, attempts, units per pin and units per ip, optionally followed by a channel and `text`";
+        return Err(Problem::invalid("arguments", detail));
     };
 
-    let about = GrabFields { order_id, pin, ip, channel, wait: false, keys: KeysBody::default() };
+    let fields = GrabFields { order_id, pin, ip, channel, wait: false, keys: KeysBody::default() };
     let item = (promotion.as_bytes(), *quantity);
     Ok(Grab {
         caller_limits: CallerLimits {
@@ -167,15 +169,16 @@ pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Res
             per_pin: parse_limit("per_pin", per_pin)?,
             per_ip: parse_limit("per_ip", per_ip)?,
         },
-        ..parse_grab_fields(about, [item].into_iter(), declared)?
+        ..parse_grab_fields(fields, [item].into_iter(), declared)?
     })
 }
 
 /// Parses a limit. A value above any possible quantity means no limit.
 fn parse_limit(name: &str, arg: &[u8]) -> Result<Option<u32>, Problem> {
-    let limit = str::from_utf8(arg).ok();
-    let limit: Option<u64> = limit.and_then(|limit| limit.parse().ok());
-    let limit = limit.ok_or_else(|| Problem::invalid(name, "must be a whole number"))?;
+    let limit: u64 = str::from_utf8(arg)
+        .ok()
+        .and_then(|limit| limit.parse().ok())
+        .ok_or_else(|| Problem::invalid(name, "must be a whole number"))?;
     Ok(u32::try_from(limit).ok())
 }
 

@@ -148,7 +148,8 @@ impl Session {
             };
         }
 
-        (self.protocol, replies.protocol) = (protocol, protocol);
+        self.protocol = protocol;
+        replies.protocol = protocol;
 
         let texts = [
             ("server", "redis"),

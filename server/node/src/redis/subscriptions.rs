@@ -70,8 +70,8 @@ impl Subscriptions {
     ) {
         let mut names: Vec<Vec<u8>> = names.iter().map(|name| name.to_vec()).collect();
         if names.is_empty() {
-            let all = self.names.iter().filter(|(known, _)| *known == kind);
-            names.extend(all.map(|(_, name)| name.clone()));
+            let of_kind = self.names.iter().filter(|(known, _)| *known == kind);
+            names.extend(of_kind.map(|(_, name)| name.clone()));
         }
 
         if names.is_empty() {
@@ -128,6 +128,5 @@ impl Subscriptions {
 
 /// Whether a pattern matches a channel. Only a `*` at the end of a pattern is a wildcard.
 fn matches(pattern: &[u8], channel: &[u8]) -> bool {
-    let prefix = pattern.strip_suffix(b"*");
-    prefix.map_or(pattern == channel, |prefix| channel.starts_with(prefix))
+    pattern.strip_suffix(b"*").map_or(pattern == channel, |prefix| channel.starts_with(prefix))
 }

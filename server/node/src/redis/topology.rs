@@ -94,20 +94,21 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
 fn nodes_text(topology: &RedisTopology) -> String {
     let mut text = String::new();
     for (position, node) in live_nodes(topology).into_iter().enumerate() {
-        let own = if node.id == topology.own_id { "myself," } else { "" };
+        let myself_flag = if node.id == topology.own_id { "myself," } else { "" };
         let role = match position {
             0 => format!("master - 0 0 1 connected 0-{}", SLOTS - 1),
             _ => format!("slave {} 0 0 1 connected", name_of(topology.master.id)),
         };
         let RedisNode { id, host, port, .. } = node;
-        let _ = writeln!(text, "{} {host}:{port}@0 {own}{role}", name_of(*id));
+        let _ = writeln!(text, "{} {host}:{port}@0 {myself_flag}{role}", name_of(*id));
     }
     text
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME|MASTER|REPLICAS|SLAVES|SENTINELS name`, `SENTINEL MASTERS`
 pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut Replies) {
-    let (master, nodes) = (&topology.master, live_nodes(topology));
+    let master = &topology.master;
+    let nodes = live_nodes(topology);
     let write_list = |nodes: &[&RedisNode], role, replies: &mut Replies| {
         replies.array(nodes.len());
         for node in nodes {
@@ -144,15 +145,19 @@ pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut R
 
 /// Writes the description of a master, replica or sentinel.
 fn write_instance(node: &RedisNode, role: &str, topology: &RedisTopology, replies: &mut Replies) {
-    let (port, id, master) = (node.port.to_string(), name_of(node.id), &topology.master);
-    let (master_port, others) = (master.port.to_string(), topology.replicas.len().to_string());
+    let port = node.port.to_string();
+    let id = name_of(node.id);
+    let master = &topology.master;
+    let master_port = master.port.to_string();
+    let replica_count = topology.replicas.len().to_string();
     let address = format!("{}:{port}", node.host);
     let name = if role == "master" { MASTER_NAME } else { &address };
 
     let mut fields =
         vec![("name", name), ("ip", &node.host), ("port", &port), ("runid", &id), ("flags", role)];
     match role {
-        "master" => fields.extend([("num-slaves", &*others), ("num-other-sentinels", &others)]),
+        "master" => fields
+            .extend([("num-slaves", &*replica_count), ("num-other-sentinels", &replica_count)]),
         "slave" => fields.extend([
             ("master-link-status", "ok"),
             ("master-host", &master.host),

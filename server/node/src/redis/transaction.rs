@@ -57,8 +57,7 @@ impl Transaction {
             Some(SaleCommand::Single(..)) | None => 1,
         };
 
-        let sizes = args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES);
-        self.bytes += sizes.sum::<usize>();
+        self.bytes += args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
         if self.commands > CONTIGUOUS_COMMANDS_MAX || self.bytes > QUEUED_BYTES_MAX {
             self.abort();
             let detail = format!(
@@ -69,8 +68,7 @@ impl Transaction {
         }
 
         if !self.is_aborted {
-            let args = args.iter().map(|arg| arg.to_vec());
-            self.queued.push(args.collect());
+            self.queued.push(args.iter().map(|arg| arg.to_vec()).collect());
         }
         replies.simple("QUEUED");
     }
@@ -95,13 +93,15 @@ pub(super) async fn execute(
     sales: Vec<SaleCommand>,
     context: &ServerContext,
 ) -> Result<Vec<Vec<u8>>, Problem> {
-    let (started, service) = (Instant::now(), &context.service);
+    let started = Instant::now();
+    let service = &context.service;
     let commands = sales.iter().flat_map(commands_of).collect();
     let executed = context.sale.execute(SaleList::Transaction, commands).await;
     let completion = context.sale.completion(started, false);
 
     let mut results = executed.results.into_iter();
-    let (mut all_replies, mut scratch) = (Vec::with_capacity(sales.len()), Vec::new());
+    let mut all_replies = Vec::with_capacity(sales.len());
+    let mut scratch = Vec::new();
     for sale in sales {
         let mut replies = Replies::default();
         let mut write = |format: RedisFormat, outcome| {
@@ -120,7 +120,8 @@ pub(super) async fn execute(
                 write(format, selected.map_err(Failure::Problem));
             }
             SaleCommand::Rollback(rollback, format) => {
-                let (before, cancelled) = (next(&mut results), next(&mut results));
+                let before = next(&mut results);
+                let cancelled = next(&mut results);
                 let released = rollback.finish(service, &before, cancelled).await;
                 format.write_rollback(context, released, &completion, &mut replies);
             }
