@@ -75,6 +75,7 @@ impl Service {
             let storefront = self.storefront(Disclosure::FULL).on_channel(query.channel);
             read_page(storefront, replica, query)
         };
+
         let recent = self.recent_reads();
         let started_at = Instant::now();
         loop {
@@ -82,6 +83,7 @@ impl Service {
             if let Some(page) = recent.read(|_| ()).and_then(|()| recent.read(read)) {
                 return Ok(page);
             }
+
             let is_lost = recent.leader_contact() == LeaderContact::Lost;
             if is_lost || started_at.elapsed() >= RECENT_TIMEOUT {
                 let page = self.node().replica().read_complete(read);
@@ -106,11 +108,13 @@ fn read_page(
             work += view.terms().sku_ids.len();
             sales.extend(list_sale(storefront, replica, view, query.is_current));
         }
+
         if sales.len() == PAGE_PROMOTIONS_MAX || work >= PAGE_WORK_MAX {
             last = Some(id);
             break;
         }
     }
+
     SalesPage {
         sales,
         next: last.filter(|_| ids.next().is_some()),
@@ -131,6 +135,7 @@ fn list_sale(
     if !view.is_on_channel() || terms.ends_at.is_some_and(|end| end <= now) {
         return None;
     }
+
     let mut skipped = Vec::new();
     if let Some(starts_at) = terms.starts_at.filter(|start| is_current && *start > now) {
         for (position, sku_id) in terms.sku_ids.iter().enumerate() {
@@ -154,6 +159,7 @@ fn has_sale_before(
         starts_by: UnixMs(starts_at.0 - 1),
         limit: PROMOTIONS_PER_SKU_MAX,
     };
+
     let mut ids = Vec::new();
     replica.find_by_sku(sku_id, &selection, |id| ids.push(id.clone()));
     // The index returns the running sales first.

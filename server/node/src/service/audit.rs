@@ -138,6 +138,7 @@ impl FromStr for AuditCursor {
         if text == "0" {
             return Ok(AuditCursor::default());
         }
+
         let (sales, meta) = text.split_once('-').ok_or(())?;
         Ok(AuditCursor { sales: sales.parse().map_err(drop)?, meta: meta.parse().map_err(drop)? })
     }
@@ -179,9 +180,11 @@ impl Service {
             Ok(_) | Err(Refusal::Rejected(_)) => return Ok(None),
             Err(refusal) => return Err(refusal),
         };
+
         let OrderState::Returned { at, reason } = order.state else {
             return Ok(None);
         };
+
         let items = order.items.iter().filter(|item| item.quantity > 0);
         let ids = items.flat_map(|item| order.pools_of(item).chain([&item.promotion_id]));
         let promotion_ids = ids.cloned().collect();
@@ -212,6 +215,7 @@ impl AuditQuery {
         let end = AuditCursor { sales: trails.sales.last_seq(), meta: trails.meta.last_seq() };
         let start = self.after.or((!is_forward).then_some(end));
         let mut cursor = start.unwrap_or_default();
+
         let sales = trails.sales.entries(cursor.sales, self.direction);
         let meta = trails.meta.entries(cursor.meta, self.direction);
         let merged = merge(
@@ -219,6 +223,7 @@ impl AuditQuery {
             meta.map(|entry| widen(entry, TrailChange::Meta)),
             move |sales: &AuditEntry<_>, meta: &AuditEntry<_>| (sales.at <= meta.at) == is_forward,
         );
+
         let mut advance = move |entry: AuditEntry<TrailChange>| {
             let position = match entry.change {
                 TrailChange::Sales(_) => &mut cursor.sales,
@@ -227,6 +232,7 @@ impl AuditQuery {
             *position = entry.seq - u64::from(!is_forward);
             (cursor, entry)
         };
+
         merged.map(move |entry| entry.map(&mut advance)).filter(move |found| match found {
             Ok((_, entry)) => self.matches(entry),
             Err(_) => true,
@@ -244,6 +250,7 @@ impl AuditQuery {
             }
             TrailChange::Meta(_) => promotion.is_none() && order.is_none(),
         };
+
         is_about
             && (self.by.is_none() || self.by == entry.by)
             && (self.actions.is_empty() || self.actions.contains(&entry.change.action()))

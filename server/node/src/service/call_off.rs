@@ -42,8 +42,10 @@ impl Service {
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
+
         let end = first_command(promotion_id.clone(), refund, self.node.protocol_version());
         self.promotion(promotion_id, end.audited(by)).await?;
+
         // The promotion has ended, so a later failure must not be reported as "nothing was done".
         match timeout_at(deadline, self.release(promotion_id, refund, by, until)).await {
             Ok(Ok(called_off)) => Ok(called_off),
@@ -63,6 +65,7 @@ impl Service {
         loop {
             let was_empty = self.scan_and_release(promotion_id, refund, by, until).await?;
             empty_scans = if was_empty { empty_scans + 1 } else { 0 };
+
             let found_none = empty_scans >= EMPTY_SCANS_NEEDED;
             let get = Command::GetPromotion { promotion_id: promotion_id.clone() };
             let (view, _) = self.promotion(promotion_id, get).await?;
@@ -70,6 +73,7 @@ impl Service {
             // The engine itself empties the waiting list of an ended promotion.
             let is_idle = counters.held == 0 && view.waiting.0.unwrap_or(0) == 0;
             let is_done = is_idle && (!refund || counters.confirmed == 0 || found_none);
+
             if is_done || found_none || Instant::now() >= until {
                 return Ok(CalledOff { view, is_done });
             }
@@ -95,10 +99,12 @@ impl Service {
                 return Err(Refusal::OutcomeUnknown);
             };
             is_empty &= order_ids.is_empty();
+
             let own = |order_id| remove_items_command(order_id, [promotion_id], refund);
             let orders = self
                 .change_orders(promotion_id, order_ids.into_iter().map(own).collect(), by)
                 .await?;
+
             // If the promotion is a pool, other promotions (its members) take their units from it.
             // An order for a member also holds units of the pool, so remove those items too.
             let of_members = |order: &Order| {
@@ -110,6 +116,7 @@ impl Service {
             };
             self.change_orders(promotion_id, orders.iter().filter_map(of_members).collect(), by)
                 .await?;
+
             match next {
                 Some(next) if Instant::now() < until => from = next,
                 _ => return Ok(is_empty && next.is_none()),
@@ -128,6 +135,7 @@ impl Service {
         if changes.is_empty() {
             return Ok(orders);
         }
+
         let audited = |change: Command| change.audited_as_call_off(promotion_id, by);
         let commands: Vec<_> = changes.into_iter().map(audited).collect();
         let kind = ListKind::Shard(shard_of(promotion_id));

@@ -28,8 +28,10 @@ impl Service {
         if self.node.protocol_version() < protocol::ERASURE {
             return Err(Refusal::Unavailable);
         }
+
         let (now, deadline) = (Instant::now(), self.deadline());
         let until = now + deadline.saturating_duration_since(now) / 2;
+
         let (mut orders, mut may_complete) = (0, false);
         let is_done = loop {
             let step = Command::ErasePin { pin: pin.clone(), is_resumed: orders > 0, may_complete };
@@ -50,6 +52,7 @@ impl Service {
                 Err(_) if orders > 0 => break false,
                 Err(refusal) => return Err(refusal),
             }
+
             // Run the final step even after `until`. It is allowed only after a step of the same
             // request has found no order. If the request stopped here, a retry would have to repeat
             // that step, and might never reach the final one.
@@ -57,6 +60,7 @@ impl Service {
                 break false;
             }
         };
+
         Ok(Erasure { orders, is_done })
     }
 }

@@ -87,6 +87,7 @@ impl Service {
     ) -> Vec<Result<Imported, Refusal>> {
         let deadline = self.deadline();
         let mut outcomes = vec![Err(Refusal::Unavailable); offers.len()];
+
         for positions in creation_rounds(offers) {
             let creates = positions.iter().map(|at| ImportStep::create(&offers[*at], by));
             let results = self.execute_each(creates.collect(), deadline).await;
@@ -94,6 +95,7 @@ impl Service {
                 outcomes[position] = result;
             }
         }
+
         let imported = |outcome| match outcome {
             Ok(Answer::Promotion { created: true, .. }) => Ok(Imported::Created),
             Ok(Answer::Promotion { created: false, .. }) => Ok(Imported::Exists),
@@ -110,6 +112,7 @@ impl Service {
         let of_pools = pools.iter().map(|id| ImportStep::look_up(id, TERMS_BYTES));
         let reads = offers.iter().map(ImportStep::look_up_offer).chain(of_pools);
         let mut found = self.find(reads.collect()).await;
+
         let pools = pools.into_iter().zip(found.split_off(offers.len()));
         predict(offers, &found, &pools.collect())
     }
@@ -154,6 +157,7 @@ impl Service {
             let read = self.execute(shard, PlanCommand::List { plan, after }.into(), deadline);
             let (found, mut next) = planned_in(read.await)?;
             page.extend(found);
+
             if page.len() >= CHUNK_MAX {
                 next = next.or_else(|| Some(page.last()?.id.clone()));
             }
@@ -173,6 +177,7 @@ impl Service {
     ) -> Vec<CommandResult> {
         let deadline = self.deadline();
         let mut results = vec![Err(Refusal::Unavailable); changes.len()];
+
         let mut rounds: [(Vec<usize>, Vec<ImportStep>); 2] = Default::default();
         for (at, (id, terms, command)) in changes.into_iter().enumerate() {
             let is_later = terms.pools.is_empty() == (order == PoolOrder::MembersFirst);
@@ -180,6 +185,7 @@ impl Service {
             positions.push(at);
             steps.push(ImportStep { command, ..ImportStep::look_up(id, terms.bytes()) });
         }
+
         for (positions, steps) in rounds {
             for (at, result) in positions.into_iter().zip(self.execute_each(steps, deadline).await)
             {
@@ -222,6 +228,7 @@ impl Service {
         if Instant::now() >= deadline {
             return vec![Err(Refusal::Unavailable); steps.len()];
         }
+
         let mut outcomes = vec![Err(Refusal::OutcomeUnknown); steps.len()];
         let mut by_shard: HashMap<ShardId, (Vec<usize>, Vec<Command>)> = HashMap::new();
         for (position, step) in steps.into_iter().enumerate() {
@@ -229,11 +236,13 @@ impl Service {
             positions.push(position);
             commands.push(step.command);
         }
+
         let requests = by_shard.into_iter().map(async |(shard, (positions, commands))| {
             let kind = ListKind::Shard(shard);
             let answers = self.node.execute(kind, commands, deadline).await;
             (positions, answers)
         });
+
         for (positions, answers) in join_all(requests).await {
             for (position, answer) in positions.into_iter().zip(answers) {
                 outcomes[position] = answer;
@@ -290,6 +299,7 @@ fn predict(
     // The promotions that earlier lines of the import would have created by then.
     let mut pending: HashMap<&PromotionId, &Offer> = HashMap::new();
     let mut outcomes = vec![Ok(Imported::Valid); offers.len()];
+
     for position in creation_rounds(offers).concat() {
         let offer = &offers[position];
         let exists_if = |is_same: bool| {
@@ -310,6 +320,7 @@ fn predict(
                 checked.map(|()| Imported::Valid)
             }
         };
+
         if outcomes[position] == Ok(Imported::Valid) {
             pending.insert(&offer.promotion_id, offer);
         }

@@ -89,11 +89,13 @@ impl Shared {
         // older one.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
         let newest = Arc::new(newest_config(node));
+
         // At revision 0, this node has not received the cluster's configuration yet, and `newest`
         // is the default. Do not apply it: its retention may be shorter than the configured one.
         if node.meta_state().borrow().cluster.revision > 0 {
             node.set_policy(policy_of(&newest.document));
         }
+
         if newest.version != config.version && !newest.later.is_empty() {
             let (version, later) = (newest.version, &newest.later);
             tracing::warn!(
@@ -102,6 +104,7 @@ impl Shared {
                 "the cluster configuration has fields from a newer qiang version; this node ignores them until it is upgraded"
             );
         }
+
         let grabs_max = newest.document.effective_grab_concurrency();
         self.grabs_max.store(grabs_max, Ordering::Relaxed);
         *config = newest.clone();
@@ -148,6 +151,7 @@ impl Service {
             leader_reads: LeaderReadLimit::default(),
             redis_nodes: RedisNodes::default(),
         };
+
         let service = Service { node, shared: Arc::new(shared) };
         service.follow_config();
         qiang_raft::runtime::spawn(service.clone().watch_for_outages());
@@ -185,6 +189,7 @@ impl Service {
                 break;
             }
         }
+
         views.truncate(limit);
         Ok(views)
     }
@@ -204,6 +209,7 @@ impl Service {
         // spread very unevenly, the caller needs more chunks.
         let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
         let search = search.filter(|_| self.node.protocol_version() >= PROMOTION_SEARCH);
+
         let execute = |shard| {
             let command = Command::ListPromotions {
                 state,
@@ -213,6 +219,7 @@ impl Service {
             };
             self.execute(shard, command, deadline)
         };
+
         let mut views: Vec<PromotionView> = Vec::new();
         // A shard that returned a full page or reached its scan limit may have more promotions. So
         // the merged result is complete only up to the smallest id at which a shard stopped.
@@ -227,9 +234,11 @@ impl Service {
                 Answer::PromotionsUpTo { views, scanned_to } => (views, Some(scanned_to)),
                 _ => return Err(Refusal::Unavailable),
             };
+
             known_to = known_to.into_iter().chain(last).min();
             views.extend(found);
         }
+
         views.sort_by(|a, b| a.promotion.id.cmp(&b.promotion.id));
         if let Some(known_to) = &known_to {
             views.retain(|view| view.promotion.id <= *known_to);
@@ -263,6 +272,7 @@ impl Service {
         let mut state = self.node.meta_state();
         let synced = async { while self.config().version < version && state.next().await {} };
         let _ = timeout(CONFIG_SYNC_TIMEOUT, synced).await;
+
         let known = self.config();
         if known.version < version {
             let current = known.version;
@@ -303,13 +313,16 @@ impl Service {
             #[serde(flatten)]
             later: &'a UnknownFields,
         }
+
         let stored = Stored { document: &document, later: &later };
         let text = serde_json::to_string(&stored).map_err(|_| ConfigRefusal::Unavailable)?;
+
         let admin = self.node.admin().acting_for(by);
         let put = admin.put_config(expected_version, text);
         let put = timeout(self.shared.request_timeout, put)
             .await
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;
+
         // Apply the new version on this node before acknowledging it.
         self.config();
         Ok(DecodedConfig { version: put.version, at: put.at, document, later })
@@ -473,6 +486,7 @@ fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> DecodedConfig {
             later: UnknownFields::new(),
         };
     };
+
     // The built-in default is stored as an empty string.
     let text = Some(last.document.as_str()).filter(|text| !text.is_empty());
     let before = || decode_latest(before);

@@ -72,6 +72,7 @@ impl Service {
     pub(super) async fn watch_for_outages(self) {
         while !self.draining() {
             sleep(CHECK_INTERVAL).await;
+
             let mut disruption = Disruption::new(Instant::now());
             while !self.draining()
                 && let sales @ (Sales::Slow | Sales::NoLeader) = self.sales().await
@@ -82,6 +83,7 @@ impl Service {
                 self.shared.has_outage.store(is_known, Ordering::Relaxed);
                 sleep(PROBE_PAUSE).await;
             }
+
             self.shared.has_outage.store(false, Ordering::Relaxed);
         }
     }
@@ -99,6 +101,7 @@ impl Service {
         if status.is_ready_for_sales() {
             return Sales::Running;
         }
+
         let promotion_id = PromotionId::new("qiang-probe").expect("a valid id");
         let probe = Command::GetPromotion { promotion_id };
         let result = self.execute(own_shard(&probe), probe, Instant::now() + PROBE_TIMEOUT);
@@ -107,6 +110,7 @@ impl Service {
         if !matches!(result.await, Ok(_) | Err(Refusal::Rejected(_))) {
             return Sales::NoLeader;
         }
+
         status.record_leader_probe();
         match status.why_not_selling().map(|stop| stop.cause) {
             Some(Cause::DiskStalled) => Sales::Slow,

@@ -54,6 +54,7 @@ pub(crate) fn merge_terms(all: Versions<&Terms>) -> Terms {
     let keeps_channels = all.before.channels.names().eq(all.after.channels.names());
     let draw_at = all.map(|own| own.draw.map(|draw| draw.at));
     let source = |is_unchanged| if is_unchanged { all.live } else { all.after };
+
     Terms {
         kind: all.map(|own| own.kind).merge(),
         title: all.map(|own| &own.title).merge().clone(),
@@ -78,11 +79,13 @@ fn merge_limits(all: Versions<&Limits>) -> Limits {
         let keys = own.per_key.iter().map(|key| (key.name.as_str(), key.units));
         Some(keys.collect::<BTreeMap<_, _>>()).filter(|keys| !keys.is_empty())
     });
+
     let keys = keys.merge_group(|keys| {
         let names: BTreeSet<_> = keys.after.keys().chain(keys.live.keys()).copied().collect();
         let units = |name| Some((name, *keys.map(|own| own.get(name)).merge()?));
         names.into_iter().filter_map(units).collect()
     });
+
     let key_limit = |(name, units): (&str, u32)| KeyLimit { name: name.to_owned(), units };
     Limits {
         per_order: all.map(|own| own.per_order).merge(),
@@ -134,6 +137,7 @@ fn merge_rates(all: Versions<&Terms>) -> (Option<Rate>, Option<CallerRate>) {
         per_pin: all.map(|own| own.per_pin).merge(),
         per_ip: all.map(|own| own.per_ip).merge(),
     });
+
     let Rates { window_ms, attempts, per_pin, per_ip } = merged.unwrap_or_default();
     (
         attempts.map(|attempts| Rate { window_ms, attempts }),
@@ -149,6 +153,7 @@ fn merge_price(all: Versions<Option<&Price>>) -> Option<Price> {
     if all.before == all.after || after.currency != live.currency {
         return all.merge().cloned();
     }
+
     // A promotion without an original price has its sale price in both fields.
     let original =
         |own: &Price| Some(own.original_cents).filter(|cents| *cents != own.promotion_cents);
@@ -157,6 +162,7 @@ fn merge_price(all: Versions<Option<&Price>>) -> Option<Price> {
     if originals.before == Some(live.original_cents) {
         originals.live = originals.before;
     }
+
     let promotion_cents = all.map(|own| own.map(|price| price.promotion_cents)).merge()?;
     Some(Price {
         original_cents: originals.merge().unwrap_or(promotion_cents),

@@ -93,6 +93,7 @@ impl Service {
             if matches.iter().any(|own| own.len() >= EXAMINED_MAX) {
                 return None;
             }
+
             ids.extend(matches.into_iter().flatten());
         }
         Some(ids.into_iter().collect())
@@ -106,9 +107,11 @@ impl Service {
         loop {
             let (views, next) =
                 self.list_chunk(None, None, after, LIST_CHUNK_MAX, deadline).await?;
+
             let promotions = views.into_iter().map(|view| view.promotion);
             let sells = |own: &Promotion| own.terms.sku_ids.iter().any(|id| skus.contains(&**id));
             found.extend(promotions.filter(sells));
+
             after = next;
             if after.is_none() {
                 break;
@@ -142,6 +145,7 @@ impl Service {
         for read in join_all(reads).await {
             views.extend(read?);
         }
+
         let now = self.now();
         views.retain(|view| {
             let state = view.state(now);
@@ -165,6 +169,7 @@ impl Service {
         let Some(ids) = matches.and_then(|mut matches| matches.pop()) else {
             return self.scan(filter, after, wanted).await;
         };
+
         let mut found = FoundPromotions::default();
         for chunk in ids.chunks(LIST_CHUNK_MAX) {
             found.views.extend(self.read_matching(filter, chunk).await?);
@@ -191,14 +196,17 @@ impl Service {
                 found.resume_after = after;
                 break;
             }
+
             let search = filter.search.as_ref();
             let chunk = self.list_chunk(filter.state, search, after, LIST_CHUNK_MAX, deadline);
             let (mut views, next) = chunk.await?;
+
             // A chunk that was filtered can be short, but it costs as much as a full one.
             examined += views.len().max(LIST_CHUNK_MAX);
             after = next;
             views.retain(|view| filter.matches_terms(view));
             found.views.append(&mut views);
+
             if after.is_none() {
                 break;
             }

@@ -65,6 +65,7 @@ impl Checkpoints {
         if self.is_fetching || self.last_fetch_at.is_some_and(is_early) {
             return false;
         }
+
         self.fetched.retain(|(at, _)| now <= *at + STALENESS_MAX);
         self.is_fetching = true;
         self.last_fetch_at = Some(now);
@@ -131,6 +132,7 @@ impl RecentReads {
         if shortcut.is_some_and(|(commit, until)| index >= commit && now < until) {
             return true;
         }
+
         let mut checkpoints = self.checkpoints();
         let must_fetch = checkpoints.begin_fetch(now);
         let reached = checkpoints.reached(index, now);
@@ -139,6 +141,7 @@ impl RecentReads {
             self.shared.shortcut.store(Some((commit, until)));
         }
         drop(checkpoints);
+
         if must_fetch {
             let reads = self.clone();
             qiang_raft::runtime::spawn(async move {

@@ -78,6 +78,7 @@ impl Service {
         let own = own.expect("the settings were checked");
         self.shared.redis_nodes.own.get_or_init(|| own);
         self.node.redis_addresses().set_own(address);
+
         let service = self.clone();
         tokio::spawn(async move {
             while !service.draining() {
@@ -89,6 +90,7 @@ impl Service {
 
     async fn refresh_redis_nodes(&self) {
         let responses = self.node.redis_addresses().query().await;
+
         let mut known = self.shared.redis_nodes.known();
         let mut before = std::mem::take(&mut known.others);
         for (id, address) in responses {
@@ -96,6 +98,7 @@ impl Service {
             let node = address.and_then(|address| RedisNode::at(id, &address));
             known.others.extend(node.or(silent).map(|node| (id, node)));
         }
+
         known.leader = self.node.leader().or(known.leader);
     }
 
@@ -112,6 +115,7 @@ impl Service {
     pub(crate) fn redis_topology(&self) -> RedisTopology {
         let nodes = self.shared.redis_nodes.own.get().zip(self.redis_master());
         let (own, master) = nodes.expect("a Redis listener has announced its address");
+
         let known = self.shared.redis_nodes.known();
         let all = known.others.values().chain([own]);
         RedisTopology {

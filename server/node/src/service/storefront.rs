@@ -92,6 +92,7 @@ impl AvailabilityList {
     ) -> Self {
         // The entries are already sorted by id, and the sort is stable.
         entries.sort_by_key(|(view, _)| view.terms().starts_at);
+
         let mut next_sales = NextSales::default();
         entries.retain_mut(|(view, sku_positions)| {
             let starts_at = view.terms().starts_at;
@@ -104,6 +105,7 @@ impl AvailabilityList {
             }
             sku_positions.0 != 0 || query.promotion_ids.contains(view.promotion_id())
         });
+
         let is_stale = false;
         AvailabilityList { entries, is_stale }
     }
@@ -169,6 +171,7 @@ impl Storefront<'_> {
         if let Some(view) = self.try_one(id) {
             return Ok(Some(view));
         }
+
         let timeout = self.service.request_timeout();
         self.ask_leader(self.one_on_leader(id), timeout).await
     }
@@ -189,9 +192,11 @@ impl Storefront<'_> {
         if recent.leader_contact() != LeaderContact::Lost {
             recent.catch_up().await;
         }
+
         if let Some(list) = self.try_list(query) {
             return Ok(list);
         }
+
         let read = self.ask_leader(self.list_on_leader(query), UNCERTAIN_LEADER_TIMEOUT);
         read.await.or_else(|refusal| {
             if self.disclosure.refuses_stale {
@@ -229,6 +234,7 @@ impl Storefront<'_> {
                 replica.find_by_sku(sku_id, &selection, add);
             }
         }
+
         let matches = merge(by_sku, &query.promotion_ids);
         let mut entries = Vec::with_capacity(matches.len());
         for (id, sku_positions) in matches {
@@ -260,16 +266,19 @@ impl Storefront<'_> {
             LeaderContact::Uncertain => uncertain_timeout,
             LeaderContact::Lost => Duration::ZERO,
         };
+
         let timed_out = async {
             while started_at.elapsed() < timeout() {
                 sleep(CONTACT_POLL_INTERVAL).await;
             }
         };
+
         let counted_read = async {
             let requests = &self.service.shared.leader_reads.requests;
             requests.fetch_add(1, Ordering::Relaxed);
             read.await
         };
+
         tokio::select! {
             biased;
             () = timed_out => Err(Refusal::Unavailable),
@@ -291,6 +300,7 @@ impl Storefront<'_> {
                 by_sku.extend(ids.into_iter().map(|id| (id, SkuPositions(1 << position))));
             }
         }
+
         let matches = merge(by_sku, &query.promotion_ids);
         let reads: Vec<_> = matches.iter().map(|it| self.one_on_leader(&it.0)).collect();
         let views = try_join_all(reads).await?.into_iter().zip(&matches);
@@ -302,6 +312,7 @@ impl Storefront<'_> {
         let Some(view) = self.promotion_on_leader(id).await? else {
             return Ok(None);
         };
+
         let pools = view.promotion.terms.pools.iter();
         let pools = try_join_all(pools.map(|pool| self.promotion_on_leader(pool))).await?;
         Ok(self.disclose(view, &pools))

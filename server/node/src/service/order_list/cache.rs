@@ -82,6 +82,7 @@ impl ListingCache {
                 lock(&cache).remove(&id);
             }
         });
+
         let mut entries = lock(&self.0);
         let next = next.map(|next| {
             next.padding = free_padding(&entries, listing, next);
@@ -96,6 +97,7 @@ impl ListingCache {
             expiry: expiry.abort_handle(),
         };
         entries.insert(id, entry);
+
         let mut bytes: usize = entries.values().map(|entry| entry.bytes).sum();
         // Never evict the current listing, even if it exceeds the limit by itself. Its client could
         // otherwise make no progress.
@@ -124,6 +126,7 @@ fn free_padding(
         .filter(|cursor| cursor.position == next.position)
         .map(|cursor| cursor.padding)
         .collect();
+
     let mut padding = 1 + (listing.id % PADDINGS) as usize;
     while taken.contains(&padding) {
         padding += 1;

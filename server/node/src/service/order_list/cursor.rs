@@ -64,6 +64,7 @@ impl FromStr for OrderCursor {
             Some(("_", entry)) => parse_entry(entry),
             _ => parse_held(text),
         };
+
         let mut cursor = OrderCursor { padding: 0, position: position.ok_or(())? };
         cursor.padding = text.len().saturating_sub(cursor.to_string().len());
         Ok(cursor)
@@ -75,6 +76,7 @@ fn parse_held(text: &str) -> Option<ListPosition> {
         Some((time, id)) => (time, Some(OrderId::new(id).ok()?)),
         None => (text, None),
     };
+
     let time = time.parse().ok()?;
     let is_possible = time <= TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX;
     is_possible.then_some(ListPosition::Held(UnixMs(time), order_id))
@@ -91,6 +93,7 @@ fn parse_closed(text: &str) -> Option<ListPosition> {
     let [layout, shard, slot] = parts[..] else {
         return None;
     };
+
     let shard: u8 = shard.parse().ok()?;
     (u16::from(shard) < SHARDS).then_some(ListPosition::Closed {
         layout: layout.parse().ok()?,

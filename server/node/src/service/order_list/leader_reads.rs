@@ -32,6 +32,7 @@ pub(super) async fn find_orders(
     if find.min_protocol_version() > service.node.protocol_version() {
         return Err(ListRefusal::Refused(Refusal::Unavailable));
     }
+
     match service.execute(ANY_SHARD, find, deadline).await {
         Ok(Answer::FoundOrders { orders, next, state }) => {
             Ok(Found { orders, next, layout: state })
@@ -58,6 +59,7 @@ pub(super) async fn read_orders(
     if commands.is_empty() {
         return Ok(orders);
     }
+
     let results = service.node.execute(ListKind::Shard(ANY_SHARD), commands, deadline);
     for result in results.await {
         match result {
@@ -74,6 +76,7 @@ fn is_match(filter: &OrderFilter, order: &Order) -> bool {
     let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
     let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
     let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
+
     filter.promotion_id.as_ref().is_none_or(|id| order.has_units_of(id))
         && filter.pin.as_ref().is_none_or(has_pin)
         && filter.state.is_none_or(is_in)

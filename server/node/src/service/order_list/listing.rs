@@ -133,10 +133,12 @@ impl Listing {
         let (now, deadline) = (Instant::now(), service.deadline());
         let until = now + deadline.saturating_duration_since(now) / 2;
         let budget = ListingBudget { until, deadline };
+
         let after = after.map(|cursor| cursor.position);
         if let Some(after) = &after {
             self.advance_to(after);
         }
+
         let mut orders = Vec::new();
         let next = match after {
             Some(ListPosition::Closed { layout, shard, slot }) => {
@@ -159,6 +161,7 @@ impl Listing {
             }
             None => self.fill(service, None, &mut orders, limit, budget).await?,
         };
+
         self.latest_page[1].clone_from(&next);
         Ok(OrderPage {
             orders,
@@ -173,6 +176,7 @@ impl Listing {
             ListPosition::Held(time, order_id) => (*time, order_id.clone()),
             ListPosition::Closed { .. } | ListPosition::Entry(_) => (UnixMs(u64::MAX), None),
         };
+
         let went_back = match &self.latest_page[0] {
             Some(ListPosition::Held(time, order_id)) => key < (*time, order_id.clone()),
             Some(_) => matches!(position, ListPosition::Held(..)),
@@ -181,6 +185,7 @@ impl Listing {
         if went_back {
             *self = Self::with_id(self.id, self.filter.clone());
         }
+
         let is_own = self.latest_page.iter().flatten().any(|own| own == position);
         while let Some(entry) = self.queue.first_entry()
             && *entry.key() <= key
@@ -192,6 +197,7 @@ impl Listing {
                 self.found.remove(&self.hash(&order_id, &promotion_id));
             }
         }
+
         if !is_own {
             self.may_repeat = self.has_state();
             self.skip_until = Some(key);
@@ -215,12 +221,14 @@ impl Listing {
                 break;
             }
         }
+
         let page: Vec<_> = self.ready().take(limit).collect();
         let queued = page.iter().filter_map(|((_, order_id), promotion_id)| {
             Some((order_id.clone()?, (*promotion_id).clone()))
         });
         let queued = queued.collect();
         *orders = read_orders(service, &self.filter, queued, budget.deadline).await?;
+
         let is_full = page.len() == limit;
         let is_last = self.pass == Pass::Done && self.queue.len() == page.len();
         let (time, order_id) = match (page.last(), self.closed_from) {
@@ -274,6 +282,7 @@ impl Listing {
         if is_new_leader && self.scan.take().is_some() {
             return Ok(());
         }
+
         for order in found.orders {
             if self.found.insert(self.hash_of(&order)) {
                 // If the order's deadline moved into a bucket that was already scanned, queue the
@@ -283,6 +292,7 @@ impl Listing {
                 self.queue.insert((time, Some(order.order_id)), promotion_id);
             }
         }
+
         let was_one_step = self.scan.is_none();
         self.scan = found.next.filter(|next| matches!(next, Position::Due { .. }));
         match (self.pass, self.scan.map(Position::held_are_found_before)) {
@@ -323,6 +333,7 @@ impl Listing {
         loop {
             let wanted = limit - orders.len();
             let found = self.search(service, Some(from), wanted, budget).await?;
+
             if *layout.get_or_insert(found.layout) != found.layout {
                 if cursor_layout.is_some() {
                     return Err(ListRefusal::Moved);
@@ -330,8 +341,10 @@ impl Listing {
                 (orders, from, layout) = (Vec::new(), start, None);
                 continue;
             }
+
             let is_new = |order: &Order| !self.found.contains(&self.hash_of(order));
             orders.extend(found.orders.into_iter().filter(is_new));
+
             let (next, position) = match found.next {
                 Some(next @ Position::Slot { shard_index: shard, slot }) => {
                     let layout = found.layout;
@@ -342,6 +355,7 @@ impl Listing {
                     return Ok((orders, None));
                 }
             };
+
             if orders.len() >= limit || Instant::now() >= budget.until {
                 return Ok((orders, Some(position)));
             }

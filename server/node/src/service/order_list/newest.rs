@@ -64,6 +64,7 @@ impl Service {
     ) -> Result<Page, ListRefusal> {
         let (now, deadline) = (Instant::now(), self.deadline());
         let until = now + deadline.saturating_duration_since(now) / 2;
+
         let mut orders = Vec::new();
         loop {
             // One extra order shows whether there is a next page.
@@ -71,6 +72,7 @@ impl Service {
             let part = self.newest_part(filter, after, wanted, until, deadline);
             let (found, next) = part.await?;
             orders.extend(found);
+
             if next.is_none() || orders.len() >= limit || Instant::now() >= until {
                 return Ok((orders, next));
             }
@@ -97,19 +99,23 @@ impl Service {
                 wanted: wanted + 1,
             };
             let found = find_orders(self, search, deadline).await?;
+
             // A position is valid only on the leader that has returned it.
             if *layout.get_or_insert(found.layout) != found.layout {
                 (seen, from, layout) = (BTreeMap::new(), NewestPosition::START, None);
                 continue;
             }
+
             let keyed = |order| (NewestCursor::of(&order), order);
             seen.extend(found.orders.into_iter().map(keyed));
             while seen.len() > wanted + 1 {
                 seen.pop_first();
             }
+
             let Some(Position::Newest(next)) = found.next else {
                 return Ok(page_of(seen, wanted, None));
             };
+
             // Later steps find only orders below this key.
             let settled = NewestCursor(next.last.plus_ms(1), None);
             let has_advanced = after.as_ref().is_none_or(|after| settled < *after);
