@@ -39,8 +39,12 @@ pub(crate) struct ListedSale {
 impl ListedSale {
     /// The SKUs under which the sale is listed.
     pub(crate) fn sku_ids(&self) -> impl Iterator<Item = &str> {
-        let all = self.view.terms().sku_ids.iter().enumerate();
-        all.filter(|(position, _)| self.skipped.binary_search(position).is_err())
+        self.view
+            .terms()
+            .sku_ids
+            .iter()
+            .enumerate()
+            .filter(|(position, _)| self.skipped.binary_search(position).is_err())
             .map(|(_, sku_id)| sku_id.as_str())
     }
 }
@@ -99,7 +103,8 @@ fn read_page(
     replica: &ReadView,
     query: &AvailabilityQuery<'_>,
 ) -> SalesPage {
-    let (mut sales, mut work) = (Vec::new(), 0);
+    let mut sales = Vec::new();
+    let mut work = 0;
     let mut ids = replica.open_ids_after(query.after.clone());
     let mut last = None;
     for id in ids.by_ref() {
@@ -115,12 +120,8 @@ fn read_page(
         }
     }
 
-    SalesPage {
-        sales,
-        next: last.filter(|_| ids.next().is_some()),
-        is_stale: false,
-        now: storefront.now,
-    }
+    let next = if ids.next().is_some() { last } else { None };
+    SalesPage { sales, next, is_stale: false, now: storefront.now }
 }
 
 /// `None` if no SKU lists the promotion.
@@ -163,8 +164,8 @@ fn has_sale_before(
     let mut ids = Vec::new();
     replica.find_by_sku(sku_id, &selection, |id| ids.push(id.clone()));
     // The index returns the running sales first.
-    let views = ids.iter().rev();
-    views
+    ids.iter()
+        .rev()
         .filter_map(|id| storefront.one_in(replica, id))
         .take_while(|view| view.terms().starts_at > Some(storefront.now))
         .any(|view| view.is_on_channel())

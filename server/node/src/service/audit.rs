@@ -173,9 +173,10 @@ impl Service {
     /// Looks up when an order was cancelled. Returns `None` if the order is unknown, has not been
     /// returned, or has expired.
     pub(crate) async fn order_return(&self, id: &OrderId) -> Result<Option<OrderReturn>, Refusal> {
-        let read =
-            self.execute_one(Command::GetOrder { order_id: id.clone(), promotion_hint: None });
-        let order = match read.await {
+        let order = match self
+            .execute_one(Command::GetOrder { order_id: id.clone(), promotion_hint: None })
+            .await
+        {
             Ok(Answer::Order(order)) => order,
             Ok(_) | Err(Refusal::Rejected(_)) => return Ok(None),
             Err(refusal) => return Err(refusal),
@@ -185,9 +186,13 @@ impl Service {
             return Ok(None);
         };
 
-        let items = order.items.iter().filter(|item| item.quantity > 0);
-        let ids = items.flat_map(|item| order.pools_of(item).chain([&item.promotion_id]));
-        let promotion_ids = ids.cloned().collect();
+        let promotion_ids = order
+            .items
+            .iter()
+            .filter(|item| item.quantity > 0)
+            .flat_map(|item| order.pools_of(item).chain([&item.promotion_id]))
+            .cloned()
+            .collect();
         Ok((reason != ReturnReason::Expired).then_some(OrderReturn { at, promotion_ids }))
     }
 }
@@ -240,13 +245,15 @@ impl AuditQuery {
     }
 
     fn matches(&self, entry: &AuditEntry<TrailChange>) -> bool {
-        let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
+        let promotion = self.promotion_id.as_ref();
+        let order = self.order_id.as_ref();
         let is_about = match &entry.change {
             TrailChange::Sales(change) => {
                 let returned = self.returned.as_ref();
-                let returns_it = returned.is_some_and(|one| one.is_done_by(change, entry.at));
+                let returns_order =
+                    returned.is_some_and(|order_return| order_return.is_done_by(change, entry.at));
                 promotion.is_none_or(|id| change.concerns_promotion(id))
-                    && order.is_none_or(|id| returns_it || change.concerns_order(id))
+                    && order.is_none_or(|id| returns_order || change.concerns_order(id))
             }
             TrailChange::Meta(_) => promotion.is_none() && order.is_none(),
         };

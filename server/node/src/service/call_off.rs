@@ -90,7 +90,8 @@ impl Service {
         until: Instant,
     ) -> Result<bool, Refusal> {
         let shard = shard_of(promotion_id);
-        let (mut from, mut is_empty) = (0, true);
+        let mut from = 0;
+        let mut is_empty = true;
         loop {
             let find =
                 Command::FindHolders { promotion_id: promotion_id.clone(), paid: refund, from };
@@ -100,18 +101,24 @@ impl Service {
             };
             is_empty &= order_ids.is_empty();
 
-            let own = |order_id| remove_items_command(order_id, [promotion_id], refund);
+            let remove_items = |order_id| remove_items_command(order_id, [promotion_id], refund);
             let orders = self
-                .change_orders(promotion_id, order_ids.into_iter().map(own).collect(), by)
+                .change_orders(promotion_id, order_ids.into_iter().map(remove_items).collect(), by)
                 .await?;
 
             // If the promotion is a pool, other promotions (its members) take their units from it.
             // An order for a member also holds units of the pool, so remove those items too.
             let of_members = |order: &Order| {
-                let links = order.extras().pools.iter();
-                let links = links.filter(|link| link.pool == *promotion_id);
-                let mut members = links.map(|link| &link.member).peekable();
-                members.peek().filter(|_| order.state.holds_units())?;
+                let mut members = order
+                    .extras()
+                    .pools
+                    .iter()
+                    .filter(|link| link.pool == *promotion_id)
+                    .map(|link| &link.member)
+                    .peekable();
+                if members.peek().is_none() || !order.state.holds_units() {
+                    return None;
+                }
                 Some(remove_items_command(order.order_id.clone(), members, refund))
             };
             self.change_orders(promotion_id, orders.iter().filter_map(of_members).collect(), by)
@@ -167,9 +174,9 @@ fn remove_items_command<'a>(
     promotion_ids: impl IntoIterator<Item = &'a PromotionId>,
     refund: bool,
 ) -> Command {
-    let nothing =
+    let no_units =
         |promotion_id: &PromotionId| Item { promotion_id: promotion_id.clone(), quantity: 0 };
-    let items: Items = promotion_ids.into_iter().map(nothing).collect();
+    let items: Items = promotion_ids.into_iter().map(no_units).collect();
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,
         promotion_hint: items.first().map(|item| item.promotion_id.clone()),

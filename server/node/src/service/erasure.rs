@@ -29,10 +29,12 @@ impl Service {
             return Err(Refusal::Unavailable);
         }
 
-        let (now, deadline) = (Instant::now(), self.deadline());
+        let now = Instant::now();
+        let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
 
-        let (mut orders, mut may_complete) = (0, false);
+        let mut orders = 0;
+        let mut may_complete = false;
         let is_done = loop {
             let step = Command::ErasePin { pin: pin.clone(), is_resumed: orders > 0, may_complete };
             // A step covers all shards, so any shard can receive it.

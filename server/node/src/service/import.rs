@@ -107,8 +107,12 @@ impl Service {
 
     /// Returns what [`Service::import`] would return, without changing anything.
     pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let pools = offers.iter().flat_map(|offer| &offer.terms.pools);
-        let pools: Vec<&PromotionId> = pools.collect::<BTreeSet<_>>().into_iter().collect();
+        let pools: Vec<&PromotionId> = offers
+            .iter()
+            .flat_map(|offer| &offer.terms.pools)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect();
         let of_pools = pools.iter().map(|id| ImportStep::look_up(id, TERMS_BYTES));
         let reads = offers.iter().map(ImportStep::look_up_offer).chain(of_pools);
         let mut found = self.find(reads.collect()).await;
@@ -138,9 +142,9 @@ impl Service {
             command: PlanCommand::Get((*id).clone()).into(),
             ..ImportStep::look_up(id, TERMS_BYTES)
         };
-        let results = self.execute_each(ids.iter().map(read).collect(), self.deadline());
+        let results = self.execute_each(ids.iter().map(read).collect(), self.deadline()).await;
         let only = |result| planned_in(result)?.0.pop().ok_or(Refusal::Unavailable);
-        results.await.into_iter().map(only).collect()
+        results.into_iter().map(only).collect()
     }
 
     /// One page of a plan, and the id after which the next page starts. The promotions are sorted
@@ -150,12 +154,12 @@ impl Service {
         plan: &PlanName,
         mut after: Option<PromotionId>,
     ) -> Result<(Vec<PlannedPromotion>, Option<PromotionId>), Refusal> {
-        let (deadline, first) = (self.deadline(), after.as_ref().map(shard_of));
+        let deadline = self.deadline();
+        let first_shard = after.as_ref().map(shard_of);
         let mut page = Vec::new();
-        for shard in shards().filter(|shard| Some(*shard) >= first) {
-            let (plan, after) = (plan.clone(), after.take());
-            let read = self.execute(shard, PlanCommand::List { plan, after }.into(), deadline);
-            let (found, mut next) = planned_in(read.await)?;
+        for shard in shards().filter(|shard| Some(*shard) >= first_shard) {
+            let list = PlanCommand::List { plan: plan.clone(), after: after.take() };
+            let (found, mut next) = planned_in(self.execute(shard, list.into(), deadline).await)?;
             page.extend(found);
 
             if page.len() >= CHUNK_MAX {
@@ -197,15 +201,17 @@ impl Service {
 
     async fn find(&self, reads: Vec<ImportStep>) -> Vec<Found> {
         let outcomes = self.execute_each(reads, self.deadline()).await;
-        let found = outcomes.into_iter().map(|outcome| match outcome {
-            Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
-            Ok(_) => Err(Refusal::Unavailable),
-            Err(Refusal::Rejected(rejection)) if rejection.code == Code::PromotionNotFound => {
-                Ok(None)
-            }
-            Err(refusal) => Err(as_read(refusal)),
-        });
-        found.collect()
+        outcomes
+            .into_iter()
+            .map(|outcome| match outcome {
+                Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
+                Ok(_) => Err(Refusal::Unavailable),
+                Err(Refusal::Rejected(rejection)) if rejection.code == Code::PromotionNotFound => {
+                    Ok(None)
+                }
+                Err(refusal) => Err(as_read(refusal)),
+            })
+            .collect()
     }
 
     /// Runs each command on its shard. The results are in the order of the steps.
@@ -303,8 +309,7 @@ fn predict(
     for position in creation_rounds(offers).concat() {
         let offer = &offers[position];
         let exists_if = |is_same: bool| {
-            let other = || offer.rejected(Code::PromotionExists);
-            is_same.then_some(Imported::Exists).ok_or_else(other)
+            if is_same { Ok(Imported::Exists) } else { Err(offer.rejected(Code::PromotionExists)) }
         };
         outcomes[position] = match (&found[position], pending.get(&offer.promotion_id)) {
             (Err(refusal), _) => Err(refusal.clone()),
@@ -313,12 +318,12 @@ fn predict(
             }
             (Ok(Some(known)), _) => exists_if(known.was_created_with(offer.quantity, &offer.terms)),
             (Ok(None), Some(earlier)) => exists_if(offer.repeats(earlier)),
-            (Ok(None), None) => {
-                let mut named = offer.terms.pools.iter();
-                let checked =
-                    named.try_for_each(|id| check_pool(id, &pools[id], pending.get(id).copied()));
-                checked.map(|()| Imported::Valid)
-            }
+            (Ok(None), None) => offer
+                .terms
+                .pools
+                .iter()
+                .try_for_each(|id| check_pool(id, &pools[id], pending.get(id).copied()))
+                .map(|()| Imported::Valid),
         };
 
         if outcomes[position] == Ok(Imported::Valid) {

@@ -97,7 +97,8 @@ impl Shared {
         }
 
         if newest.version != config.version && !newest.later.is_empty() {
-            let (version, later) = (newest.version, &newest.later);
+            let version = newest.version;
+            let later = &newest.later;
             tracing::warn!(
                 version,
                 ?later,
@@ -175,16 +176,16 @@ impl Service {
     pub async fn list_promotions(
         &self,
         state: Option<PromotionState>,
-        after: Option<PromotionId>,
+        mut after: Option<PromotionId>,
         limit: usize,
     ) -> Result<Vec<PromotionView>, Refusal> {
         let deadline = self.deadline();
-        let (mut views, mut after) = (Vec::new(), after);
+        let mut views = Vec::new();
         while views.len() < limit {
             let wanted = (limit - views.len()).min(LIST_CHUNK_MAX);
-            let found;
-            (found, after) = self.list_chunk(state, None, after, wanted, deadline).await?;
+            let (found, next) = self.list_chunk(state, None, after, wanted, deadline).await?;
             views.extend(found);
+            after = next;
             if after.is_none() {
                 break;
             }
@@ -207,14 +208,14 @@ impl Service {
     ) -> Result<(Vec<PromotionView>, Option<PromotionId>), Refusal> {
         // Ask each shard for about twice its average share of `wanted`. If the promotions are
         // spread very unevenly, the caller needs more chunks.
-        let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
-        let search = search.filter(|_| self.node.protocol_version() >= PROMOTION_SEARCH);
+        let per_shard = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
+        let search = if self.node.protocol_version() >= PROMOTION_SEARCH { search } else { None };
 
         let execute = |shard| {
             let command = Command::ListPromotions {
                 state,
                 after: after.clone(),
-                limit: each,
+                limit: per_shard,
                 search: Since(search.cloned().map(Box::new)),
             };
             self.execute(shard, command, deadline)
@@ -227,8 +228,12 @@ impl Service {
         for answer in join_all(shards().map(execute)).await {
             let (found, last) = match answer.map_err(as_read)? {
                 Answer::Promotions(found) => {
-                    let last = found.last().filter(|_| found.len() == each);
-                    let last = last.map(|view| view.promotion.id.clone());
+                    let is_full = found.len() == per_shard;
+                    let last = if is_full {
+                        found.last().map(|view| view.promotion.id.clone())
+                    } else {
+                        None
+                    };
                     (found, last)
                 }
                 Answer::PromotionsUpTo { views, scanned_to } => (views, Some(scanned_to)),
@@ -254,8 +259,7 @@ impl Service {
         query: FlowQuery,
         scan_limit: ScanLimit,
     ) -> Result<FlowPage, FlowError> {
-        let (node, stop) = (&self.node, || self.draining());
-        node.flows().page(known_history, query, scan_limit, stop).await
+        self.node.flows().page(known_history, query, scan_limit, || self.draining()).await
     }
 
     /// The current configuration.
@@ -331,8 +335,7 @@ impl Service {
     /// The retained configuration versions, newest first.
     pub fn config_history(&self) -> Vec<DecodedConfig> {
         let versions = self.node.meta_state().borrow().versions.clone();
-        let lengths = (1..=versions.len()).rev();
-        lengths.map(|length| decode_latest(&versions[..length])).collect()
+        (1..=versions.len()).rev().map(|length| decode_latest(&versions[..length])).collect()
     }
 
     /// The time used to compute promotion states.
@@ -416,7 +419,8 @@ impl Service {
     /// Spawns a task that applies each new configuration as soon as this node learns of it.
     fn follow_config(&self) {
         let mut state = self.node.meta_state();
-        let (node, shared) = (self.node.clone(), self.shared.clone());
+        let node = self.node.clone();
+        let shared = self.shared.clone();
         qiang_raft::runtime::spawn(async move {
             loop {
                 shared.apply_latest_config(&node);

@@ -48,63 +48,64 @@ impl<T: PartialEq + Default> Versions<Option<T>> {
 
 /// The terms that the promotion must get. They may contradict each other, as when the row starts
 /// after an end that staff have set.
-pub(crate) fn merge_terms(all: Versions<&Terms>) -> Terms {
-    let (rate, caller_rate) = merge_rates(all);
+pub(crate) fn merge_terms(versions: Versions<&Terms>) -> Terms {
+    let (rate, caller_rate) = merge_rates(versions);
     // Sets of channels can differ in how they were requested, and draws in their seeds.
-    let keeps_channels = all.before.channels.names().eq(all.after.channels.names());
-    let draw_at = all.map(|own| own.draw.map(|draw| draw.at));
-    let source = |is_unchanged| if is_unchanged { all.live } else { all.after };
+    let keeps_channels = versions.before.channels.names().eq(versions.after.channels.names());
+    let draw_at = versions.map(|terms| terms.draw.map(|draw| draw.at));
+    let source = |is_unchanged| if is_unchanged { versions.live } else { versions.after };
 
     Terms {
-        kind: all.map(|own| own.kind).merge(),
-        title: all.map(|own| &own.title).merge().clone(),
-        sku_ids: all.map(|own| &own.sku_ids).merge().clone(),
-        starts_at: all.map(|own| own.starts_at).merge(),
-        ends_at: all.map(|own| own.ends_at).merge(),
-        limits: merge_limits(all.map(|own| &own.limits)),
+        kind: versions.map(|terms| terms.kind).merge(),
+        title: versions.map(|terms| &terms.title).merge().clone(),
+        sku_ids: versions.map(|terms| &terms.sku_ids).merge().clone(),
+        starts_at: versions.map(|terms| terms.starts_at).merge(),
+        ends_at: versions.map(|terms| terms.ends_at).merge(),
+        limits: merge_limits(versions.map(|terms| &terms.limits)),
         rate,
-        payment_timeout_ms: all.map(|own| own.payment_timeout_ms).merge(),
+        payment_timeout_ms: versions.map(|terms| terms.payment_timeout_ms).merge(),
         channels: source(keeps_channels).channels.clone(),
-        price: merge_price(all.map(|own| own.price.as_ref())),
-        waiting_list: all.map(|own| own.waiting_list).merge_group(merge_list),
+        price: merge_price(versions.map(|terms| terms.price.as_ref())),
+        waiting_list: versions.map(|terms| terms.waiting_list).merge_group(merge_list),
         draw: source(draw_at.before == draw_at.after).draw,
-        pools: all.map(|own| &own.pools).merge().clone(),
+        pools: versions.map(|terms| &terms.pools).merge().clone(),
         caller_rate,
-        imported_quantity: all.live.imported_quantity,
+        imported_quantity: versions.live.imported_quantity,
     }
 }
 
-fn merge_limits(all: Versions<&Limits>) -> Limits {
-    let keys = all.map(|own| {
-        let keys = own.per_key.iter().map(|key| (key.name.as_str(), key.units));
+fn merge_limits(versions: Versions<&Limits>) -> Limits {
+    let keys = versions.map(|limits| {
+        let keys = limits.per_key.iter().map(|key| (key.name.as_str(), key.units));
         Some(keys.collect::<BTreeMap<_, _>>()).filter(|keys| !keys.is_empty())
     });
 
     let keys = keys.merge_group(|keys| {
         let names: BTreeSet<_> = keys.after.keys().chain(keys.live.keys()).copied().collect();
-        let units = |name| Some((name, *keys.map(|own| own.get(name)).merge()?));
+        let units =
+            |name| Some((name, *keys.map(|units_by_name| units_by_name.get(name)).merge()?));
         names.into_iter().filter_map(units).collect()
     });
 
     let key_limit = |(name, units): (&str, u32)| KeyLimit { name: name.to_owned(), units };
     Limits {
-        per_order: all.map(|own| own.per_order).merge(),
-        per_pin: all.map(|own| own.per_pin).merge(),
-        per_ip: all.map(|own| own.per_ip).merge(),
-        unpaid_per_pin: all.map(|own| own.unpaid_per_pin).merge(),
-        ipv6_prefix: all.map(|own| own.ipv6_prefix).merge(),
+        per_order: versions.map(|limits| limits.per_order).merge(),
+        per_pin: versions.map(|limits| limits.per_pin).merge(),
+        per_ip: versions.map(|limits| limits.per_ip).merge(),
+        unpaid_per_pin: versions.map(|limits| limits.unpaid_per_pin).merge(),
+        ipv6_prefix: versions.map(|limits| limits.ipv6_prefix).merge(),
         per_key: keys.into_iter().flatten().map(key_limit).collect(),
-        period_ms: all.map(|own| own.period_ms).merge(),
-        unpaid_counts_cancels: all.map(|own| own.unpaid_counts_cancels).merge(),
-        ignores_waiting: all.map(|own| own.ignores_waiting).merge(),
+        period_ms: versions.map(|limits| limits.period_ms).merge(),
+        unpaid_counts_cancels: versions.map(|limits| limits.unpaid_counts_cancels).merge(),
+        ignores_waiting: versions.map(|limits| limits.ignores_waiting).merge(),
     }
 }
 
-fn merge_list(all: Versions<&WaitingList>) -> WaitingList {
+fn merge_list(versions: Versions<&WaitingList>) -> WaitingList {
     WaitingList {
-        max: all.map(|own| own.max).merge(),
-        strict: all.map(|own| own.strict).merge(),
-        payment_timeout_ms: all.map(|own| own.payment_timeout_ms).merge(),
+        max: versions.map(|list| list.max).merge(),
+        strict: versions.map(|list| list.strict).merge(),
+        payment_timeout_ms: versions.map(|list| list.payment_timeout_ms).merge(),
     }
 }
 
@@ -119,7 +120,8 @@ struct Rates {
 
 impl Rates {
     fn of(terms: &Terms) -> Option<Self> {
-        let (shared, for_caller) = (terms.rate, terms.caller_rate);
+        let shared = terms.rate;
+        let for_caller = terms.caller_rate;
         let window_ms = shared.map(|rate| rate.window_ms);
         Some(Rates {
             window_ms: window_ms.or(for_caller.map(|rate| rate.window_ms))?,
@@ -130,12 +132,12 @@ impl Rates {
     }
 }
 
-fn merge_rates(all: Versions<&Terms>) -> (Option<Rate>, Option<CallerRate>) {
-    let merged = all.map(Rates::of).merge_group(|all| Rates {
-        window_ms: all.map(|own| own.window_ms).merge(),
-        attempts: all.map(|own| own.attempts).merge(),
-        per_pin: all.map(|own| own.per_pin).merge(),
-        per_ip: all.map(|own| own.per_ip).merge(),
+fn merge_rates(versions: Versions<&Terms>) -> (Option<Rate>, Option<CallerRate>) {
+    let merged = versions.map(Rates::of).merge_group(|versions| Rates {
+        window_ms: versions.map(|rates| rates.window_ms).merge(),
+        attempts: versions.map(|rates| rates.attempts).merge(),
+        per_pin: versions.map(|rates| rates.per_pin).merge(),
+        per_ip: versions.map(|rates| rates.per_ip).merge(),
     });
 
     let Rates { window_ms, attempts, per_pin, per_ip } = merged.unwrap_or_default();
@@ -145,25 +147,25 @@ fn merge_rates(all: Versions<&Terms>) -> (Option<Rate>, Option<CallerRate>) {
     )
 }
 
-fn merge_price(all: Versions<Option<&Price>>) -> Option<Price> {
+fn merge_price(versions: Versions<Option<&Price>>) -> Option<Price> {
     // Amounts in different currencies cannot be mixed.
-    let (Some(after), Some(live)) = (all.after, all.live) else {
-        return all.merge().cloned();
+    let (Some(after), Some(live)) = (versions.after, versions.live) else {
+        return versions.merge().cloned();
     };
-    if all.before == all.after || after.currency != live.currency {
-        return all.merge().cloned();
+    if versions.before == versions.after || after.currency != live.currency {
+        return versions.merge().cloned();
     }
 
     // A promotion without an original price has its sale price in both fields.
     let original =
-        |own: &Price| Some(own.original_cents).filter(|cents| *cents != own.promotion_cents);
-    let mut originals = all.map(|own| own.and_then(original));
+        |price: &Price| Some(price.original_cents).filter(|cents| *cents != price.promotion_cents);
+    let mut originals = versions.map(|price| price.and_then(original));
     // Staff have raised the sale price to the original price, and have not removed that.
     if originals.before == Some(live.original_cents) {
         originals.live = originals.before;
     }
 
-    let promotion_cents = all.map(|own| own.map(|price| price.promotion_cents)).merge()?;
+    let promotion_cents = versions.map(|price| price.map(|price| price.promotion_cents)).merge()?;
     Some(Price {
         original_cents: originals.merge().unwrap_or(promotion_cents),
         promotion_cents,

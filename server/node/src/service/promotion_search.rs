@@ -90,7 +90,7 @@ impl Service {
                 selection: SkuSelection::All { after: None, limit: EXAMINED_MAX },
             };
             let matches = self.node.leader_reads().find_by_sku(lookup).await?;
-            if matches.iter().any(|own| own.len() >= EXAMINED_MAX) {
+            if matches.iter().any(|sku_matches| sku_matches.len() >= EXAMINED_MAX) {
                 return None;
             }
 
@@ -109,7 +109,9 @@ impl Service {
                 self.list_chunk(None, None, after, LIST_CHUNK_MAX, deadline).await?;
 
             let promotions = views.into_iter().map(|view| view.promotion);
-            let sells = |own: &Promotion| own.terms.sku_ids.iter().any(|id| skus.contains(&**id));
+            let sells = |promotion: &Promotion| {
+                promotion.terms.sku_ids.iter().any(|id| skus.contains(&**id))
+            };
             found.extend(promotions.filter(sells));
 
             after = next;
@@ -126,10 +128,13 @@ impl Service {
         id: &PromotionId,
     ) -> Result<Option<PromotionView>, Refusal> {
         let promotion_id = id.clone();
-        let read = self.promotion(id, Command::GetPromotion { promotion_id });
-        match read.await {
+        match self.promotion(id, Command::GetPromotion { promotion_id }).await {
             Ok((view, _)) => Ok(Some(view)),
-            Err(Refusal::Rejected(why)) if matches!(why.code, Code::PromotionNotFound) => Ok(None),
+            Err(Refusal::Rejected(rejection))
+                if matches!(rejection.code, Code::PromotionNotFound) =>
+            {
+                Ok(None)
+            }
             Err(refusal) => Err(as_read(refusal)),
         }
     }
@@ -190,7 +195,8 @@ impl Service {
         wanted: usize,
     ) -> Result<FoundPromotions, Refusal> {
         let deadline = self.deadline();
-        let (mut found, mut examined) = (FoundPromotions::default(), 0);
+        let mut found = FoundPromotions::default();
+        let mut examined = 0;
         while found.views.len() < wanted {
             if examined >= EXAMINED_MAX {
                 found.resume_after = after;
@@ -198,8 +204,8 @@ impl Service {
             }
 
             let search = filter.search.as_ref();
-            let chunk = self.list_chunk(filter.state, search, after, LIST_CHUNK_MAX, deadline);
-            let (mut views, next) = chunk.await?;
+            let (mut views, next) =
+                self.list_chunk(filter.state, search, after, LIST_CHUNK_MAX, deadline).await?;
 
             // A chunk that was filtered can be short, but it costs as much as a full one.
             examined += views.len().max(LIST_CHUNK_MAX);

@@ -55,8 +55,10 @@ struct Checkpoints {
 impl Checkpoints {
     /// The newest checkpoint that is valid at `now`, among those that `index` has reached.
     fn reached(&self, index: u64, now: Instant) -> Option<(Instant, u64)> {
-        let mut fetched = self.fetched.iter().copied();
-        fetched.rfind(|(at, commit)| now <= *at + STALENESS_MAX && index >= *commit)
+        self.fetched
+            .iter()
+            .copied()
+            .rfind(|(at, commit)| now <= *at + STALENESS_MAX && index >= *commit)
     }
 
     /// Returns true if a fetch is due. The caller must then call [`Self::end_fetch`].
@@ -93,8 +95,7 @@ impl Checkpoints {
 
 impl RecentReads {
     pub(super) fn new(node: Node) -> Self {
-        let shared = Arc::default();
-        RecentReads { node, shared }
+        RecentReads { node, shared: Arc::default() }
     }
 
     /// Calls `read` with the local read view. Returns `None` if the replica is not known to be
@@ -153,8 +154,7 @@ impl RecentReads {
     }
 
     fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        let checkpoints = self.shared.checkpoints.lock();
-        checkpoints.unwrap_or_else(PoisonError::into_inner)
+        self.shared.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -74,9 +74,9 @@ impl RedisNodes {
 impl Service {
     /// Announces this node's `address`, and spawns a task that tracks the other nodes' addresses.
     pub(crate) fn track_redis_nodes(&self, address: String) {
-        let own = RedisNode::at(self.node.node_id(), &address);
-        let own = own.expect("the settings were checked");
-        self.shared.redis_nodes.own.get_or_init(|| own);
+        let local_node =
+            RedisNode::at(self.node.node_id(), &address).expect("the settings were checked");
+        self.shared.redis_nodes.own.get_or_init(|| local_node);
         self.node.redis_addresses().set_own(address);
 
         let service = self.clone();
@@ -104,24 +104,24 @@ impl Service {
 
     /// The current master, or `None` if this node has no Redis listener.
     pub(crate) fn redis_master(&self) -> Option<RedisNode> {
-        let own = self.shared.redis_nodes.own.get()?;
+        let local_node = self.shared.redis_nodes.own.get()?;
         let mut known = self.shared.redis_nodes.known();
         known.leader = self.node.leader().or(known.leader);
         let leader = known.leader.and_then(|id| known.others.get(&id));
-        Some(leader.unwrap_or(own).clone())
+        Some(leader.unwrap_or(local_node).clone())
     }
 
     /// The current topology. Call [`Service::track_redis_nodes`] first.
     pub(crate) fn redis_topology(&self) -> RedisTopology {
         let nodes = self.shared.redis_nodes.own.get().zip(self.redis_master());
-        let (own, master) = nodes.expect("a Redis listener has announced its address");
+        let (local_node, master) = nodes.expect("a Redis listener has announced its address");
 
         let known = self.shared.redis_nodes.known();
-        let all = known.others.values().chain([own]);
+        let all_nodes = known.others.values().chain([local_node]);
         RedisTopology {
-            replicas: all.filter(|node| node.id != master.id).cloned().collect(),
+            replicas: all_nodes.filter(|node| node.id != master.id).cloned().collect(),
             master,
-            own_id: own.id,
+            own_id: local_node.id,
         }
     }
 }

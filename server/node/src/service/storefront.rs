@@ -66,7 +66,8 @@ impl NextSales {
     /// Returns those SKUs of a sale that have no earlier one.
     fn select(&mut self, starts_at: Option<UnixMs>, skus: SkuPositions) -> SkuPositions {
         if starts_at != self.starts_at {
-            (self.starts_at, self.earlier) = (starts_at, self.seen);
+            self.starts_at = starts_at;
+            self.earlier = self.seen;
         }
         self.seen.0 |= skus.0;
         SkuPositions(skus.0 & !self.earlier.0)
@@ -106,8 +107,7 @@ impl AvailabilityList {
             sku_positions.0 != 0 || query.promotion_ids.contains(view.promotion_id())
         });
 
-        let is_stale = false;
-        AvailabilityList { entries, is_stale }
+        AvailabilityList { entries, is_stale: false }
     }
 
     fn into_stale(mut self) -> Self {
@@ -160,8 +160,7 @@ impl Storefront<'_> {
 
     /// Reads a promotion without waiting. `None` unless the replica is recent and has it.
     pub(crate) fn try_one(self, id: &PromotionId) -> Option<AvailabilityView> {
-        let recent = self.service.recent_reads();
-        recent.read(|replica| self.one_in(replica, id))?
+        self.service.recent_reads().read(|replica| self.one_in(replica, id))?
     }
 
     /// Reads a promotion. If the replica lacks it, the leader is queried, so a new promotion is
@@ -178,8 +177,7 @@ impl Storefront<'_> {
 
     /// Reads a list without waiting. `None` unless the replica is recent.
     pub(crate) fn try_list(self, query: &AvailabilityQuery<'_>) -> Option<AvailabilityList> {
-        let recent = self.service.recent_reads();
-        recent.read(|replica| self.list_in(replica, query))
+        self.service.recent_reads().read(|replica| self.list_in(replica, query))
     }
 
     /// Reads a list.
@@ -210,8 +208,13 @@ impl Storefront<'_> {
     /// Reads a promotion from `replica`, however recent that is.
     pub(crate) fn one_in(self, replica: &ReadView, id: &PromotionId) -> Option<AvailabilityView> {
         let view = replica.view_without_pools(id)?;
-        let pools = view.promotion.terms.pools.iter();
-        let pools: Vec<_> = pools.map(|pool| replica.view_without_pools(pool)).collect();
+        let pools: Vec<_> = view
+            .promotion
+            .terms
+            .pools
+            .iter()
+            .map(|pool| replica.view_without_pools(pool))
+            .collect();
         self.disclose(view, &pools)
     }
 
@@ -291,7 +294,9 @@ impl Storefront<'_> {
         query: &AvailabilityQuery<'_>,
     ) -> Result<AvailabilityList, Refusal> {
         let mut by_sku = Matches::new();
-        if let Some(selection) = self.selection().filter(|_| !query.sku_ids.is_empty()) {
+        if !query.sku_ids.is_empty()
+            && let Some(selection) = self.selection()
+        {
             let sku_ids = query.sku_ids.iter().map(ToString::to_string).collect();
             let lookup = SkuLookup { sku_ids, selection };
             let _permit = self.service.shared.leader_reads.permits.acquire().await;
@@ -302,7 +307,7 @@ impl Storefront<'_> {
         }
 
         let matches = merge(by_sku, &query.promotion_ids);
-        let reads: Vec<_> = matches.iter().map(|it| self.one_on_leader(&it.0)).collect();
+        let reads: Vec<_> = matches.iter().map(|(id, _)| self.one_on_leader(id)).collect();
         let views = try_join_all(reads).await?.into_iter().zip(&matches);
         let entries = views.filter_map(|(view, (_, sku_positions))| Some((view?, *sku_positions)));
         Ok(AvailabilityList::new(entries.collect(), query, self.now))

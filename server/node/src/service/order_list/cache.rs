@@ -59,10 +59,9 @@ impl ListingCache {
     pub(super) fn get(&self, filter: &OrderFilter, cursor: &OrderCursor) -> Option<SharedListing> {
         let entries = lock(&self.0);
         let is_issuer = |entry: &&CachedListing| {
-            entry.filter == *filter && entry.cursors.iter().flatten().any(|own| own == cursor)
+            entry.filter == *filter && entry.cursors.iter().flatten().any(|issued| issued == cursor)
         };
-        let entry = entries.values().find(is_issuer)?;
-        Some(entry.listing.clone())
+        Some(entries.values().find(is_issuer)?.listing.clone())
     }
 
     /// Caches a listing, with the cursors `retry` and `next` as its keys. Adds leading zeros to
@@ -75,7 +74,8 @@ impl ListingCache {
         retry: Option<OrderCursor>,
         next: Option<&mut OrderCursor>,
     ) {
-        let (id, cache) = (listing.id, Arc::downgrade(&self.0));
+        let id = listing.id;
+        let cache = Arc::downgrade(&self.0);
         let expiry = tokio::spawn(async move {
             sleep(IDLE_MAX).await;
             if let Some(cache) = cache.upgrade() {

@@ -60,8 +60,7 @@ pub(super) async fn read_orders(
         return Ok(orders);
     }
 
-    let results = service.node.execute(ListKind::Shard(ANY_SHARD), commands, deadline);
-    for result in results.await {
+    for result in service.node.execute(ListKind::Shard(ANY_SHARD), commands, deadline).await {
         match result {
             Ok(Answer::Order(order)) if is_match(filter, &order) => orders.push(*order),
             Ok(_) | Err(Refusal::Rejected(_)) => {}

@@ -130,7 +130,8 @@ impl Listing {
         after: Option<OrderCursor>,
         limit: usize,
     ) -> Result<OrderPage, ListRefusal> {
-        let (now, deadline) = (Instant::now(), service.deadline());
+        let now = Instant::now();
+        let deadline = service.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
         let budget = ListingBudget { until, deadline };
 
@@ -143,8 +144,8 @@ impl Listing {
         let next = match after {
             Some(ListPosition::Closed { layout, shard, slot }) => {
                 let from = Position::Slot { shard_index: shard, slot };
-                let closed = self.closed_orders(service, from, Some(layout), limit, budget);
-                let (closed, next) = closed.await?;
+                let (closed, next) =
+                    self.closed_orders(service, from, Some(layout), limit, budget).await?;
                 orders = closed;
                 next
             }
@@ -186,23 +187,24 @@ impl Listing {
             *self = Self::with_id(self.id, self.filter.clone());
         }
 
-        let is_own = self.latest_page.iter().flatten().any(|own| own == position);
+        let is_on_latest_page = self.latest_page.iter().flatten().any(|known| known == position);
         while let Some(entry) = self.queue.first_entry()
             && *entry.key() <= key
         {
             let ((_, order_id), promotion_id) = entry.remove_entry();
             // If another node served the previous page, it may have left this order out because the
             // order had closed. Forget the order, so that it can be listed among the closed orders.
-            if let Some(order_id) = order_id.filter(|_| !is_own) {
+            if !is_on_latest_page && let Some(order_id) = order_id {
                 self.found.remove(&self.hash(&order_id, &promotion_id));
             }
         }
 
-        if !is_own {
+        if !is_on_latest_page {
             self.may_repeat = self.has_state();
             self.skip_until = Some(key);
         }
-        self.latest_page = [Some(position.clone()), self.latest_page[1].take().filter(|_| is_own)];
+        let page_end = if is_on_latest_page { self.latest_page[1].take() } else { None };
+        self.latest_page = [Some(position.clone()), page_end];
     }
 
     /// Fills a page that starts among the held orders. Returns where the next page starts.
@@ -223,10 +225,12 @@ impl Listing {
         }
 
         let page: Vec<_> = self.ready().take(limit).collect();
-        let queued = page.iter().filter_map(|((_, order_id), promotion_id)| {
-            Some((order_id.clone()?, (*promotion_id).clone()))
-        });
-        let queued = queued.collect();
+        let queued = page
+            .iter()
+            .filter_map(|((_, order_id), promotion_id)| {
+                Some((order_id.clone()?, (*promotion_id).clone()))
+            })
+            .collect();
         *orders = read_orders(service, &self.filter, queued, budget.deadline).await?;
 
         let is_full = page.len() == limit;
@@ -236,8 +240,8 @@ impl Listing {
             (Some((last, _)), _) if is_full => self.position_after(last),
             (_, Some(from)) if is_last => {
                 let wanted = limit - orders.len();
-                let closed = self.closed_orders(service, from, None, wanted, budget);
-                let (closed, next) = closed.await?;
+                let (closed, next) =
+                    self.closed_orders(service, from, None, wanted, budget).await?;
                 orders.extend(closed);
                 return Ok(next);
             }
@@ -279,6 +283,7 @@ impl Listing {
     ) -> Result<(), ListRefusal> {
         let found = self.search(service, self.scan, 0, budget).await?;
         let is_new_leader = self.layout.replace(found.layout) != Some(found.layout);
+        // A scan position is valid only in its layout, so a new leader restarts the pass.
         if is_new_leader && self.scan.take().is_some() {
             return Ok(());
         }
@@ -316,7 +321,8 @@ impl Listing {
     }
 
     fn finish_scan(&mut self) {
-        (self.pass, self.complete_before) = (Pass::Done, UnixMs(u64::MAX));
+        self.pass = Pass::Done;
+        self.complete_before = UnixMs(u64::MAX);
     }
 
     /// Returns up to `limit` closed orders, and where the next page starts. `cursor_layout` is the
@@ -329,7 +335,9 @@ impl Listing {
         limit: usize,
         budget: ListingBudget,
     ) -> Result<(Vec<Order>, Option<ListPosition>), ListRefusal> {
-        let (mut orders, mut from, mut layout) = (Vec::new(), start, cursor_layout);
+        let mut orders = Vec::new();
+        let mut from = start;
+        let mut layout = cursor_layout;
         loop {
             let wanted = limit - orders.len();
             let found = self.search(service, Some(from), wanted, budget).await?;
@@ -338,7 +346,9 @@ impl Listing {
                 if cursor_layout.is_some() {
                     return Err(ListRefusal::Moved);
                 }
-                (orders, from, layout) = (Vec::new(), start, None);
+                orders = Vec::new();
+                from = start;
+                layout = None;
                 continue;
             }
 

@@ -65,7 +65,7 @@ impl Service {
         let known = after.as_ref().and_then(|cursor| listings.get(&filter, cursor));
         // Do not cache the listing under a cursor that this node did not issue. Several clients may
         // hold that cursor, and they must not share a listing.
-        let retry = after.clone().filter(|_| known.is_some());
+        let retry = if known.is_some() { after.clone() } else { None };
         let shared =
             known.unwrap_or_else(|| Arc::new(Mutex::new(Listing::with_id(rand::random(), filter))));
 

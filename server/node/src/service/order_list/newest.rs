@@ -62,15 +62,15 @@ impl Service {
         mut after: Option<NewestCursor>,
         limit: usize,
     ) -> Result<Page, ListRefusal> {
-        let (now, deadline) = (Instant::now(), self.deadline());
+        let now = Instant::now();
+        let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
 
         let mut orders = Vec::new();
         loop {
             // One extra order shows whether there is a next page.
             let wanted = (limit - orders.len()).min(ORDERS_FOUND_MAX - 1);
-            let part = self.newest_part(filter, after, wanted, until, deadline);
-            let (found, next) = part.await?;
+            let (found, next) = self.newest_part(filter, after, wanted, until, deadline).await?;
             orders.extend(found);
 
             if next.is_none() || orders.len() >= limit || Instant::now() >= until {
@@ -90,7 +90,8 @@ impl Service {
         deadline: Instant,
     ) -> Result<Page, ListRefusal> {
         let mut seen: BTreeMap<NewestCursor, Order> = BTreeMap::new();
-        let (mut from, mut layout) = (NewestPosition::START, None);
+        let mut from = NewestPosition::START;
+        let mut layout = None;
         loop {
             let search = OrderSearch {
                 filter: filter.clone(),
@@ -102,7 +103,9 @@ impl Service {
 
             // A position is valid only on the leader that has returned it.
             if *layout.get_or_insert(found.layout) != found.layout {
-                (seen, from, layout) = (BTreeMap::new(), NewestPosition::START, None);
+                seen = BTreeMap::new();
+                from = NewestPosition::START;
+                layout = None;
                 continue;
             }
 
@@ -128,11 +131,15 @@ impl Service {
 }
 
 /// The newest `wanted` orders. If none is left out, the list continues at `rest`.
-fn page_of(all: BTreeMap<NewestCursor, Order>, wanted: usize, rest: Option<NewestCursor>) -> Page {
-    let has_more = all.len() > wanted;
-    let orders: Vec<Order> = all.into_values().rev().take(wanted).collect();
-    let last = orders.last().filter(|_| has_more).map(NewestCursor::of);
-    (orders, last.or(rest))
+fn page_of(
+    found: BTreeMap<NewestCursor, Order>,
+    wanted: usize,
+    rest: Option<NewestCursor>,
+) -> Page {
+    let has_more = found.len() > wanted;
+    let orders: Vec<Order> = found.into_values().rev().take(wanted).collect();
+    let next = if has_more { orders.last().map(NewestCursor::of).or(rest) } else { rest };
+    (orders, next)
 }
 
 #[cfg(test)]
