@@ -45,10 +45,12 @@ impl StoreFile {
             }
             read => read?,
         };
+
         let mut rest = bytes.as_slice();
         let unreadable =
             || io::Error::other("it is damaged, or was written by a newer qiang version");
         let mut store: TimelineStore = take_block(&mut rest).ok_or_else(unreadable)?;
+
         while let Some(tally) = take_block(&mut rest) {
             store.add_refusals(&tally);
         }
@@ -62,12 +64,14 @@ impl StoreFile {
             let _ = fs::remove_file(&next);
             let mut options = OpenOptions::new();
             let mut file = options.write(true).create_new(true).mode(0o600).open(&next)?;
+
             for chunk in store.chunks(SYNC_BYTES) {
                 file.write_all(chunk)?;
                 file.sync_data()?;
             }
             fs::rename(&next, &self.path).map(|()| file)
         };
+
         self.open = Some(write().inspect_err(|_| drop(fs::remove_file(&next)))?);
         Ok(())
     }
@@ -87,6 +91,7 @@ pub(super) fn block(value: &impl Serialize) -> Vec<u8> {
 fn take_block<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
     let mut number = || Some(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?));
     let (length, checksum) = (number()?, number()?);
+
     let value = bytes.split_off(..length as usize)?;
     (crc32c::crc32c(value) == checksum).then(|| codec::decode(value).ok())?
 }

@@ -112,14 +112,17 @@ impl NodeTimeline {
         let nothing = Sale::default();
         let sale_of = |id| store.promotions.get(id).unwrap_or(&nothing);
         let sale = timeline_query.promotion_id.as_ref().map_or(&store.all, sale_of);
+
         let requested = timeline_query.seconds();
         let is_wanted =
             |cell: &&Bucket| cell.second < requested.end && cell.kind.is_buyer_activity();
         let cells = sale.since(requested.start).filter(is_wanted);
         let active = cover(cells.clone().map(|cell| cell.second..cell.end()));
+
         let widest = cells.clone().map(|cell| cell.width.seconds()).max();
         let span = timeline_query.span(active.as_ref());
         let step = span.map_or(1, |span| timeline_query.step(&span, widest.unwrap_or(1)).min(DAY));
+
         let read = sale.flows.series.cells().iter().map(|cell| cell.count);
         let mut part = NodeTimeline {
             is_known: !shown.is_empty(),
@@ -128,10 +131,12 @@ impl NodeTimeline {
             step,
             ..NodeTimeline::default()
         };
+
         for cell in cells {
             let key = (floor(cell.second, step), cell.kind);
             *part.counts.entry(key).or_default() += cell.count;
         }
+
         let mut pooled = PooledStock::new(memberships);
         for (id, shown) in shown {
             let flows = &sale_of(id).flows;
@@ -140,16 +145,19 @@ impl NodeTimeline {
                 flows.remaining(*shown) - cells.clone().map(Bucket::change).sum::<i64>();
             let cells = cells.filter(|cell| cell.second < requested.end);
             let changes = cells.map(|cell| (floor(cell.second, step), cell.change()));
+
             if pooled.contains(id) {
                 pooled.set(id, remaining, changes);
             } else {
                 part.add_stock(remaining, changes);
             }
+
             if timeline_query.promotion_id.is_some() {
                 part.first_granted_at = flows.first_granted_at;
                 part.sold_out_at = flows.sold_out_at(*shown);
             }
         }
+
         let (remaining, changes) = pooled.totals();
         part.add_stock(remaining, changes);
         part
@@ -183,6 +191,7 @@ impl MergedTimeline {
     pub(super) fn of(timeline_query: &TimelineQuery, mut parts: Vec<NodeTimeline>) -> Self {
         let active = cover(parts.iter().filter_map(|part| part.active.clone()));
         let longest = parts.iter().map(|part| part.step).max().unwrap_or(1);
+
         parts.sort_by_key(|part| (part.is_known, part.read));
         let best = parts.pop().unwrap_or_default();
         let mut merged = MergedTimeline {
@@ -191,14 +200,17 @@ impl MergedTimeline {
             sold_out_at: best.sold_out_at,
             ..MergedTimeline::default()
         };
+
         let Some(span) = timeline_query.span(active.as_ref()) else {
             return merged;
         };
+
         let step = timeline_query.step(&span, longest);
         let (start, steps) = (floor(span.start, step), count_steps(&span, step) as usize);
         let step_index = |second: Second| (second.saturating_sub(start) / step) as usize;
         merged.from = Some(UnixMs(u64::from(start) * 1000));
         merged.step_ms = u64::from(step) * 1000;
+
         let others = parts.iter().flat_map(|part| &part.counts);
         let refusals = others.filter(|((_, kind), _)| matches!(kind, CountKind::Refused(_)));
         for ((second, kind), count) in refusals.chain(&best.counts) {
@@ -207,6 +219,7 @@ impl MergedTimeline {
                 *sum += count;
             }
         }
+
         let (mut remaining, mut changes) = (best.remaining, best.changes.into_iter().peekable());
         for at in 0..steps {
             while let Some((_, change)) = changes.next_if(|(second, _)| step_index(*second) <= at) {

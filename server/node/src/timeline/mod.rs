@@ -58,6 +58,7 @@ impl Timeline {
             query_permits: Semaphore::new(QUERIES_MAX),
             read_view: service.read_view().clone(),
         }));
+
         let recording = Recorder::start(timeline, service.node.clone())?;
         service.node.timelines().serve(|timeline_query| {
             let part = timeline.part(&codec::decode(timeline_query).ok()?);
@@ -87,6 +88,7 @@ impl Timeline {
             tokio::time::timeout_at(service.deadline(), self.local_part(timeline_query.clone()))
                 .await;
         let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
+
         let mut missing_nodes = Vec::new();
         let request = codec::encode(timeline_query).into();
         for (node, response) in service.node.timelines().query(request).await {
@@ -96,6 +98,7 @@ impl Timeline {
             }
         }
         missing_nodes.sort_unstable();
+
         // Replicas may lag, so only the leader can confirm that the promotion does not exist.
         if let Some(id) = &timeline_query.promotion_id
             && !parts.iter().any(|part| part.is_known)
@@ -104,6 +107,7 @@ impl Timeline {
             let get = service.promotion(id, Command::GetPromotion { promotion_id });
             get.await.map_err(as_read)?;
         }
+
         Ok(MergedTimeline { missing_nodes, ..MergedTimeline::of(timeline_query, parts) })
     }
 
@@ -122,6 +126,7 @@ impl Timeline {
             let remaining = promotion.counters.remaining.cast_signed();
             shown.push((promotion.id.clone(), remaining));
         };
+
         match &timeline_query.promotion_id {
             Some(id) => self.read_view.get(id).iter().for_each(show),
             None => self.read_view.for_each(|promotion| {
@@ -133,6 +138,7 @@ impl Timeline {
                 }
             }),
         }
+
         NodeTimeline::of(&self.store(), timeline_query, &shown, &memberships)
     }
 

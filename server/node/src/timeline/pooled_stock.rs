@@ -33,6 +33,7 @@ impl<'a> PooledStock<'a> {
             };
             members.push(pools.iter().chain([member]).map(position).collect());
         }
+
         PooledStock {
             remaining: vec![0; positions.len()],
             positions,
@@ -69,6 +70,7 @@ impl<'a> PooledStock<'a> {
             for (position, change) in changes {
                 self.remaining[position] += change;
             }
+
             let after = self.sellable();
             totals.push((second, after - before));
             before = after;

@@ -75,6 +75,7 @@ impl Recorder {
                 "cannot read the timeline file; rebuilding it from the flows, without this node's earlier refusals"
             ),
         }
+
         let recorder = Recorder {
             timeline,
             node,
@@ -85,6 +86,7 @@ impl Recorder {
             rank_at: Instant::now(),
             stuck_since: None,
         };
+
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("timeline".to_owned());
         let thread = thread.spawn(move || recorder.run(&stopped))?;
@@ -95,13 +97,17 @@ impl Recorder {
         loop {
             let version = self.node.protocol_version();
             self.timeline.refusals.set_protocol_version(version);
+
             let until = Instant::now() + TICK_INTERVAL;
             while self.read_log() && Instant::now() < until {}
+
             if self.save_at <= Instant::now() {
                 self.save();
             }
+
             self.take_refusals();
             self.rank();
+
             if stopped.recv_timeout(TICK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 self.take_refusals();
                 return self.save();
@@ -123,6 +129,7 @@ impl Recorder {
         if self.timeline.store().history != history {
             self.timeline.store_mut().begin_history(history);
         }
+
         let index = self.timeline.store().read_index + 1;
         let chunk = self.node.timelines().read_log(index);
         if matches!(chunk, Err(_) | Ok(LogChunk::Gap { may_fill: true, .. }))
@@ -130,6 +137,7 @@ impl Recorder {
         {
             return false;
         }
+
         let skip_to = |error: &dyn std::error::Error, next| {
             tracing::warn!(index, %error, "cannot read some flows; the timeline skips them");
             self.timeline.store_mut().skip_to(next);
@@ -152,6 +160,7 @@ impl Recorder {
                 return false;
             }
         }
+
         self.on_change();
         true
     }
@@ -173,6 +182,7 @@ impl Recorder {
         if self.is_ranked || started_at < self.rank_at {
             return;
         }
+
         // Skip deleted promotions. Otherwise the promotions of a finished load test could push the
         // real sale out of the ranking.
         let is_there = |id: &PromotionId| {
@@ -182,6 +192,7 @@ impl Recorder {
         let now = second_of(self.node.now());
         let busiest = self.timeline.store().busiest(now, is_there);
         *self.timeline.busiest.lock().unwrap_or_else(PoisonError::into_inner) = busiest;
+
         self.is_ranked = true;
         self.rank_at = started_at + RANK_PAUSE_MAX.min(started_at.elapsed() * RANK_PAUSE_FACTOR);
     }
@@ -190,11 +201,13 @@ impl Recorder {
         if self.is_saved {
             return;
         }
+
         self.compact();
         let store = block(&*self.timeline.store());
         let bytes = store.len() as u64;
         let pause = SAVE_EVERY.max(Duration::from_secs(bytes / SAVE_BYTES_PER_SECOND));
         self.save_at = Instant::now() + pause;
+
         let saved = self.node.store().disk_free_bytes().and_then(|free| {
             if free < bytes + self.node.disk_needed_bytes() {
                 return Err(io::Error::other(
@@ -204,6 +217,7 @@ impl Recorder {
             let _claim = self.node.store().reserve().claim(bytes);
             self.file.replace(&store)
         });
+
         self.is_saved = saved.is_ok();
         if let Err(error) = saved {
             let file = self.file.path.display();

@@ -49,6 +49,7 @@ impl Refusals {
         let Some(reason) = RefusalReason::of(refusal) else {
             return;
         };
+
         let reason = reason.in_protocol(self.protocol_version.load(Ordering::Relaxed));
         let id = match refusal {
             Refusal::Rejected(rejection) if reason != RefusalReason::PromotionNotFound => {
@@ -56,11 +57,13 @@ impl Refusals {
             }
             _ => None,
         };
+
         let add = |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), 1);
         let tally = &mut *lock(self.tallies.local());
         if tally.cells >= CELLS_WITH_TOTALS_MAX {
             return;
         }
+
         tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
             None => add(&mut tally.unnamed),
             Some(id) => match tally.named.get_mut(id) {

@@ -106,6 +106,7 @@ impl Sale {
             let minute = floor(second_of(at), MINUTE);
             minute.saturating_sub(PEAK_WINDOW.0)..minute + MINUTE + PEAK_WINDOW.1
         });
+
         self.flows.series.age(seconds_kept, &rush);
         self.refusals.age(seconds_kept, &rush);
     }

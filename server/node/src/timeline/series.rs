@@ -95,6 +95,7 @@ impl Series {
             cell.count += count;
             return 0;
         }
+
         match self.0.binary_search_by_key(&key, Bucket::key) {
             Ok(at) => {
                 self.0[at].count += count;
@@ -133,6 +134,7 @@ impl Series {
         if self.0.len() <= seconds_kept {
             return;
         }
+
         let seconds_from = floor(self.start_of_newest(seconds_kept, 1), MINUTE);
         let minutes_from = floor(self.start_of_newest(MINUTES_KEPT, MINUTE), DAY);
         self.coarsen(|second| match second {
@@ -148,6 +150,7 @@ impl Series {
             cell.width = cell.width.max(width_at(cell.second));
             cell.second = floor(cell.second, cell.width.seconds());
         }
+
         self.0.sort_by_key(Bucket::key);
         self.0.dedup_by(|cell, kept| {
             let is_same = cell.key() == kept.key();

@@ -72,6 +72,7 @@ impl TimelineStore {
             self.apply(flow, times);
         });
         self.entry_exchanges = None;
+
         if has_pools? {
             self.entry_totals = totals::of_events(&events_in(change_set)?, self.counts_exchanges);
         }
@@ -111,6 +112,7 @@ impl TimelineStore {
                 GrantKind::Waiting(_) => self.join(&grant),
             };
         }
+
         match record {
             FlowRecord::PromotionCreated { promotion } => {
                 self.create(&promotion.id, promotion.counters.original, at);
@@ -167,6 +169,7 @@ impl TimelineStore {
             let id = item.promotion_id.as_str();
             self.grant_items(id, 1, item.quantity, std::mem::take(&mut is_first), grant.at);
         }
+
         if is_first {
             self.entry_totals.push((CountKind::Orders, 1, grant.at));
         }
@@ -192,6 +195,7 @@ impl TimelineStore {
                 self.entry_totals.push((CountKind::Granted, units, at));
             }
         }
+
         self.change(id, |Sale { flows, .. }| {
             flows.add(CountKind::Orders, items, at) + flows.add(CountKind::Granted, units, at)
         });
@@ -219,6 +223,7 @@ impl TimelineStore {
         } else {
             CountKind::of_release(is_paid, false)
         };
+
         for (id, before, after) in replaced.units() {
             let id = id.as_str();
             let taken = u64::from(after.saturating_sub(before));
@@ -296,6 +301,7 @@ impl TimelineStore {
             sale.age(SECONDS_KEPT);
             self.weight += sale.weight();
         }
+
         if self.weight > weight_max / 8 * 7 {
             self.shrink_to(weight_max / 4 * 3, now);
         }
@@ -304,6 +310,7 @@ impl TimelineStore {
     /// Downsamples or evicts promotions, the least useful first, until the store fits `weight`.
     fn shrink_to(&mut self, weight: usize, now: Second) {
         let ranked: Vec<_> = self.ranked(now.saturating_sub(DAY)).cloned().collect();
+
         // The measures to try, in order. Each has three values: how many of the busiest promotions
         // are exempt, how long a promotion must have been idle, and its new bucket width. A width
         // of `None` evicts the promotion.
@@ -316,16 +323,19 @@ impl TimelineStore {
             (0, 0, Some(BucketWidth::Hour)),
             (0, 0, None),
         ];
+
         for (spared, quiet_for, width) in measures {
             for id in ranked.iter().skip(spared).rev() {
                 if self.weight <= weight {
                     return;
                 }
+
                 let is_quiet =
                     |sale: &&mut Sale| now.saturating_sub(sale.last_second()) >= quiet_for;
                 let Some(sale) = self.promotions.get_mut(id).filter(is_quiet) else {
                     continue;
                 };
+
                 self.weight -= sale.weight();
                 if let Some(width) = width {
                     sale.coarsen(width);
@@ -352,6 +362,7 @@ impl TimelineStore {
             }
             (id.clone(), refusals)
         };
+
         let ranked = self.ranked(now.saturating_sub(BUSY_WITHIN));
         let first = ranked.filter(|id| wanted(id)).take(BUSIEST);
         first.map(with_refusals).collect()

@@ -45,6 +45,7 @@ fn of_order(event: &OrderEvent, counts_exchanges: bool) -> Vec<(CountKind, u64)>
     let sum = |units: fn(&EventItem) -> u32| event.items.iter().map(units).map(u64::from).sum();
     let units = sum(|item| item.quantity.unwrap_or(0));
     let (released, taken) = (sum(|item| item.released), sum(|item| item.taken));
+
     match event.kind {
         OrderEventKind::Granted { .. } => vec![(CountKind::Orders, 1), (CountKind::Granted, units)],
         OrderEventKind::Waiting { .. } => vec![(CountKind::Waiting, 1)],
