@@ -62,8 +62,8 @@ impl StoreFile {
         let next = self.path.with_extension("next");
         let write = || {
             let _ = fs::remove_file(&next);
-            let mut options = OpenOptions::new();
-            let mut file = options.write(true).create_new(true).mode(0o600).open(&next)?;
+            let mut file =
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
 
             for chunk in store.chunks(SYNC_BYTES) {
                 file.write_all(chunk)?;
@@ -78,7 +78,11 @@ impl StoreFile {
 
     /// Appends refusals without a sync. If this fails, the next save includes them.
     pub(super) fn append(&mut self, tally: &RefusalCounts) {
-        self.open.take_if(|file| file.write_all(&block(tally)).is_err());
+        if let Some(file) = &mut self.open
+            && file.write_all(&block(tally)).is_err()
+        {
+            self.open = None;
+        }
     }
 }
 
@@ -90,8 +94,12 @@ pub(super) fn block(value: &impl Serialize) -> Vec<u8> {
 
 fn take_block<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
     let mut number = || Some(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?));
-    let (length, checksum) = (number()?, number()?);
+    let length = number()?;
+    let checksum = number()?;
 
     let value = bytes.split_off(..length as usize)?;
-    (crc32c::crc32c(value) == checksum).then(|| codec::decode(value).ok())?
+    if crc32c::crc32c(value) != checksum {
+        return None;
+    }
+    codec::decode(value).ok()
 }

@@ -68,9 +68,8 @@ impl TimelineQuery {
     /// shorter than `least`.
     fn step(&self, span: &Range<Second>, least: Second) -> Second {
         let days = (1..=LAST_SECOND / DAY).map(|days| days * DAY);
-        let mut steps = STEPS.into_iter().chain(days);
         let fits = |step: &Second| *step >= least && count_steps(span, *step) <= self.steps_max;
-        steps.find(fits).unwrap_or(LAST_SECOND)
+        STEPS.into_iter().chain(days).find(fits).unwrap_or(LAST_SECOND)
     }
 }
 
@@ -109,8 +108,8 @@ impl NodeTimeline {
         shown: &[(PromotionId, i64)],
         memberships: &Memberships,
     ) -> Self {
-        let nothing = Sale::default();
-        let sale_of = |id| store.promotions.get(id).unwrap_or(&nothing);
+        let empty_sale = Sale::default();
+        let sale_of = |id| store.promotions.get(id).unwrap_or(&empty_sale);
         let sale = timeline_query.promotion_id.as_ref().map_or(&store.all, sale_of);
 
         let requested = timeline_query.seconds();
@@ -206,21 +205,25 @@ impl MergedTimeline {
         };
 
         let step = timeline_query.step(&span, longest);
-        let (start, steps) = (floor(span.start, step), count_steps(&span, step) as usize);
+        let start = floor(span.start, step);
+        let steps = count_steps(&span, step) as usize;
         let step_index = |second: Second| (second.saturating_sub(start) / step) as usize;
         merged.from = Some(UnixMs(u64::from(start) * 1000));
         merged.step_ms = u64::from(step) * 1000;
 
-        let others = parts.iter().flat_map(|part| &part.counts);
-        let refusals = others.filter(|((_, kind), _)| matches!(kind, CountKind::Refused(_)));
+        let refusals = parts
+            .iter()
+            .flat_map(|part| &part.counts)
+            .filter(|((_, kind), _)| matches!(kind, CountKind::Refused(_)));
         for ((second, kind), count) in refusals.chain(&best.counts) {
-            let row = merged.counts.entry(*kind);
-            if let Some(sum) = row.or_insert_with(|| vec![0; steps]).get_mut(step_index(*second)) {
+            let row = merged.counts.entry(*kind).or_insert_with(|| vec![0; steps]);
+            if let Some(sum) = row.get_mut(step_index(*second)) {
                 *sum += count;
             }
         }
 
-        let (mut remaining, mut changes) = (best.remaining, best.changes.into_iter().peekable());
+        let mut remaining = best.remaining;
+        let mut changes = best.changes.into_iter().peekable();
         for at in 0..steps {
             while let Some((_, change)) = changes.next_if(|(second, _)| step_index(*second) <= at) {
                 remaining += change;

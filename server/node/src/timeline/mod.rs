@@ -74,8 +74,7 @@ impl Timeline {
 
     /// The promotions with the most recent grabs.
     pub(crate) fn busiest(&self) -> Vec<BusyPromotion> {
-        let busiest = self.busiest.lock();
-        busiest.unwrap_or_else(PoisonError::into_inner).clone()
+        self.busiest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Queries all reachable nodes and merges their counts. This needs no quorum.
@@ -84,10 +83,10 @@ impl Timeline {
         service: &Service,
         timeline_query: &TimelineQuery,
     ) -> Result<MergedTimeline, Refusal> {
-        let own =
+        let local_part =
             tokio::time::timeout_at(service.deadline(), self.local_part(timeline_query.clone()))
                 .await;
-        let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
+        let mut parts = vec![local_part.ok().flatten().ok_or(Refusal::Unavailable)?];
 
         let mut missing_nodes = Vec::new();
         let request = codec::encode(timeline_query).into();
@@ -104,8 +103,7 @@ impl Timeline {
             && !parts.iter().any(|part| part.is_known)
         {
             let promotion_id = id.clone();
-            let get = service.promotion(id, Command::GetPromotion { promotion_id });
-            get.await.map_err(as_read)?;
+            service.promotion(id, Command::GetPromotion { promotion_id }).await.map_err(as_read)?;
         }
 
         Ok(MergedTimeline { missing_nodes, ..MergedTimeline::of(timeline_query, parts) })
@@ -121,7 +119,8 @@ impl Timeline {
     }
 
     fn part(&self, timeline_query: &TimelineQuery) -> NodeTimeline {
-        let (mut shown, mut memberships) = (Vec::new(), Memberships::new());
+        let mut shown = Vec::new();
+        let mut memberships = Memberships::new();
         let mut show = |promotion: &Promotion| {
             let remaining = promotion.counters.remaining.cast_signed();
             shown.push((promotion.id.clone(), remaining));

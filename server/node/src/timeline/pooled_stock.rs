@@ -25,7 +25,8 @@ pub(super) struct PooledStock<'a> {
 
 impl<'a> PooledStock<'a> {
     pub(super) fn new(memberships: &'a Memberships) -> Self {
-        let (mut positions, mut members) = (BTreeMap::new(), Vec::new());
+        let mut positions = BTreeMap::new();
+        let mut members = Vec::new();
         for (member, pools) in memberships {
             let position = |id| {
                 let next = positions.len();
@@ -57,15 +58,15 @@ impl<'a> PooledStock<'a> {
         let position = self.positions[id];
         self.remaining[position] = remaining;
         for (second, change) in changes {
-            let changes = self.changes.entry(second).or_default();
-            changes.push((position, change));
+            self.changes.entry(second).or_default().push((position, change));
         }
     }
 
     /// The units that can be sold at the start, and the later changes of that number.
     pub(super) fn totals(mut self) -> (i64, Vec<(Second, i64)>) {
         let start = self.sellable();
-        let (mut before, mut totals) = (start, Vec::new());
+        let mut before = start;
+        let mut totals = Vec::new();
         for (second, changes) in std::mem::take(&mut self.changes) {
             for (position, change) in changes {
                 self.remaining[position] += change;
@@ -81,10 +82,11 @@ impl<'a> PooledStock<'a> {
     /// The number of units that can be sold. Each member in turn takes as many units as its own
     /// stock and its pools allow.
     fn sellable(&self) -> i64 {
-        let (mut remaining, mut sold) = (self.remaining.clone(), 0);
+        let mut remaining = self.remaining.clone();
+        let mut sold = 0;
         for positions in &self.members {
-            let units = positions.iter().map(|position| remaining[*position]).min();
-            let units = units.unwrap_or(0).max(0);
+            let units =
+                positions.iter().map(|position| remaining[*position]).min().unwrap_or(0).max(0);
             for position in positions {
                 remaining[*position] -= units;
             }

@@ -88,8 +88,9 @@ impl Recorder {
         };
 
         let (stop, stopped) = mpsc::channel();
-        let thread = thread::Builder::new().name("timeline".to_owned());
-        let thread = thread.spawn(move || recorder.run(&stopped))?;
+        let thread = thread::Builder::new()
+            .name("timeline".to_owned())
+            .spawn(move || recorder.run(&stopped))?;
         Ok(RecorderHandle { stop, thread })
     }
 
@@ -150,8 +151,7 @@ impl Recorder {
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
                 store.counts_exchanges = self.node.protocol_version() >= protocol::MOVED_REVENUE;
-                let mut change_sets = change_sets.iter();
-                let applied = change_sets.try_for_each(|change_set| store.read(change_set));
+                let applied = change_sets.iter().try_for_each(|change_set| store.read(change_set));
                 drop(store);
                 applied.unwrap_or_else(|error| skip_to(&error, next));
             }
@@ -166,7 +166,8 @@ impl Recorder {
     }
 
     fn on_change(&mut self) {
-        (self.is_saved, self.is_ranked) = (false, false);
+        self.is_saved = false;
+        self.is_ranked = false;
         if self.timeline.store().weight > WEIGHT_MAX {
             self.compact();
         }
@@ -185,12 +186,13 @@ impl Recorder {
 
         // Skip deleted promotions. Otherwise the promotions of a finished load test could push the
         // real sale out of the ranking.
-        let is_there = |id: &PromotionId| {
-            let promotion = self.timeline.read_view.get(id);
-            promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))
+        let exists = |id: &PromotionId| {
+            self.timeline.read_view.get(id).is_some_and(|promotion| {
+                !matches!(promotion.closed, Some((CloseReason::Deleted, _)))
+            })
         };
         let now = second_of(self.node.now());
-        let busiest = self.timeline.store().busiest(now, is_there);
+        let busiest = self.timeline.store().busiest(now, exists);
         *self.timeline.busiest.lock().unwrap_or_else(PoisonError::into_inner) = busiest;
 
         self.is_ranked = true;

@@ -64,7 +64,8 @@ impl Refusals {
             return;
         }
 
-        tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
+        let id = if tally.cells < CELLS_MAX { id } else { None };
+        tally.cells += match id {
             None => add(&mut tally.unnamed),
             Some(id) => match tally.named.get_mut(id) {
                 Some(series) => add(series),
@@ -75,8 +76,11 @@ impl Refusals {
 
     /// Takes the counts of all threads.
     pub(super) fn take(&self) -> Vec<RefusalCounts> {
-        let tallies = self.tallies.parts().map(|part| std::mem::take(&mut *lock(part)));
-        tallies.filter(|tally| tally.cells > 0).collect()
+        self.tallies
+            .parts()
+            .map(|part| std::mem::take(&mut *lock(part)))
+            .filter(|tally| tally.cells > 0)
+            .collect()
     }
 }
 

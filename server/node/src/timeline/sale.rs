@@ -57,7 +57,8 @@ impl FlowTotals {
         if self.is_whole {
             self.sold_out_earlier = self.sold_out_at(self.net);
         }
-        (self.is_whole, self.lowest) = (false, None);
+        self.is_whole = false;
+        self.lowest = None;
     }
 
     /// The remaining stock after the last flow that was read. If flows were skipped, the stock
@@ -82,17 +83,17 @@ impl Sale {
     }
 
     pub(super) fn since(&self, second: Second) -> impl Iterator<Item = &Bucket> + Clone {
-        let flows = self.flows.series.since(second);
-        flows.chain(self.refusals.since(second))
+        self.flows.series.since(second).chain(self.refusals.since(second))
     }
 
     /// The number of grabs since `second`, whether granted, waiting or refused.
     pub(super) fn grabs_since(&self, second: Second) -> u64 {
-        let cells = self.since(second);
-        let grabs = cells.filter(|cell| {
-            matches!(cell.kind, CountKind::Orders | CountKind::Waiting | CountKind::Refused(_))
-        });
-        grabs.map(|cell| cell.count).sum()
+        self.since(second)
+            .filter(|cell| {
+                matches!(cell.kind, CountKind::Orders | CountKind::Waiting | CountKind::Refused(_))
+            })
+            .map(|cell| cell.count)
+            .sum()
     }
 
     /// The time of the last activity.

@@ -166,7 +166,7 @@ impl Series {
     /// Divides time into intervals of `step` seconds, and takes the newest `steps` intervals that
     /// have counts. Returns the time of their oldest bucket, or 0 if there are too few intervals.
     fn start_of_newest(&self, steps: usize, step: Second) -> Second {
-        let mut all = self.0.chunk_by(|a, b| a.second / step == b.second / step);
-        all.nth_back(steps - 1).map_or(0, |cells| cells[0].second)
+        let mut intervals = self.0.chunk_by(|a, b| a.second / step == b.second / step);
+        intervals.nth_back(steps - 1).map_or(0, |cells| cells[0].second)
     }
 }

@@ -167,7 +167,8 @@ impl TimelineStore {
         let mut is_first = grant.is_on_first_shard();
         for item in grant.lines.iter().filter(|item| item.quantity > 0) {
             let id = item.promotion_id.as_str();
-            self.grant_items(id, 1, item.quantity, std::mem::take(&mut is_first), grant.at);
+            self.grant_items(id, 1, item.quantity, is_first, grant.at);
+            is_first = false;
         }
 
         if is_first {
@@ -177,7 +178,8 @@ impl TimelineStore {
 
     /// Counts equal items of several orders. The total counts an order only with its first item.
     fn grant_items(&mut self, id: &str, items: u64, quantity: u32, is_first: bool, at: UnixMs) {
-        let (units, orders) = (items * u64::from(quantity), if is_first { items } else { 0 });
+        let units = items * u64::from(quantity);
+        let orders = if is_first { items } else { 0 };
         match &mut self.entry_totals[..] {
             // Consecutive grants usually have the same time. Sum them here, so that `end_entry` has
             // fewer counts to add.
@@ -287,7 +289,8 @@ impl TimelineStore {
 
     /// Discards all flow counts, so that the new change feed `history` is read from its start.
     pub(super) fn begin_history(&mut self, history: String) {
-        (self.history, self.read_index) = (history, 0);
+        self.history = history;
+        self.read_index = 0;
         for sale in self.promotions.values_mut().chain([&mut self.all]) {
             sale.flows = FlowTotals::default();
         }
@@ -363,17 +366,19 @@ impl TimelineStore {
             (id.clone(), refusals)
         };
 
-        let ranked = self.ranked(now.saturating_sub(BUSY_WITHIN));
-        let first = ranked.filter(|id| wanted(id)).take(BUSIEST);
-        first.map(with_refusals).collect()
+        self.ranked(now.saturating_sub(BUSY_WITHIN))
+            .filter(|id| wanted(id))
+            .take(BUSIEST)
+            .map(with_refusals)
+            .collect()
     }
 
     /// Promotions ordered by their grabs since `since`, most first. Ties go to the most recently
     /// active.
     fn ranked(&self, since: Second) -> impl Iterator<Item = &PromotionId> {
         let rank = |sale: &Sale| Reverse((sale.grabs_since(since), sale.last_second()));
-        let sales = self.promotions.iter();
-        let mut ranked: Vec<_> = sales.map(|(id, sale)| (rank(sale), id)).collect();
+        let mut ranked: Vec<_> =
+            self.promotions.iter().map(|(id, sale)| (rank(sale), id)).collect();
         ranked.sort_unstable();
         ranked.into_iter().map(|(_, id)| id)
     }

@@ -20,8 +20,9 @@ pub(super) fn of_events(events: &[ChangeEvent], counts_exchanges: bool) -> Vec<C
     let mut counts = Vec::new();
     for event in events {
         if let ChangeEvent::Order(order) = event {
-            let own = of_order(order, counts_exchanges).into_iter().filter(|(_, count)| *count > 0);
-            counts.extend(own.map(|(kind, count)| (kind, count, order.at)));
+            let order_counts =
+                of_order(order, counts_exchanges).into_iter().filter(|(_, count)| *count > 0);
+            counts.extend(order_counts.map(|(kind, count)| (kind, count, order.at)));
         }
     }
     counts
@@ -29,11 +30,13 @@ pub(super) fn of_events(events: &[ChangeEvent], counts_exchanges: bool) -> Vec<C
 
 /// The paid orders that take new units in these events.
 pub(super) fn paid_exchanges(events: &[ChangeEvent]) -> BTreeSet<OrderId> {
-    let orders = events.iter().filter_map(|event| match event {
-        ChangeEvent::Order(order) if is_paid_exchange(order) => Some(order.order_id.clone()),
-        _ => None,
-    });
-    orders.collect()
+    events
+        .iter()
+        .filter_map(|event| match event {
+            ChangeEvent::Order(order) if is_paid_exchange(order) => Some(order.order_id.clone()),
+            _ => None,
+        })
+        .collect()
 }
 
 fn is_paid_exchange(event: &OrderEvent) -> bool {
@@ -44,7 +47,8 @@ fn is_paid_exchange(event: &OrderEvent) -> bool {
 fn of_order(event: &OrderEvent, counts_exchanges: bool) -> Vec<(CountKind, u64)> {
     let sum = |units: fn(&EventItem) -> u32| event.items.iter().map(units).map(u64::from).sum();
     let units = sum(|item| item.quantity.unwrap_or(0));
-    let (released, taken) = (sum(|item| item.released), sum(|item| item.taken));
+    let released = sum(|item| item.released);
+    let taken = sum(|item| item.taken);
 
     match event.kind {
         OrderEventKind::Granted { .. } => vec![(CountKind::Orders, 1), (CountKind::Granted, units)],
