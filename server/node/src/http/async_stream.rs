@@ -68,6 +68,7 @@ impl AsyncRead for AsyncStream {
         if stream.tls.is_none() {
             return Pin::new(&mut stream.socket.0).poll_read(context, into);
         }
+
         // Read before waiting, because the TLS session may hold data while the socket is empty.
         loop {
             match stream.read(into.initialize_unfilled()) {

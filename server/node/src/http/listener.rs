@@ -63,9 +63,11 @@ pub(crate) async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     check_exposure(&listener, &context.auth)?;
+
     let scanner = events::run_scanner(context.clone());
     // The scanner gets its own thread, because scanning many promotions takes milliseconds.
     spawn_blocking(move || Handle::current().block_on(scanner));
+
     let mut check_idle = interval(context.connections.check_interval());
     check_idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(shutdown);
@@ -82,9 +84,11 @@ pub(crate) async fn serve(
             () = &mut shutdown => break,
         }
     }
+
     drop(listener);
     phase.send_replace(Phase::Draining);
     context.connections.drain();
+
     let all = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
     let drained =
         timeout(context.settings.drain_timeout, context.connection_permits.acquire_many(all));
@@ -137,10 +141,12 @@ pub(crate) fn serve_by_hyper(
         let Some(stream) = AsyncStream::register(stream) else {
             return;
         };
+
         let read = std::mem::take(&mut client.read);
         let socket = Socket::new(stream, read, client.tracker.clone());
         let unparsed = serve_requests(&socket, &own, &client).await;
         let (stream, unread) = socket.into_parts();
+
         let Some(unparsed) = unparsed else {
             if own.service.draining() {
                 let mut phase = own.phase.clone();
@@ -151,6 +157,7 @@ pub(crate) fn serve_by_hyper(
             }
             return;
         };
+
         client.read = [unparsed, unread].concat().into();
         client.has_sent_request = true;
         if let Some(stream) = stream.deregister() {
@@ -170,6 +177,7 @@ async fn serve_requests(
     let has_request = AtomicBool::new(client.has_sent_request);
     let sale_requests = &AtomicU32::new(0);
     let token_cache = &Mutex::default();
+
     let respond = service_fn(|request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         socket.request_handback(false);
@@ -180,6 +188,7 @@ async fn serve_requests(
             let is_fast = suits_fast_path(route, &request);
             let lacks_chunks =
                 request.version() == Version::HTTP_10 && request.method() != Method::HEAD;
+
             // `select!` would copy this large future.
             let responded = pin!(respond(context, request, tracker, token_cache));
             let mut response = tokio::select! {
@@ -187,12 +196,14 @@ async fn serve_requests(
                 response = responded => response,
                 never = socket.probe(), if may_wait => match never {},
             };
+
             // HTTP/1.0, which many proxies use, has no chunked encoding. A normal close tells the
             // client that a streamed body is complete. So an aborted body must end with a TCP
             // reset.
             if lacks_chunks && response.body().size_hint().exact().is_none() {
                 socket.with_stream(AsyncStream::reset_unless_shut_down);
             }
+
             // After these statuses, part of the request's body may be unread, so the connection
             // cannot go back to the fast path yet.
             let is_fast = is_fast && !matches!(response.status().as_u16(), 400..=403 | 408);
@@ -200,6 +211,7 @@ async fn serve_requests(
             let count = if is_fast { before.saturating_add(1) } else { 0 };
             sale_requests.store(count, Ordering::Relaxed);
             socket.request_handback(count >= SALE_REQUESTS_BEFORE_HANDBACK);
+
             if context.service.draining() {
                 // Ask the client to reconnect elsewhere before this node closes the connection.
                 let close = HeaderValue::from_static("close");
@@ -208,6 +220,7 @@ async fn serve_requests(
             Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _in_flight: in_flight }))
         }
     });
+
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
@@ -218,6 +231,7 @@ async fn serve_requests(
         // The buffer limit alone would accept larger headers if they arrive in one read.
         .max_header_size(BUFFER_BYTES)
         .serve_connection(TokioIo::new(socket), respond);
+
     // Connection errors are ignored, because each request has already been handled and counted.
     match tracker.drive(socket.drive(&mut connection)).await {
         ConnectionEnd::Finished if socket.can_hand_back() => {
@@ -229,6 +243,7 @@ async fn serve_requests(
         ConnectionEnd::Draining if !has_request.load(Ordering::Relaxed) => {}
         ConnectionEnd::Draining => Pin::new(&mut connection).graceful_shutdown(),
     }
+
     let mut phase = context.phase.clone();
     let no_first_request = async {
         sleep(FIRST_REQUEST_GRACE).await;

@@ -42,11 +42,13 @@ pub(super) async fn respond(
     let (head, body) = request.into_parts();
     let route = Route::of(head.uri.path());
     let caller = Caller::of(&head.headers);
+
     let identify = || {
         let mut cache = token_cache.lock().unwrap_or_else(PoisonError::into_inner);
         context.auth.identify(caller.token(), &mut cache).clone()
     };
     let authorize = |identity: &_| context.authorize(identity, route, &head.method, &caller);
+
     let mut identity = identify();
     let body = match check_head(route, &head).and_then(|()| authorize(&identity)) {
         // These requests need no body. Never buffer one, because some of these routes are open to
@@ -66,6 +68,7 @@ pub(super) async fn respond(
             Err(problem)
         }
     };
+
     let mut trace = RequestTrace {
         ids: RequestIds::of(&head.headers),
         method: Some(method_name(&head.method)),
@@ -73,6 +76,7 @@ pub(super) async fn respond(
         may_wait: route.may_wait(),
         order_id: None,
     };
+
     let outcome = match &body {
         Ok(body) => {
             let request = ApiRequest {
@@ -100,6 +104,7 @@ pub(super) async fn respond(
             Err(problem.clone())
         }
     };
+
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
     if route.is_availability() {
         // These responses may reach the public, so they do not name the leader's address.
@@ -116,6 +121,7 @@ pub(super) async fn respond(
     if has_failed || !context.is_made_public(route) {
         trace.ids.echo(&mut reply);
     }
+
     let (response, took) = ((reply.status, reply.code), started.elapsed().into());
     context.record_request(Some(&trace), route.name(), response, took, |_, log| {
         orders(context, route, body.as_deref().unwrap_or_default(), log)
@@ -150,6 +156,7 @@ async fn dispatch_until_revoked(
             None => std::future::pending().await,
         }
     };
+
     // `select!` would copy this large future.
     let dispatched = pin!(dispatch(context, route, request));
     let mut reply = tokio::select! {
@@ -158,6 +165,7 @@ async fn dispatch_until_revoked(
         denied = revoked => return Err(denied.into()),
         outcome = dispatched => outcome?,
     };
+
     reply.streamed = reply.streamed.map(|body| match revocation() {
         Some(revoked) => abort_on(revoked, body),
         None => body,

@@ -27,6 +27,7 @@ pub(super) async fn dispatch(
     let ApiRequest { method, query, body, .. } = request;
     let serve_sale =
         || sale::serve(context, route, request, sale::parse(context, route, query, body));
+
     match route {
         Route::Order(id) if method == Method::PATCH => {
             sale::serve(context, route, request, orders::parse_change(id, request)).await

@@ -105,9 +105,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut has_ended = false;
         poll_fn(|context| {
             has_ended = has_ended || connection.as_mut().poll(context).is_ready();
+
             let mut buffered = self.lock();
             let BufferedStream { stream, read, tracker, .. } = &mut *buffered;
             tracker.check_eof(|| poll_end(stream, read, context).is_ready());
+
             match buffered.poll_send(context) {
                 Poll::Ready(Ok(())) if !has_ended && !buffered.is_between_requests() => {
                     Poll::Pending
@@ -125,6 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut probes = self.lock().tracker.probes();
         for _ in RESPONSE_PREFIX {
             probes.next().await;
+
             let mut buffered = self.lock();
             // If an earlier response is still being sent, that response acts as the probe.
             if buffered.is_flushed
@@ -156,6 +159,7 @@ fn poll_end(
         if outcome.is_err() || came.filled().is_empty() {
             return Poll::Ready(());
         }
+
         *read = [read, came.filled()].concat().into();
         // hyper may be waiting for these bytes.
         context.waker().wake_by_ref();
@@ -178,6 +182,7 @@ impl<S: AsyncWrite + Unpin> BufferedStream<S> {
             }
             self.tracker.on_bytes_written();
         }
+
         self.sent = 0;
         self.write_buffer.clear();
         self.write_buffer.shrink_to(WRITE_BUFFER_BYTES_KEPT);
@@ -197,9 +202,11 @@ impl<S: AsyncRead + Unpin + AsyncWrite> AsyncRead for &Socket<S> {
             buffered.handback = Handback::BetweenRequests;
             return Poll::Pending;
         }
+
         if buffered.read.is_empty() {
             return Pin::new(&mut buffered.stream).poll_read(context, into);
         }
+
         let length = buffered.read.len().min(into.remaining());
         into.put_slice(&buffered.read.split_to(length));
         Poll::Ready(Ok(()))
@@ -214,11 +221,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
     ) -> Poll<io::Result<usize>> {
         let mut buffered = self.lock();
         buffered.is_flushed = false;
+
         if buffered.prefix_sent > 0 {
             let known = buffered.prefix_sent.min(bytes.len());
             buffered.prefix_sent -= known;
             return Poll::Ready(Ok(known));
         }
+
         if buffered.write_buffer.len() + bytes.len() > WRITE_BUFFER_BYTES_MAX {
             ready!(buffered.poll_send(context))?;
             if bytes.len() > WRITE_BUFFER_BYTES_MAX {
@@ -227,6 +236,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
                 return Poll::Ready(taken);
             }
         }
+
         buffered.write_buffer.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }

@@ -53,6 +53,7 @@ pub(crate) async fn serve_waiting(listener: TcpListener, auth: Arc<Auth>, node: 
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+
         let view = WaitingView { auth: auth.clone(), reason: node.status() };
         connections.spawn(timeout(CONNECTION_TIMEOUT, async move {
             let Some(tls) = view.auth.tls() else {
@@ -70,6 +71,7 @@ async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &Waiti
         let reply = view.reply(&request);
         std::future::ready(Ok::<_, Infallible>(reply.into_response()))
     });
+
     let mut builder = http1::Builder::new();
     builder.header_read_timeout(None).half_close(true).keep_alive(false);
     if let Err(error) = builder.serve_connection(TokioIo::new(stream), respond).await {
@@ -93,6 +95,7 @@ impl WaitingView {
     fn detail<B>(&self, request: &Request<B>) -> String {
         let (caller, mut cache) = (Caller::of(request.headers()), TokenCache::default());
         let identity = self.auth.identify(caller.token(), &mut cache);
+
         // Pass `is_health_check = false` even for `/readyz`, so that a proxied request never gets
         // peer addresses.
         let checked = self.auth.check_local(request.method(), &caller, false);

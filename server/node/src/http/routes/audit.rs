@@ -36,18 +36,22 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     if !request.identity.may(Permission::ReadAudit) {
         request.identity.check(permission_for(&query))?;
     }
+
     let trails = context.service.node().audit_trails().await;
     let trails = trails.ok_or_else(Problem::unavailable)?;
+
     // The order lookup needs a leader. Without one, skip it. The response is then marked as stale.
     if let Some(order_id) = query.order_id.as_ref().filter(|_| !trails.is_stale) {
         query.returned = context.service.order_return(order_id).await?;
     }
+
     let permit = timeout_at(context.service.deadline(), SEARCHES.acquire()).await;
     let permit = permit.map_err(|_| Problem::unavailable())?;
     let page = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         write_page(&trails, &query, limit).map_err(|error| error.to_string())
     });
+
     match page.await.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(page) => Ok(Reply::new(200, Media::Json, page)),
         Err(error) => Err(Problem::internal(format!("cannot read the audit trail: {error}"))),
@@ -74,17 +78,20 @@ fn write_page(
 ) -> Result<Vec<u8>, DecodeError> {
     const IN_MEMORY: &str = "writing to memory cannot fail, and all keys are strings";
     let (mut entries, mut bytes, mut last, mut next) = (Vec::new(), 0, None, None);
+
     for (count, found) in (0..).zip(query.search(trails)) {
         let (cursor, entry) = found?;
         if count == limit || bytes >= PAGE_BYTES {
             next = last;
             break;
         }
+
         let entry = to_raw_value(&entry_json(cursor, &entry)).expect(IN_MEMORY);
         bytes += entry.get().len();
         entries.push(entry);
         last = Some(cursor);
     }
+
     let page =
         AuditPage { entries, next: next.map(|next| next.to_string()), stale: trails.is_stale };
     Ok(serde_json::to_vec(&page).expect(IN_MEMORY))
@@ -96,6 +103,7 @@ fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
         let wrong = |()| Problem::invalid("after", "is not the cursor of an audit record");
         text.parse().map_err(wrong)
     };
+
     let direction = match query.take("order").as_deref() {
         None | Some("asc") => Direction::OldestFirst,
         Some("desc") => Direction::NewestFirst,
@@ -104,10 +112,12 @@ fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
             return Err(Problem::invalid("order", &what));
         }
     };
+
     let by = query.take("by");
     if by.as_deref() == Some("") {
         return Err(Problem::invalid("by", "is empty: give the name of a token"));
     }
+
     let parsed = AuditQuery {
         promotion_id: query.take_id("promotion_id")?,
         order_id: query.take_id("order_id")?,
@@ -117,6 +127,7 @@ fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
         after: query.take("after").map(cursor).transpose()?,
         direction,
     };
+
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
     Ok((parsed, limit))

@@ -16,6 +16,7 @@ pub(crate) async fn get(
     let lists = request.headers.get_all(IF_NONE_MATCH).iter();
     let lists: Vec<&[u8]> = lists.map(HeaderValue::as_bytes).collect();
     let known_tags = lists.join(&b',');
+
     let parsed =
         AvailabilityRequest::parse(context, request.identity, route, request.query, &known_tags)?;
     parsed.reply().await

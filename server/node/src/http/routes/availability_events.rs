@@ -63,10 +63,12 @@ impl LastViews {
             view.mark_deleted();
             Some(view)
         })?;
+
         let data = EventData { availability: view.json(), sku_ids: &view.terms().sku_ids };
         let mut hasher = DefaultHasher::new();
         data.hash(&mut hasher);
         let hash = hasher.finish();
+
         let json = || serde_json::to_string(&data).expect("all keys are strings");
         let event = (last_hash != Some(hash)).then(json);
         self.0.insert(id.clone(), (hash, view));
@@ -97,14 +99,17 @@ impl Producer {
             let followed = self.views.0.keys().cloned();
             followed.chain(replica.open_ids_after(None)).collect()
         });
+
         // A promotion that changes again while it waits is probably on sale.
         let is_urgent = |id: &_| self.views.0.contains_key(id) || self.unreported.contains(id);
         let (urgent, new): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_urgent);
         self.unreported.extend(new);
+
         for chunk in urgent.chunks(MESSAGES_MAX) {
             self.report(chunk, service, feed).await;
         }
         feed.borrow().scanned_at.send_replace(started_at);
+
         while !self.unreported.is_empty() {
             let ids = std::iter::from_fn(|| self.unreported.pop_first());
             let chunk: Vec<_> = ids.take(MESSAGES_MAX).collect();
@@ -113,6 +118,7 @@ impl Producer {
                 break;
             }
         }
+
         while modify_silently(feed, |feed| feed.expire(started_at)) {
             sleep(CHUNK_PAUSE).await;
         }
@@ -129,6 +135,7 @@ impl Producer {
             self.unreported.extend(ids.iter().cloned());
             return sleep(INTERVAL).await;
         }
+
         let (mut events, mut closed) = (Vec::new(), Vec::new());
         for id in ids {
             let is_open = service.read_view().with_promotion(id, |own| own.closed().is_none());
@@ -136,12 +143,14 @@ impl Producer {
             if !is_open && !self.views.0.contains_key(id) {
                 continue;
             }
+
             events.extend(self.views.refresh(service, id).map(|data| (id, data)));
             if !is_open {
                 self.views.0.remove(id);
                 closed.push(id.clone());
             }
         }
+
         feed.send_modify(|feed| {
             for (id, data) in events {
                 feed.put(id.clone(), data);
@@ -184,6 +193,7 @@ pub(super) async fn send(
     if ids.is_empty() {
         return send_all(service, feed.subscribe(), to).await;
     }
+
     let mut views = LastViews::default();
     loop {
         let mut text = String::new();
@@ -192,6 +202,7 @@ pub(super) async fn send(
                 write_event(&data, service.now(), &mut text);
             }
         }
+
         if !send_text(to, text).await {
             return;
         }
@@ -208,6 +219,7 @@ async fn send_all(
     if scanned_at.wait_for(|at| *at >= came).await.is_err() {
         return;
     }
+
     // New events do not wait for those that the feed already had.
     let since = feed.borrow().last();
     let mut unsent = [since..u64::MAX, 0..since];
@@ -215,6 +227,7 @@ async fn send_all(
         while !is_recent(service) {
             sleep(INTERVAL).await;
         }
+
         let (mut text, now) = (String::new(), service.now());
         feed.mark_unchanged();
         for range in &mut unsent {
@@ -226,6 +239,7 @@ async fn send_all(
                 range.start = number;
             }
         }
+
         if text.is_empty() && feed.changed().await.is_err() || !send_text(to, text).await {
             return;
         }

@@ -60,9 +60,11 @@ impl Tracked {
             }
             return;
         };
+
         for id in &ids {
             self.index(service, id);
         }
+
         let before = std::mem::replace(&mut self.collected_at, service.now());
         self.causes.add_affected(&mut ids, before, self.collected_at);
         for unread in self.unread.iter_mut().flatten() {
@@ -99,6 +101,7 @@ impl Causes {
                 all.remove(&item);
             }
         }
+
         for at in [terms.starts_at, terms.ends_at].into_iter().flatten() {
             set(&mut self.times, (at, Some(id.clone())), is_followed);
         }
@@ -111,6 +114,7 @@ impl Causes {
     fn add_affected(&self, ids: &mut BTreeSet<PromotionId>, one: UnixMs, other: UnixMs) {
         let passed = (one.min(other), None)..(one.max(other).plus_ms(1), None);
         ids.extend(self.times.range(passed).filter_map(|(_, id)| id.clone()));
+
         for pool in ids.clone() {
             let members = self.members.range((pool.clone(), None)..);
             let members = members.take_while(|(own, _)| *own == pool);

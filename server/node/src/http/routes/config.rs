@@ -73,8 +73,10 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     Query::parse(request.query)?.finish()?;
     let body = strip_unknown_fields(request.body, &context.service.config().later);
     let (expected, mut document) = parse_put(&body)?;
+
     let current = context.service.config_at_least(expected).await;
     let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+
     let names_hold = parse::<UnknownFields>(&body)?.contains_key(HOLD);
     if !names_hold || document.expiry_held_until == current.document.expiry_held_until {
         document = document.with_hold_of(&current.document, context.service.now());
@@ -84,11 +86,13 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
         let valid = document.validate_hold(context.service.now());
         valid.map_err(|invalid| invalid_field(&invalid))?;
     }
+
     // New promotions would use the declared channels, and nodes of an older version could not
     // decode such promotions.
     if !document.channels.is_empty() {
         context.require_protocol(protocol::FAIR_SALES)?;
     }
+
     let put = context.service.put_config(expected, document, request.by()).await;
     put_reply(expected, put)
 }
@@ -112,16 +116,19 @@ pub(crate) fn history(context: &ServerContext, query: Option<&str>) -> ApiResult
 pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
     let Object(body) = parse::<Object<RollbackBody>>(request.body)?;
+
     let wanted = body.version.0;
     let history = context.service.config_history();
     let Some(past) = history.iter().find(|past| past.version == wanted) else {
         return Err(Problem::version_not_found(wanted));
     };
+
     let expected = body
         .expected_version
         .map_or_else(|| context.service.config().version, |expected| expected.0);
     let current = context.service.config_at_least(expected).await;
     let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+
     let now = context.service.now();
     let document = past.document.clone().with_hold_of(&current.document, now);
     let later = past.later.clone();
@@ -222,6 +229,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutVersion<'_, A> {
                 let key: StrDeserializer<'_, A::Error> = key.as_str().into_deserializer();
                 return seed.deserialize(key).map(Some);
             }
+
             let version = self.map.next_value::<BoundedUint<0, { u64::MAX }>>()?;
             if self.version.replace(version.0).is_some() {
                 return Err(A::Error::duplicate_field(VERSION));

@@ -29,6 +29,7 @@ pub(crate) fn dispatch(route: ConsoleRoute) -> Reply {
             ..Reply::new(302, Media::Text, "the console is at /console\n")
         };
     };
+
     let (name, text) = FILES[at];
     Reply { headers: &HEADERS, ..Reply::new(200, media(name), text) }
 }

@@ -67,11 +67,14 @@ async fn download(
         Some(_) => return Err(Problem::invalid("language", "is neither en nor zh")),
     };
     query.finish()?;
+
     let busy = |_| Problem::overloaded("too many downloads are in progress; try again");
     let permit = DOWNLOAD_PERMITS.try_acquire().map_err(busy)?;
+
     let (service, runtime) = (context.service.clone(), Handle::current());
     // Fetch the first page before the response starts, while an error status can still be sent.
     let (mut page, mut rest) = all.next_page(&service).await?;
+
     let body = stream(move |out| {
         let _permit = permit;
         out.write_all(&table.head(language))?;

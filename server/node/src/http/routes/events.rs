@@ -65,16 +65,20 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     let with_remaining = query.take_flag("remaining")?;
     let with_availability = query.take_flag("availability")?;
     query.finish()?;
+
     if with_remaining && ids.is_empty() {
         let what = "needs at least one promotion_id";
         return Err(Problem::invalid("remaining", what));
     }
+
     let service = context.service.clone();
     let feed = context.event_feed.subscribe();
     let availability = context.availability_feed.clone();
+
     let id = request.headers.get(LAST_EVENT_ID);
     let id = id.and_then(|id| id.to_str().ok());
     let last_sent = id.map_or(0, |id| feed.borrow().number_of(id));
+
     let (to, body) = mpsc::channel(1);
     let mut phase = context.phase.clone();
     let end = to.clone();
@@ -123,6 +127,7 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
                 }
             }
         }
+
         if !send_text(to, text).await {
             return;
         }
@@ -143,15 +148,18 @@ async fn send_events(
     if scanned_at.wait_for(|at| *at >= came).await.is_err() {
         return;
     }
+
     let since = if last_sent == 0 { feed.borrow().last() } else { last_sent };
     // Changes of other promotions wake this task too, and must not postpone the heartbeat.
     let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+
     loop {
         let next = if ids.is_empty() {
             feed.borrow_and_update().after(last_sent, since)
         } else {
             feed.borrow_and_update().after_among(ids, last_sent, since)
         };
+
         let block = if let Some((block, last)) = next {
             last_sent = last;
             block
@@ -162,6 +170,7 @@ async fn send_events(
                 () = to.closed() => return,
             }
         };
+
         if to.send_timeout(Ok(block), STALL_TIMEOUT).await.is_err() {
             return;
         }
@@ -185,6 +194,7 @@ async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
     loop {
         let started_at = Instant::now();
         let has_replica = service.node().replica().read(|_| ()).is_some();
+
         let found = if context.event_feed.receiver_count() == 0 {
             None
         } else if has_replica && let Some(ids) = tracker.take(service, Reader::States) {
@@ -192,11 +202,13 @@ async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
         } else {
             scanner.scan_all(service).await
         };
+
         let mut pause = Duration::ZERO;
         if found.is_none() || !has_replica {
             tracker.leave(service, Reader::States);
             pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
         }
+
         if let Some((changes, closed)) = found {
             let (feed, now) = (&context.event_feed, service.now());
             for part in changes.chunks(MESSAGES_MAX) {
@@ -207,11 +219,13 @@ async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
                 modify_silently(feed, |feed| feed.close(part, started_at));
                 pause_if_full(part).await;
             }
+
             while modify_silently(feed, |feed| feed.expire(started_at)) {
                 sleep(CHUNK_PAUSE).await;
             }
             feed.borrow().scanned_at.send_replace(started_at);
         }
+
         sleep(SCAN_INTERVAL.max(pause)).await;
     }
 }
@@ -234,6 +248,7 @@ impl Scanner {
     fn scan_changed(&mut self, service: &Service, mut ids: BTreeSet<PromotionId>) -> ScanResult {
         let (replica, now) = (service.read_view(), service.now());
         let mut views: Vec<_> = ids.iter().filter_map(|id| replica.view(id)).collect();
+
         // Each promotion that closes may displace an older one.
         if views.iter().any(|view| view.promotion.closed.is_some()) {
             let latest = BTreeSet::from_iter(replica.closed_last_ids());
@@ -243,6 +258,7 @@ impl Scanner {
             });
             self.closed_last = latest;
         }
+
         let states = views.iter().map(|view| (view.promotion.id.clone(), view.state(now)));
         self.known.scan_among(&ids, states.collect(), |id| state_of(service, id))
     }

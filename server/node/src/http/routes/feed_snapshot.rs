@@ -28,6 +28,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         }
     };
     query.finish()?;
+
     let node = context.service.node();
     let backup = node.begin_backup().await.map_err(|error| match error {
         TakeError::Read { .. } => {
@@ -37,13 +38,16 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         // Another node, or a later request, may succeed.
         _ => Problem::unavailable_because(error.to_string()),
     })?;
+
     let (history, at) = (backup.history().to_owned(), Time(node.now()));
     if expected.is_some_and(|expected| expected != history) {
         let error = qiang_raft::FlowError::OtherHistory { history: history.clone() };
         return Err(Problem::other_history(error.to_string(), history));
     }
+
     let space = node.claim_space_for_sales().await;
     let space = space.map_err(|error| Problem::unavailable_because(error.to_string()))?;
+
     let body = stream(move |out| {
         let _space = space;
         backup.read_sales(with_orders, |item| match item {

@@ -34,6 +34,7 @@ const LINE_BYTES: usize = 256;
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (query, known_history, scan_limit) = parse_flows(query)?;
     let known = known_history.as_deref();
+
     let mut phase = context.phase.clone();
     let at_once = FlowQuery { wait: Duration::ZERO, ..query.clone() };
     let service = &context.service;
@@ -42,10 +43,12 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         () = wait_past_phase(&mut phase, Phase::Serving) => service.flows(known, at_once, scan_limit).await,
     };
     let page = page.map_err(problem_of)?;
+
     let mut out = Vec::with_capacity(LINE_BYTES * page.flows.len());
     for flow in &page.flows {
         write_flow(flow, &mut out);
     }
+
     let mut reply = Reply::new(200, Media::Ndjson, out);
     reply.history = HeaderValue::from_str(&page.history).ok();
     if let Some(cursor) = page.scanned_to {
@@ -60,6 +63,7 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
     let mut query = Query::parse(query)?;
     let promotion_id: Option<PromotionId> = query.take_id("promotion_id")?;
     let order_id: Option<OrderId> = query.take_id("order_id")?;
+
     let shard = match (query.take("shard"), &promotion_id) {
         (Some(text), _) => {
             let number = parse_number("shard", &text, 0, u64::from(SHARDS) - 1)?;
@@ -71,6 +75,7 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
             return Err(Problem::invalid("shard", what));
         }
     };
+
     let after = query.take_number("after", 0, u64::MAX, 0)?;
     let limit = query.take_number("limit", 1, FLOWS_MAX, FLOWS_DEFAULT)?;
     let wait_ms = query.take_number("wait_ms", 0, WAIT_MS_MAX, 0)?;
@@ -78,6 +83,7 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
     let scan_limit =
         if query.take_flag("partial")? { ScanLimit::Stop } else { ScanLimit::Continue };
     query.finish()?;
+
     let query = FlowQuery {
         shard,
         after,

@@ -21,6 +21,7 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     let Some(NotReady { detail, groups }) = context.service.node().status().why_not_ready() else {
         return Ok(Reply::new(200, Media::Text, &b"ready\n"[..]));
     };
+
     let shards = groups.into_iter();
     let shards = shards.map(|(shard, reason)| ShardProblem { shard, reason });
     let problem = Problem::not_ready(detail, shards.collect());
@@ -31,6 +32,7 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
 pub(crate) async fn metrics(context: &ServerContext) -> ApiResult {
     /// Scrapes run one at a time, so that they cannot fill the blocking pool.
     static SCRAPES: Semaphore = Semaphore::const_new(1);
+
     let (permit, metrics) = (SCRAPES.acquire().await, context.metrics.clone());
     // Before Linux 6.2, counting the open files lists every connection.
     let page = tokio::task::spawn_blocking(move || {

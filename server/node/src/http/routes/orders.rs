@@ -34,6 +34,7 @@ enum Start {
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (filter, start, limit) = parse_list(query)?;
     context.check_order_filter(&filter)?;
+
     let (orders, next, may_repeat) = match start {
         Start::HeldFirst(after) => {
             let page = context.service.list_orders(filter, after, limit).await?;
@@ -46,6 +47,7 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
             (orders, next.map(|next| next.to_string()), false)
         }
     };
+
     let shape =
         OrdersPage { orders: orders.iter().map(OrderJson::from).collect(), next, may_repeat };
     Ok(Reply::json(200, &shape))
@@ -71,6 +73,7 @@ pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem>
     let time = |text: String| {
         parse_time(&text).map_err(|error| Problem::invalid("pay_before", &error.clone()))
     };
+
     Ok(OrderFilter {
         promotion_id: query.take_id("promotion_id")?,
         pin: query.take_id("pin")?,
@@ -87,6 +90,7 @@ fn take_cursor<T: FromStr<Err = ()>>(query: &mut Query<'_>) -> Result<Option<T>,
 fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Problem> {
     let mut query = Query::parse(query)?;
     let filter = take_filter(&mut query)?;
+
     let start = match query.take("sort").as_deref() {
         None => Start::HeldFirst(take_cursor(&mut query)?),
         Some("newest") => Start::Newest(take_cursor(&mut query)?),
@@ -95,8 +99,10 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Proble
             return Err(Problem::invalid("sort", &what));
         }
     };
+
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
+
     let limit = usize::try_from(limit).expect("a thousand at most");
     Ok((filter, start, limit))
 }

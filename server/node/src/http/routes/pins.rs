@@ -20,6 +20,7 @@ pub(crate) async fn erase(
     Query::parse(request.query)?.finish()?;
     check_no_body(request.body)?;
     context.require_protocol(protocol::ERASURE)?;
+
     let by = request.identity.name();
     let erasure = context.service.erase_pin(&pin, by).await?;
     let body = ErasureJson { erased_orders: erasure.orders, done: erasure.is_done };

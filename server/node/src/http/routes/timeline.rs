@@ -25,6 +25,7 @@ fn counts<T>(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Counts<T> {
         CountKind::Refused(reason) => Some((reason.as_str().to_owned(), row(*kind))),
         _ => None,
     });
+
     Counts {
         orders: row(CountKind::Orders),
         granted: row(CountKind::Granted),
@@ -41,6 +42,7 @@ fn counts<T>(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Counts<T> {
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let timeline_query = parse_query(query)?;
     let merged = context.timeline.query(&context.service, &timeline_query).await?;
+
     let length_ms = merged.step_ms * merged.remaining.len() as u64;
     let shape = TimelineJson {
         promotion_id: timeline_query.promotion_id.map(|id| id.to_string()),

@@ -18,6 +18,7 @@ struct TokenJson<'a> {
 /// Describes the token of the request.
 pub(crate) fn get(request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
+
     let identity = request.identity;
     let all = Permission::ALL.into_iter();
     let token = TokenJson {

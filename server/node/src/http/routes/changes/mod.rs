@@ -52,6 +52,7 @@ pub(crate) async fn read(
     if page.is_blocked() && page.is_empty() {
         return Err(old_sink::refusal());
     }
+
     let mut reply = Reply::new(200, Media::Json, page.finish(end, &history));
     reply.history = HeaderValue::from_str(&history).ok();
     Ok(reply)
@@ -67,10 +68,12 @@ async fn read_page(
     if query.history.is_some_and(|known| known != history) {
         return Err(FlowError::OtherHistory { history });
     }
+
     let deadline = Instant::now() + query.wait;
     let mut phase = context.phase.clone();
     let after = query.after.map_or_else(|| node.feed().end(), Ok)?;
     let mut page = FeedPage::after(after, query.filter);
+
     loop {
         let read_at = Instant::now();
         page = fill(context, page).await?;
@@ -78,6 +81,7 @@ async fn read_page(
         if is_ready || Instant::now() >= deadline || context.service.draining() {
             break;
         }
+
         let more = async {
             node.feed().wait(page.next(), deadline).await;
             sleep_until(deadline.min(read_at + POLL_INTERVAL)).await;
@@ -87,6 +91,7 @@ async fn read_page(
             () = wait_past_phase(&mut phase, Phase::Serving) => break,
         }
     }
+
     let end = node.feed().end()?;
     // If a recovery has changed the history id meanwhile, the page may mix two histories.
     if node.history() != history {
@@ -106,6 +111,7 @@ async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, F
             Err(_) if !page.is_empty() => break,
             chunk => chunk?,
         };
+
         scanned += chunk.entries.iter().map(FeedEntry::bytes).sum::<usize>();
         let add = move || page.add(&chunk).map(|()| page);
         let added = spawn_blocking(add).await;
@@ -123,6 +129,7 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
     };
     let limit = query.take_number("limit", 1, FLOWS_MAX, FLOWS_DEFAULT)?;
     let wait_ms = query.take_number("wait_ms", 0, WAIT_MS_MAX, 0)?;
+
     let mut types = Vec::new();
     for names in query.take_all("type") {
         for name in names.split(',') {
@@ -130,6 +137,7 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
             types.extend(named.map_err(|why| Problem::invalid("type", &why))?);
         }
     }
+
     let view = match query.take("view").as_deref() {
         None | Some("changes") => FeedView::Changes { types },
         Some("flows") if types.is_empty() => FeedView::Flows,
@@ -139,6 +147,7 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
             return Err(Problem::invalid("view", &what));
         }
     };
+
     let parsed = ChangesQuery {
         after,
         wait: Duration::from_millis(wait_ms),

@@ -121,12 +121,14 @@ impl FeedPage {
             if self.is_full() && cursor > self.next {
                 return Ok(());
             }
+
             self.next = cursor;
             if self.filter.matches_event(&event) {
                 write_change(cursor, &event, by.as_deref(), &mut self.json);
                 self.end_item();
             }
         }
+
         self.next = entry.end();
         Ok(())
     }
@@ -138,6 +140,7 @@ impl FeedPage {
             self.is_blocked = true;
             return Ok(());
         }
+
         for flow in flows {
             write_flow(&flow, &mut self.json);
             self.json.pop_if(|last| *last == b'\n');
