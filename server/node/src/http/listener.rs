@@ -89,9 +89,11 @@ pub(crate) async fn serve(
     phase.send_replace(Phase::Draining);
     context.connections.drain();
 
-    let all = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
-    let drained =
-        timeout(context.settings.drain_timeout, context.connection_permits.acquire_many(all));
+    let all_permits = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
+    let drained = timeout(
+        context.settings.drain_timeout,
+        context.connection_permits.acquire_many(all_permits),
+    );
     if drained.await.is_err() {
         tracing::warn!(
             connections = context.open_connections(),
@@ -136,7 +138,7 @@ pub(crate) fn serve_by_hyper(
     mut client: ClientInfo,
     hand_back: impl FnOnce(ClientStream, ClientInfo) + Send + 'static,
 ) {
-    let own = context.clone();
+    let task_context = context.clone();
     context.workers.spawn(async move {
         let Some(stream) = AsyncStream::register(stream) else {
             return;
@@ -144,12 +146,12 @@ pub(crate) fn serve_by_hyper(
 
         let read = std::mem::take(&mut client.read);
         let socket = Socket::new(stream, read, client.tracker.clone());
-        let unparsed = serve_requests(&socket, &own, &client).await;
+        let unparsed = serve_requests(&socket, &task_context, &client).await;
         let (stream, unread) = socket.into_parts();
 
         let Some(unparsed) = unparsed else {
-            if own.service.draining() {
-                let mut phase = own.phase.clone();
+            if task_context.service.draining() {
+                let mut phase = task_context.phase.clone();
                 tokio::select! {
                     () = linger(stream) => {}
                     () = wait_past_phase(&mut phase, Phase::Draining) => {}
@@ -221,16 +223,7 @@ async fn serve_requests(
         }
     });
 
-    let mut connection = http1::Builder::new()
-        .header_read_timeout(None)
-        .half_close(true)
-        // Disable vectored writes, because they can stall a connection. With them, hyper stops
-        // reading while part of a response is queued, and may not resume when the queue empties.
-        .writev(false)
-        .max_buf_size(BUFFER_BYTES)
-        // The buffer limit alone would accept larger headers if they arrive in one read.
-        .max_header_size(BUFFER_BYTES)
-        .serve_connection(TokioIo::new(socket), respond);
+    let mut connection = connection_builder().serve_connection(TokioIo::new(socket), respond);
 
     // Connection errors are ignored, because each request has already been handled and counted.
     match tracker.drive(socket.drive(&mut connection)).await {
@@ -244,6 +237,31 @@ async fn serve_requests(
         ConnectionEnd::Draining => Pin::new(&mut connection).graceful_shutdown(),
     }
 
+    finish_while_draining(socket.drive(&mut connection), context, &has_request).await;
+    None
+}
+
+fn connection_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .header_read_timeout(None)
+        .half_close(true)
+        // Disable vectored writes, because they can stall a connection. With them, hyper stops
+        // reading while part of a response is queued, and may not resume when the queue empties.
+        .writev(false)
+        .max_buf_size(BUFFER_BYTES)
+        // The buffer limit alone would accept larger headers if they arrive in one read.
+        .max_header_size(BUFFER_BYTES);
+    builder
+}
+
+/// Drives a connection of a stopping node until it ends. Gives up at the drain timeout, or if the
+/// client's first request does not arrive within [`FIRST_REQUEST_GRACE`].
+async fn finish_while_draining(
+    connection: impl Future<Output = ()>,
+    context: &ServerContext,
+    has_request: &AtomicBool,
+) {
     let mut phase = context.phase.clone();
     let no_first_request = async {
         sleep(FIRST_REQUEST_GRACE).await;
@@ -251,17 +269,18 @@ async fn serve_requests(
             std::future::pending::<()>().await;
         }
     };
+
     tokio::select! {
-        () = socket.drive(&mut connection) => {}
+        () = connection => {}
         () = no_first_request => {}
         () = wait_past_phase(&mut phase, Phase::Draining) => {}
     }
-    None
 }
 
 /// Whether the fast path would serve a request like this one.
 fn suits_fast_path(route: Route<'_>, request: &Request<Incoming>) -> bool {
-    let (method, mut headers) = (request.method(), request.headers().iter());
+    let method = request.method();
+    let mut headers = request.headers().iter();
     is_for_fast_path(route, method, request.uri().query())
         && request.version() == Version::HTTP_11
         && request.body().size_hint().lower() < REQUEST_BYTES_MAX as u64

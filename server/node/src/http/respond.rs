@@ -11,7 +11,7 @@ use std::time::Instant;
 use hyper::body::{Bytes, Incoming};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
-use qiang_api::reply::response::ApiResult;
+use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::sale_request::Operation;
@@ -91,42 +91,67 @@ pub(super) async fn respond(
                 started_at: started,
             };
             let dispatched = pin!(dispatch_until_revoked(context, route, request));
-            let handled = catch_async(dispatched);
-            handled.instrument(trace.ids.span()).await.flatten()
+            catch_async(dispatched).instrument(trace.ids.span()).await.flatten()
         }
         Err(problem) => {
-            if is_sale_request(route, &head.method, head.uri.query()) {
-                let (sale, operation) = (&context.sale, Operation::of(route, &head.method));
-                let failure = Err(Failure::Problem(problem.clone()));
-                let completion = sale.completion(started, false);
-                drop(sale.finish(operation, failure, &completion, None));
-            }
+            finish_rejected_sale(context, route, &head, problem, started);
             Err(problem.clone())
         }
     };
 
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
-    if route.is_availability() {
-        // These responses may reach the public, so they do not name the leader's address.
-        availability::add_shared_headers(&context.auth, &trace.identity, &caller, &mut reply);
-    } else {
-        reply.leader = context.leader_elsewhere();
-    }
-    let has_failed = reply.status == 500;
-    if has_failed {
-        trace.ids.log_internal_error(route.name());
-    }
-    // Do not echo ids on a public route, because a shared cache would pass them to other clients. A
-    // 500 response is never cached, so it does include them.
-    if has_failed || !context.is_made_public(route) {
-        trace.ids.echo(&mut reply);
-    }
+    complete_headers(context, route, &caller, &mut trace, &mut reply);
 
-    let (response, took) = ((reply.status, reply.code), started.elapsed().into());
+    let response = (reply.status, reply.code);
+    let took = started.elapsed().into();
     context.record_request(Some(&trace), route.name(), response, took, |_, log| {
         orders(context, route, body.as_deref().unwrap_or_default(), log)
     });
     reply.into_response()
+}
+
+/// Counts a request that was rejected before its handler ran, if it is a sale request.
+fn finish_rejected_sale(
+    context: &ServerContext,
+    route: Route<'_>,
+    head: &Parts,
+    problem: &Problem,
+    started: Instant,
+) {
+    if is_sale_request(route, &head.method, head.uri.query()) {
+        let operation = Operation::of(route, &head.method);
+        let failure = Err(Failure::Problem(problem.clone()));
+        let completion = context.sale.completion(started, false);
+        drop(context.sale.finish(operation, failure, &completion, None));
+    }
+}
+
+/// Adds the headers that do not come from the handler. Also logs an internal error, because that
+/// may generate the request id that the response echoes.
+fn complete_headers(
+    context: &ServerContext,
+    route: Route<'_>,
+    caller: &Caller<'_>,
+    trace: &mut RequestTrace,
+    reply: &mut Reply,
+) {
+    if route.is_availability() {
+        // These responses may reach the public, so they do not name the leader's address.
+        availability::add_shared_headers(&context.auth, &trace.identity, caller, reply);
+    } else {
+        reply.leader = context.leader_elsewhere();
+    }
+
+    let has_failed = reply.status == 500;
+    if has_failed {
+        trace.ids.log_internal_error(route.name());
+    }
+
+    // Do not echo ids on a public route, because a shared cache would pass them to other clients. A
+    // 500 response is never cached, so it does include them.
+    if has_failed || !context.is_made_public(route) {
+        trace.ids.echo(reply);
+    }
 }
 
 /// Checks the `Host` header, the route and the method.
@@ -151,9 +176,12 @@ async fn dispatch_until_revoked(
 ) -> ApiResult {
     let revocation = || context.revocation(request.identity, route, request.method);
     let revoked = async {
-        match only_reads(request.method).then(revocation).flatten() {
-            Some(revoked) => revoked.await,
-            None => std::future::pending().await,
+        if only_reads(request.method)
+            && let Some(revoked) = revocation()
+        {
+            revoked.await
+        } else {
+            std::future::pending().await
         }
     };
 
@@ -177,15 +205,14 @@ async fn dispatch_until_revoked(
 /// logged as `OTHER`.
 fn method_name(method: &Method) -> &'static str {
     let known = ["GET", "POST", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE"];
-    let name = known.into_iter().find(|name| method == name);
-    name.unwrap_or("OTHER")
+    known.into_iter().find(|name| method == name).unwrap_or("OTHER")
 }
 
 /// The orders that a request is about, for the access log.
 fn orders(context: &ServerContext, route: Route<'_>, body: &[u8], log: &AccessLog) -> LoggedOrders {
     let service = &context.service;
     match route {
-        Route::Grabs => LoggedOrders::one(parse_grab(body, service).ok().map(|it| it.order_id)),
+        Route::Grabs => LoggedOrders::one(parse_grab(body, service).ok().map(|grab| grab.order_id)),
         Route::GrabsBatch | Route::Batch => {
             log.batch_orders(|| batches::parse(context, route, body))
         }

@@ -104,7 +104,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut connection = pin!(connection);
         let mut has_ended = false;
         poll_fn(|context| {
-            has_ended = has_ended || connection.as_mut().poll(context).is_ready();
+            if !has_ended {
+                has_ended = connection.as_mut().poll(context).is_ready();
+            }
 
             let mut buffered = self.lock();
             let BufferedStream { stream, read, tracker, .. } = &mut *buffered;
@@ -154,13 +156,13 @@ fn poll_end(
 ) -> Poll<()> {
     let mut buffer = [0; 1 << 10];
     while read.len() < READ_AHEAD_BYTES_MAX {
-        let mut came = ReadBuf::new(&mut buffer);
-        let outcome = ready!(Pin::new(&mut *stream).poll_read(context, &mut came));
-        if outcome.is_err() || came.filled().is_empty() {
+        let mut received = ReadBuf::new(&mut buffer);
+        let outcome = ready!(Pin::new(&mut *stream).poll_read(context, &mut received));
+        if outcome.is_err() || received.filled().is_empty() {
             return Poll::Ready(());
         }
 
-        *read = [read, came.filled()].concat().into();
+        *read = [read, received.filled()].concat().into();
         // hyper may be waiting for these bytes.
         context.waker().wake_by_ref();
     }
@@ -175,8 +177,8 @@ impl<S: AsyncWrite + Unpin> BufferedStream<S> {
     /// Sends the whole write buffer.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.write_buffer.len() {
-            let waiting = &self.write_buffer[self.sent..];
-            match ready!(Pin::new(&mut self.stream).poll_write(context, waiting))? {
+            let unsent = &self.write_buffer[self.sent..];
+            match ready!(Pin::new(&mut self.stream).poll_write(context, unsent))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 taken => self.sent += taken,
             }
@@ -223,9 +225,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Socket<S> {
         buffered.is_flushed = false;
 
         if buffered.prefix_sent > 0 {
-            let known = buffered.prefix_sent.min(bytes.len());
-            buffered.prefix_sent -= known;
-            return Poll::Ready(Ok(known));
+            let already_sent = buffered.prefix_sent.min(bytes.len());
+            buffered.prefix_sent -= already_sent;
+            return Poll::Ready(Ok(already_sent));
         }
 
         if buffered.write_buffer.len() + bytes.len() > WRITE_BUFFER_BYTES_MAX {

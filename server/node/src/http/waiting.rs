@@ -93,7 +93,8 @@ impl WaitingView {
 
     /// The error's detail, with the reason if the client may see it.
     fn detail<B>(&self, request: &Request<B>) -> String {
-        let (caller, mut cache) = (Caller::of(request.headers()), TokenCache::default());
+        let caller = Caller::of(request.headers());
+        let mut cache = TokenCache::default();
         let identity = self.auth.identify(caller.token(), &mut cache);
 
         // Pass `is_health_check = false` even for `/readyz`, so that a proxied request never gets

@@ -37,16 +37,18 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
         request.identity.check(permission_for(&query))?;
     }
 
-    let trails = context.service.node().audit_trails().await;
-    let trails = trails.ok_or_else(Problem::unavailable)?;
+    let trails = context.service.node().audit_trails().await.ok_or_else(Problem::unavailable)?;
 
     // The order lookup needs a leader. Without one, skip it. The response is then marked as stale.
-    if let Some(order_id) = query.order_id.as_ref().filter(|_| !trails.is_stale) {
+    if !trails.is_stale
+        && let Some(order_id) = &query.order_id
+    {
         query.returned = context.service.order_return(order_id).await?;
     }
 
-    let permit = timeout_at(context.service.deadline(), SEARCHES.acquire()).await;
-    let permit = permit.map_err(|_| Problem::unavailable())?;
+    let permit = timeout_at(context.service.deadline(), SEARCHES.acquire())
+        .await
+        .map_err(|_| Problem::unavailable())?;
     let page = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         write_page(&trails, &query, limit).map_err(|error| error.to_string())
@@ -77,7 +79,10 @@ fn write_page(
     limit: u64,
 ) -> Result<Vec<u8>, DecodeError> {
     const IN_MEMORY: &str = "writing to memory cannot fail, and all keys are strings";
-    let (mut entries, mut bytes, mut last, mut next) = (Vec::new(), 0, None, None);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut last = None;
+    let mut next = None;
 
     for (count, found) in (0..).zip(query.search(trails)) {
         let (cursor, entry) = found?;
@@ -100,16 +105,16 @@ fn write_page(
 fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
     let mut query = Query::parse_with_repeats(query, &["action"])?;
     let cursor = |text: String| {
-        let wrong = |()| Problem::invalid("after", "is not the cursor of an audit record");
-        text.parse().map_err(wrong)
+        let invalid = |()| Problem::invalid("after", "is not the cursor of an audit record");
+        text.parse().map_err(invalid)
     };
 
     let direction = match query.take("order").as_deref() {
         None | Some("asc") => Direction::OldestFirst,
         Some("desc") => Direction::NewestFirst,
         Some(other) => {
-            let what = format!("{other:?} is not one of asc, desc");
-            return Err(Problem::invalid("order", &what));
+            let detail = format!("{other:?} is not one of asc, desc");
+            return Err(Problem::invalid("order", &detail));
         }
     };
 
@@ -141,8 +146,8 @@ fn actions_named(names: &[String]) -> Result<Vec<&'static str>, Problem> {
         let is_named = |action: &&str| *action == name || action.split('.').next() == Some(name);
         if !ACTIONS.iter().any(is_named) {
             let known = ACTIONS.join(", ");
-            let what = format!("{name:?} is not one of {known}, or the part before the dot");
-            return Err(Problem::invalid("action", &what));
+            let detail = format!("{name:?} is not one of {known}, or the part before the dot");
+            return Err(Problem::invalid("action", &detail));
         }
         actions.extend(ACTIONS.into_iter().filter(is_named));
     }

@@ -13,8 +13,8 @@ pub(crate) async fn get(
     route: Route<'_>,
     request: ApiRequest<'_>,
 ) -> ApiResult {
-    let lists = request.headers.get_all(IF_NONE_MATCH).iter();
-    let lists: Vec<&[u8]> = lists.map(HeaderValue::as_bytes).collect();
+    let lists: Vec<&[u8]> =
+        request.headers.get_all(IF_NONE_MATCH).iter().map(HeaderValue::as_bytes).collect();
     let known_tags = lists.join(&b',');
 
     let parsed =

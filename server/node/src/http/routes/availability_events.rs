@@ -39,7 +39,8 @@ struct EventData<'a> {
 
 /// Appends the event for the JSON object `data`.
 fn write_event(data: &str, now: UnixMs, text: &mut String) {
-    let (fields, now) = (data.strip_suffix('}').unwrap_or(data), Time(now));
+    let fields = data.strip_suffix('}').unwrap_or(data);
+    let now = Time(now);
     write!(text, "event: availability\ndata: {fields},\"server_time\":\"{now}\"}}\n\n")
         .expect("writing to a string cannot fail");
 }
@@ -69,8 +70,11 @@ impl LastViews {
         data.hash(&mut hasher);
         let hash = hasher.finish();
 
-        let json = || serde_json::to_string(&data).expect("all keys are strings");
-        let event = (last_hash != Some(hash)).then(json);
+        let event = if last_hash == Some(hash) {
+            None
+        } else {
+            Some(serde_json::to_string(&data).expect("all keys are strings"))
+        };
         self.0.insert(id.clone(), (hash, view));
         event
     }
@@ -93,11 +97,11 @@ impl Producer {
         tracker: &ChangeTracker,
         feed: &watch::Sender<EventFeed>,
     ) {
-        let (started_at, replica) = (Instant::now(), service.read_view());
+        let started_at = Instant::now();
+        let replica = service.read_view();
         let changed = tracker.take(service, Reader::Availability);
         let ids = changed.unwrap_or_else(|| {
-            let followed = self.views.0.keys().cloned();
-            followed.chain(replica.open_ids_after(None)).collect()
+            self.views.0.keys().cloned().chain(replica.open_ids_after(None)).collect()
         });
 
         // A promotion that changes again while it waits is probably on sale.
@@ -111,8 +115,8 @@ impl Producer {
         feed.borrow().scanned_at.send_replace(started_at);
 
         while !self.unreported.is_empty() {
-            let ids = std::iter::from_fn(|| self.unreported.pop_first());
-            let chunk: Vec<_> = ids.take(MESSAGES_MAX).collect();
+            let chunk: Vec<_> =
+                std::iter::from_fn(|| self.unreported.pop_first()).take(MESSAGES_MAX).collect();
             self.report(&chunk, service, feed).await;
             if started_at.elapsed() >= INTERVAL {
                 break;
@@ -136,10 +140,12 @@ impl Producer {
             return sleep(INTERVAL).await;
         }
 
-        let (mut events, mut closed) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut closed = Vec::new();
         for id in ids {
-            let is_open = service.read_view().with_promotion(id, |own| own.closed().is_none());
-            let is_open = is_open == Some(true);
+            let is_open =
+                service.read_view().with_promotion(id, |promotion| promotion.closed().is_none())
+                    == Some(true);
             if !is_open && !self.views.0.contains_key(id) {
                 continue;
             }
@@ -215,8 +221,9 @@ async fn send_all(
     mut feed: watch::Receiver<EventFeed>,
     to: &mpsc::Sender<Block>,
 ) {
-    let (came, mut scanned_at) = (Instant::now(), feed.borrow().scanned_at.subscribe());
-    if scanned_at.wait_for(|at| *at >= came).await.is_err() {
+    let subscribed_at = Instant::now();
+    let mut scanned_at = feed.borrow().scanned_at.subscribe();
+    if scanned_at.wait_for(|at| *at >= subscribed_at).await.is_err() {
         return;
     }
 
@@ -228,7 +235,8 @@ async fn send_all(
             sleep(INTERVAL).await;
         }
 
-        let (mut text, now) = (String::new(), service.now());
+        let mut text = String::new();
+        let now = service.now();
         feed.mark_unchanged();
         for range in &mut unsent {
             for (number, data) in feed.borrow().messages_after(range.start, since) {
@@ -240,7 +248,10 @@ async fn send_all(
             }
         }
 
-        if text.is_empty() && feed.changed().await.is_err() || !send_text(to, text).await {
+        if text.is_empty() && feed.changed().await.is_err() {
+            return;
+        }
+        if !send_text(to, text).await {
             return;
         }
     }

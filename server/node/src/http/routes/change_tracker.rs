@@ -76,9 +76,11 @@ impl Tracked {
         if let Some(terms) = self.open.remove(id) {
             self.causes.set(id, &terms, false);
         }
-        if let Some(own) = service.read_view().get(id).filter(|own| own.closed.is_none()) {
-            self.causes.set(id, &own.terms, true);
-            self.open.insert(own.id, own.terms);
+        if let Some(promotion) =
+            service.read_view().get(id).filter(|promotion| promotion.closed.is_none())
+        {
+            self.causes.set(id, &promotion.terms, true);
+            self.open.insert(promotion.id, promotion.terms);
         }
     }
 }
@@ -94,11 +96,11 @@ struct Causes {
 
 impl Causes {
     fn set(&mut self, id: &PromotionId, terms: &Terms, is_followed: bool) {
-        fn set<T: Ord>(all: &mut BTreeSet<T>, item: T, is_present: bool) {
+        fn set<T: Ord>(items: &mut BTreeSet<T>, item: T, is_present: bool) {
             if is_present {
-                all.insert(item);
+                items.insert(item);
             } else {
-                all.remove(&item);
+                items.remove(&item);
             }
         }
 
@@ -116,8 +118,10 @@ impl Causes {
         ids.extend(self.times.range(passed).filter_map(|(_, id)| id.clone()));
 
         for pool in ids.clone() {
-            let members = self.members.range((pool.clone(), None)..);
-            let members = members.take_while(|(own, _)| *own == pool);
+            let members = self
+                .members
+                .range((pool.clone(), None)..)
+                .take_while(|(member_pool, _)| *member_pool == pool);
             ids.extend(members.filter_map(|(_, id)| id.clone()));
         }
     }

@@ -74,8 +74,11 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     let body = strip_unknown_fields(request.body, &context.service.config().later);
     let (expected, mut document) = parse_put(&body)?;
 
-    let current = context.service.config_at_least(expected).await;
-    let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+    let current = context
+        .service
+        .config_at_least(expected)
+        .await
+        .map_err(|refusal| to_problem(expected, &refusal))?;
 
     let names_hold = parse::<UnknownFields>(&body)?.contains_key(HOLD);
     if !names_hold || document.expiry_held_until == current.document.expiry_held_until {
@@ -83,8 +86,7 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     } else if document.expiry_held_until.is_some() {
         // A leader of an older version would ignore the hold.
         context.require_protocol(protocol::EXPIRY_HOLD)?;
-        let valid = document.validate_hold(context.service.now());
-        valid.map_err(|invalid| invalid_field(&invalid))?;
+        document.validate_hold(context.service.now()).map_err(|invalid| invalid_field(&invalid))?;
     }
 
     // New promotions would use the declared channels, and nodes of an older version could not
@@ -126,15 +128,22 @@ pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -
     let expected = body
         .expected_version
         .map_or_else(|| context.service.config().version, |expected| expected.0);
-    let current = context.service.config_at_least(expected).await;
-    let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+    let current = context
+        .service
+        .config_at_least(expected)
+        .await
+        .map_err(|refusal| to_problem(expected, &refusal))?;
 
     let now = context.service.now();
     let document = past.document.clone().with_hold_of(&current.document, now);
     let later = past.later.clone();
-    let put =
-        context.service.put_config_with_unknown_fields(expected, document, later, request.by());
-    put_reply(expected, put.await)
+    put_reply(
+        expected,
+        context
+            .service
+            .put_config_with_unknown_fields(expected, document, later, request.by())
+            .await,
+    )
 }
 
 fn put_reply(expected: u64, put: Result<DecodedConfig, ConfigRefusal>) -> ApiResult {

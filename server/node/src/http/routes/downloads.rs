@@ -40,8 +40,8 @@ enum DownloadPosition {
 /// Downloads all promotions, or those in one state.
 pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
-    let all = DownloadPosition::Promotions(promotions::take_state(&mut query)?, None);
-    download(context, query, CsvTable::Promotions, all).await
+    let position = DownloadPosition::Promotions(promotions::take_state(&mut query)?, None);
+    download(context, query, CsvTable::Promotions, position).await
 }
 
 /// Downloads all orders that match a filter.
@@ -50,15 +50,15 @@ pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiR
     let filter = orders::take_filter(&mut query)?;
     context.check_order_filter(&filter)?;
     let table = CsvTable::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
-    let all = DownloadPosition::Orders(Box::new(Listing::new(filter)), None);
-    download(context, query, table, all).await
+    let position = DownloadPosition::Orders(Box::new(Listing::new(filter)), None);
+    download(context, query, table, position).await
 }
 
 async fn download(
     context: &ServerContext,
     mut query: Query<'_>,
     table: CsvTable,
-    all: DownloadPosition,
+    position: DownloadPosition,
 ) -> ApiResult {
     let zone = take_zone(&mut query)?.unwrap_or(TimeZone::UTC);
     let language = match query.take("language").as_deref() {
@@ -68,12 +68,13 @@ async fn download(
     };
     query.finish()?;
 
-    let busy = |_| Problem::overloaded("too many downloads are in progress; try again");
-    let permit = DOWNLOAD_PERMITS.try_acquire().map_err(busy)?;
+    let overloaded = |_| Problem::overloaded("too many downloads are in progress; try again");
+    let permit = DOWNLOAD_PERMITS.try_acquire().map_err(overloaded)?;
 
-    let (service, runtime) = (context.service.clone(), Handle::current());
+    let service = context.service.clone();
+    let runtime = Handle::current();
     // Fetch the first page before the response starts, while an error status can still be sent.
-    let (mut page, mut rest) = all.next_page(&service).await?;
+    let (mut page, mut rest) = position.next_page(&service).await?;
 
     let body = stream(move |out| {
         let _permit = permit;

@@ -67,16 +67,15 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     query.finish()?;
 
     if with_remaining && ids.is_empty() {
-        let what = "needs at least one promotion_id";
-        return Err(Problem::invalid("remaining", what));
+        let detail = "needs at least one promotion_id";
+        return Err(Problem::invalid("remaining", detail));
     }
 
     let service = context.service.clone();
     let feed = context.event_feed.subscribe();
     let availability = context.availability_feed.clone();
 
-    let id = request.headers.get(LAST_EVENT_ID);
-    let id = id.and_then(|id| id.to_str().ok());
+    let id = request.headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
     let last_sent = id.map_or(0, |id| feed.borrow().number_of(id));
 
     let (to, body) = mpsc::channel(1);
@@ -144,8 +143,9 @@ async fn send_events(
     to: mpsc::Sender<Block>,
 ) {
     // No scans run without subscribers, so the feed may be stale. Wait for a fresh scan.
-    let (came, mut scanned_at) = (Instant::now(), feed.borrow().scanned_at.subscribe());
-    if scanned_at.wait_for(|at| *at >= came).await.is_err() {
+    let subscribed_at = Instant::now();
+    let mut scanned_at = feed.borrow().scanned_at.subscribe();
+    if scanned_at.wait_for(|at| *at >= subscribed_at).await.is_err() {
         return;
     }
 
@@ -181,7 +181,8 @@ async fn send_events(
 /// Scans promotions while there are subscribers, until the node stops.
 pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
     let mut phase = context.phase.clone();
-    let (service, tracker) = (&context.service, &ChangeTracker::default());
+    let service = &context.service;
+    let tracker = &ChangeTracker::default();
     tokio::select! {
         () = scan_loop(&context, tracker) => {}
         () = availability_events::produce(service, tracker, &context.availability_feed) => {}
@@ -190,7 +191,8 @@ pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
 }
 
 async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
-    let (service, mut scanner) = (&context.service, Scanner::default());
+    let service = &context.service;
+    let mut scanner = Scanner::default();
     loop {
         let started_at = Instant::now();
         let has_replica = service.node().replica().read(|_| ()).is_some();
@@ -210,7 +212,8 @@ async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
         }
 
         if let Some((changes, closed)) = found {
-            let (feed, now) = (&context.event_feed, service.now());
+            let feed = &context.event_feed;
+            let now = service.now();
             for part in changes.chunks(MESSAGES_MAX) {
                 feed.send_modify(|feed| part.iter().for_each(|change| feed.add(change, now)));
                 pause_if_full(part).await;
@@ -246,7 +249,8 @@ impl Scanner {
     }
 
     fn scan_changed(&mut self, service: &Service, mut ids: BTreeSet<PromotionId>) -> ScanResult {
-        let (replica, now) = (service.read_view(), service.now());
+        let replica = service.read_view();
+        let now = service.now();
         let mut views: Vec<_> = ids.iter().filter_map(|id| replica.view(id)).collect();
 
         // Each promotion that closes may displace an older one.

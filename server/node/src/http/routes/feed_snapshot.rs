@@ -23,8 +23,8 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         None | Some("true") => true,
         Some("false") => false,
         Some(text) => {
-            let what = format!("{text:?} is neither true nor false");
-            return Err(Problem::invalid("orders", &what));
+            let detail = format!("{text:?} is neither true nor false");
+            return Err(Problem::invalid("orders", &detail));
         }
     };
     query.finish()?;
@@ -39,14 +39,17 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         _ => Problem::unavailable_because(error.to_string()),
     })?;
 
-    let (history, at) = (backup.history().to_owned(), Time(node.now()));
+    let history = backup.history().to_owned();
+    let at = Time(node.now());
     if expected.is_some_and(|expected| expected != history) {
         let error = qiang_raft::FlowError::OtherHistory { history: history.clone() };
         return Err(Problem::other_history(error.to_string(), history));
     }
 
-    let space = node.claim_space_for_sales().await;
-    let space = space.map_err(|error| Problem::unavailable_because(error.to_string()))?;
+    let space = node
+        .claim_space_for_sales()
+        .await
+        .map_err(|error| Problem::unavailable_because(error.to_string()))?;
 
     let body = stream(move |out| {
         let _space = space;

@@ -71,8 +71,9 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
         }
         (None, Some(promotion_id)) => shard_of(promotion_id),
         (None, None) => {
-            let what = "is missing: give a shard from 0 to 15, or a promotion_id to read its shard";
-            return Err(Problem::invalid("shard", what));
+            let detail =
+                "is missing: give a shard from 0 to 15, or a promotion_id to read its shard";
+            return Err(Problem::invalid("shard", detail));
         }
     };
 

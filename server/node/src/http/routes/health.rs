@@ -22,8 +22,7 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
         return Ok(Reply::new(200, Media::Text, &b"ready\n"[..]));
     };
 
-    let shards = groups.into_iter();
-    let shards = shards.map(|(shard, reason)| ShardProblem { shard, reason });
+    let shards = groups.into_iter().map(|(shard, reason)| ShardProblem { shard, reason });
     let problem = Problem::not_ready(detail, shards.collect());
     Err(problem.with_member("outage", &context.service.is_in_outage()))
 }
@@ -33,7 +32,8 @@ pub(crate) async fn metrics(context: &ServerContext) -> ApiResult {
     /// Scrapes run one at a time, so that they cannot fill the blocking pool.
     static SCRAPES: Semaphore = Semaphore::const_new(1);
 
-    let (permit, metrics) = (SCRAPES.acquire().await, context.metrics.clone());
+    let permit = SCRAPES.acquire().await;
+    let metrics = context.metrics.clone();
     // Before Linux 6.2, counting the open files lists every connection.
     let page = tokio::task::spawn_blocking(move || {
         let _permit = permit;

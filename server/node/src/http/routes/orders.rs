@@ -65,10 +65,10 @@ impl From<ListRefusal> for Problem {
 /// Takes the order filter from the query.
 pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem> {
     let state = |name: String| {
-        let mut known = OrderStage::ALL.into_iter();
-        let known = known.find(|known| known.as_str() == name);
-        let wrong = || format!("{name:?} is not one of held, confirmed, returned, waiting");
-        known.ok_or_else(|| Problem::invalid("state", &wrong()))
+        OrderStage::ALL.into_iter().find(|stage| stage.as_str() == name).ok_or_else(|| {
+            let detail = format!("{name:?} is not one of held, confirmed, returned, waiting");
+            Problem::invalid("state", &detail)
+        })
     };
     let time = |text: String| {
         parse_time(&text).map_err(|error| Problem::invalid("pay_before", &error.clone()))
@@ -83,8 +83,11 @@ pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem>
 }
 
 fn take_cursor<T: FromStr<Err = ()>>(query: &mut Query<'_>) -> Result<Option<T>, Problem> {
-    let cursor = query.take("after").map(|text| text.parse()).transpose();
-    cursor.map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
+    query
+        .take("after")
+        .map(|text| text.parse())
+        .transpose()
+        .map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
 }
 
 fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Problem> {
@@ -95,8 +98,8 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Proble
         None => Start::HeldFirst(take_cursor(&mut query)?),
         Some("newest") => Start::Newest(take_cursor(&mut query)?),
         Some(other) => {
-            let what = format!("{other:?} is not known: omit it, or use newest");
-            return Err(Problem::invalid("sort", &what));
+            let detail = format!("{other:?} is not known: omit it, or use newest");
+            return Err(Problem::invalid("sort", &detail));
         }
     };
 

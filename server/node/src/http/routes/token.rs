@@ -20,11 +20,13 @@ pub(crate) fn get(request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
 
     let identity = request.identity;
-    let all = Permission::ALL.into_iter();
     let token = TokenJson {
         name: identity.name(),
         roles: identity.roles().names(),
-        permissions: all.filter(|permission| identity.may(*permission)).collect(),
+        permissions: Permission::ALL
+            .into_iter()
+            .filter(|permission| identity.may(*permission))
+            .collect(),
     };
     Ok(Reply::json(200, &token))
 }

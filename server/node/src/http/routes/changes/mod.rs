@@ -114,8 +114,8 @@ async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, F
 
         scanned += chunk.entries.iter().map(FeedEntry::bytes).sum::<usize>();
         let add = move || page.add(&chunk).map(|()| page);
-        let added = spawn_blocking(add).await;
-        page = added.map_err(|error| FlowError::Storage(error.to_string()))??;
+        page =
+            spawn_blocking(add).await.map_err(|error| FlowError::Storage(error.to_string()))??;
     }
     Ok(page)
 }
@@ -143,8 +143,8 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
         Some("flows") if types.is_empty() => FeedView::Flows,
         Some("flows") => return Err(Problem::invalid("type", "cannot be used with view=flows")),
         Some(text) => {
-            let what = format!("{text:?} is neither changes nor flows");
-            return Err(Problem::invalid("view", &what));
+            let detail = format!("{text:?} is neither changes nor flows");
+            return Err(Problem::invalid("view", &detail));
         }
     };
 

@@ -10,9 +10,11 @@ use qiang_engine::FlowRecord;
 
 /// Whether an old SQL sink sent this request. Newer sinks send `view` first.
 pub(super) fn is_sender(query: Option<&str>, headers: &HeaderMap) -> bool {
-    let parameters = query.unwrap_or_default().split('&');
-    let parameters: Vec<_> =
-        parameters.filter(|parameter| !parameter.starts_with("promotion_id=")).collect();
+    let parameters: Vec<_> = query
+        .unwrap_or_default()
+        .split('&')
+        .filter(|parameter| !parameter.starts_with("promotion_id="))
+        .collect();
     !headers.contains_key(USER_AGENT)
         && matches!(
             parameters[..],

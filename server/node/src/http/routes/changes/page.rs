@@ -43,14 +43,16 @@ impl FeedFilter {
             FeedView::Changes { types } => types.is_empty() || types.contains(&event.type_name()),
             FeedView::Flows => false,
         };
-        let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
+        let promotion = self.promotion_id.as_ref();
+        let order = self.order_id.as_ref();
         is_of_type
             && promotion.is_none_or(|id| event.concerns_promotion(id))
             && order.is_none_or(|id| event.concerns_order(id))
     }
 
     fn matches_flow(&self, record: &FlowRecord) -> bool {
-        let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
+        let promotion = self.promotion_id.as_ref();
+        let order = self.order_id.as_ref();
         // An erasure matches every promotion filter. The erased account may have had orders that
         // are already purged, so the list of affected promotions is unknown.
         let is_of_any_promotion = matches!(record, FlowRecord::PinErased(_));
@@ -136,7 +138,9 @@ impl FeedPage {
     fn add_flows(&mut self, entry: &FeedEntry) -> Result<(), FlowError> {
         let mut flows = entry.flows()?;
         flows.retain(|flow| self.filter.matches_flow(&flow.record));
-        if self.filter.is_for_old_sink && flows.iter().any(|it| old_sink::cannot_copy(&it.record)) {
+        if self.filter.is_for_old_sink
+            && flows.iter().any(|flow| old_sink::cannot_copy(&flow.record))
+        {
             self.is_blocked = true;
             return Ok(());
         }
@@ -158,7 +162,8 @@ impl FeedPage {
     /// The whole document. `end` is the end of the feed.
     pub(super) fn finish(mut self, end: u64, history: &str) -> Vec<u8> {
         self.json.pop_if(|last| *last == b',');
-        let (next, end) = (Cursor(self.next), Cursor(end));
+        let next = Cursor(self.next);
+        let end = Cursor(end);
         let history = serde_json::Value::from(history);
         write!(self.json, r#"],"next":"{next}","end":"{end}","history":{history}}}"#)
             .expect("writing to memory cannot fail");
