@@ -27,6 +27,7 @@ pub(super) fn group_view(
     scope: Scope,
 ) -> GroupView {
     let replicas = replicas(name, reports);
+
     // Ignore diverged replicas. Their terms belong to another log and may exceed the real leader's.
     let leads = |(_, status): &&(u64, &GroupStatus)| {
         status.leads && status.stopped.as_deref().and_then(divergence_in).is_none()
@@ -34,11 +35,13 @@ pub(super) fn group_view(
     let leading = replicas.iter().filter(leads);
     // After a partition, a deposed leader may still believe that it leads.
     let leading = leading.max_by_key(|(_, status)| status.term);
+
     let told_by = leading.or_else(|| {
         let most = |(_, status): &&(u64, &GroupStatus)| (status.committed_index, status.term);
         replicas.iter().max_by_key(most)
     });
     let status = told_by.map(|(_, status)| *status);
+
     GroupView {
         shard: (number < SHARDS).then_some(number),
         log: (number < SHARDS).then_some(0),

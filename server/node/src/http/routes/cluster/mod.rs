@@ -57,6 +57,7 @@ pub(crate) async fn dispatch(
     let ApiRequest { query, body, .. } = request;
     let node = context.service.node();
     let admin = &node.admin().acting_for(request.identity.name());
+
     match route {
         ClusterRoute::Status => show(context, query).await,
         ClusterRoute::Checks => checks::run(context, query).await,
@@ -89,6 +90,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
+
     let mut known = status(context.service.node(), local).await;
     let config = &context.service.config().document;
     known.degraded_percent = config.degraded.then_some(config.degraded_percent);
@@ -116,6 +118,7 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
         });
         ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
     };
+
     known.generations = node.status().generations();
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
@@ -144,6 +147,7 @@ fn record_progress(
         let what = format!("must have 1 to {SINK_NAME_CHARS_MAX} characters");
         return Err(Problem::invalid("name", &what));
     }
+
     let stalled_ms = body.stalled_ms.map(|ms| ms.0);
     match without_base.filter(|_| body.base_missing == Some(true)) {
         Some(without_base) => without_base.record(body.name, Some(0), None, now),
@@ -157,6 +161,7 @@ async fn add_node(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult 
     let Object(body) = parse::<Object<AddBody>>(body)?;
     check_address(&body.address)?;
     check_dc(&body.dc)?;
+
     let learner = body.learner.unwrap_or(false);
     let added = admin.add_node(body.node_id.0, &body.address, &body.dc, learner).await;
     changed(added)
@@ -191,6 +196,7 @@ async fn lead_shard(admin: &Admin, shard: &str, query: Option<&str>, body: &[u8]
     Query::parse(query)?.finish()?;
     let Object(LeaderBody { node_id }) = parse(body)?;
     let node_id = node_id.0;
+
     if shard >= SHARDS {
         return Err(Problem::new(
             404,
@@ -222,6 +228,7 @@ fn by_group(planned: &Move) -> Vec<MoveJson> {
             to: node_number(to),
         }),
     };
+
     let shards = (0..SHARDS).map(|shard| to_json(shard.to_string(), planned.lead));
     let meta = to_json(META.to_owned(), None);
     let changes_meta = !meta.add.is_empty() || !meta.remove.is_empty();
@@ -239,6 +246,7 @@ async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     let Object(RecoverBody { dc, lost_nodes, force }) = parse(body)?;
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
+
     // Run in a separate task, so that a client disconnect cannot interrupt the recovery.
     let admin = admin.clone();
     let force = force.unwrap_or(false);
@@ -246,6 +254,7 @@ async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     let recovered = recovery
         .await
         .map_err(|error| Problem::internal(format!("recovery ended early: {error}")))?;
+
     let recovered = recovered.map_err(|error| match &error {
         RecoverError::Refused(_) => {
             Problem::new(409, "recovery_refused", "Recovery rejected", error.to_string())
@@ -260,6 +269,7 @@ async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
 async fn take_over(node: &Node, admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
+
     if let Err(response) = admin.take_over().await {
         return changed(Err(response));
     }

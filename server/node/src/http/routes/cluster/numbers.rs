@@ -25,12 +25,14 @@ pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -
         numbers.sort_unstable();
         numbers
     };
+
     let mut renumbered = cluster.clone();
     let fields = cluster.nodes.iter();
     renumbered.nodes = fields.map(|(id, field)| (node_number(*id), field.clone())).collect();
     renumbered.removed = numbers(&mut cluster.removed.iter().copied()).into_iter().collect();
     renumbered.placement.voters = numbers(&mut cluster.voters().iter().copied());
     renumbered.placement.leader = cluster.placement.leader.map(node_number);
+
     let report = |mut report: Box<NodeReport>| {
         report.node_id = node_number(report.node_id);
         for group in &mut report.groups {
@@ -40,6 +42,7 @@ pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -
         }
         report
     };
+
     let mut nodes: Vec<_> = nodes.into_iter().filter(|(id, _)| is_listed(id)).collect();
     nodes.sort_by_key(|(id, _)| *id == told_by);
     let nodes = nodes.into_iter().map(|(id, (info, response))| {

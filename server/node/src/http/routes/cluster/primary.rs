@@ -27,6 +27,7 @@ struct PrimaryBody {
 pub(super) async fn set(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(PrimaryBody { dc, timeout_ms }) = parse(body)?;
+
     match &dc {
         Some(dc) => check_dc(dc)?,
         None if timeout_ms.is_some() => {
@@ -40,6 +41,7 @@ pub(super) async fn set(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiR
 pub(super) async fn continue_alone(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
+
     match admin.continue_alone().await {
         Ok(()) => Ok(Reply::new(204, Media::Text, Vec::new())),
         Err(response) => changed(Err(response)),
@@ -60,12 +62,14 @@ pub(super) fn view(
     });
     let status = newest.and_then(|report| report.sites.0.as_ref());
     let lone = status.and_then(|status| status.mode.lone_site());
+
     let state = match status {
         None => cluster.primary_dc().map(|_| PrimaryState::Pending)?,
         Some(status) if status.needs_confirmation => PrimaryState::Waiting,
         Some(_) if lone.is_some() => PrimaryState::Alone,
         Some(_) => PrimaryState::Both,
     };
+
     let seen_at = own.and_then(|own| own.sites.0.as_ref()?.other_dc_seen_at);
     Some(PrimaryView {
         dc: cluster.primary_dc().map(str::to_owned),

@@ -114,12 +114,14 @@ impl ClusterReport {
         let shards: Vec<_> = (0..SHARDS).map(|shard| group(&shard.to_string(), shard)).collect();
         // The meta group is numbered after the shards.
         let meta = group(META, SHARDS);
+
         let own = self.own_report();
         let generations = self.generations.as_ref();
         let others = generations.iter().flat_map(|it| &it.others);
         let nodes = self.nodes.iter();
         let nodes =
             nodes.map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
+
         ClusterView {
             cluster_id: own.map(|own| own.cluster_id.clone()).unwrap_or_default(),
             incarnation: own.map_or(0, |own| own.incarnation),
@@ -168,9 +170,11 @@ impl ClusterReport {
     fn not_selling(&self, sales: &GroupView) -> Option<NotSellingView> {
         let leader = sales.leader.and_then(|id| self.nodes.get(&id)?.1.report());
         let report = leader.or(self.own_report())?;
+
         // A follower that has no leader and no cause either sells through another node.
         let is_cut_off = |own: &GroupStatus| !own.leads && !own.has_quorum;
         let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
+
         let health = report.health.0.as_ref();
         let stop = health.and_then(|it| it.not_selling.as_ref());
         let (cause, detail) = match stop.or(self.stop_seen_by_followers().filter(|_| is_relayed)) {
@@ -215,6 +219,7 @@ impl ClusterReport {
         let report = response.report();
         let info = report.map_or(info, |report| &report.info);
         let groups = || shards.iter().chain([meta]);
+
         // All shards share one log, so the first shard represents them all.
         let logs = shards.iter().take(1);
         let held = logs.chain([meta]).flat_map(|group| &group.replicas);
@@ -223,9 +228,11 @@ impl ClusterReport {
             Some(_) => group.replicas.iter().any(|replica| replica.node == id),
             None => group.voters.contains(&id) || group.learners.contains(&id),
         };
+
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
         let disk = report.and_then(|report| report.disk.0);
         let obstacles = report.map(NodeReport::restart_obstacles).unwrap_or_default();
+
         NodeView {
             id,
             name: info.name.clone(),
@@ -272,6 +279,7 @@ impl ClusterReport {
         if self.cluster.removed.contains(&id) {
             return "removed";
         }
+
         let is_outside = self.own_report().is_some_and(|own| own.fenced.is_some());
         let report = match response {
             // Healthy nodes reject the requests of a fenced node.
@@ -280,6 +288,7 @@ impl ClusterReport {
             NodeResponse::NotQueried => return "unknown",
             NodeResponse::Report(report) => report,
         };
+
         let duty = self.cluster.nodes.get(&id).map(|field| field.duty);
         let hears = |name: &str| {
             let mut groups = report.groups.iter();
@@ -289,6 +298,7 @@ impl ClusterReport {
         let mut lacks_a_vote = || {
             groups.any(|group| group.planned_voters.contains(&id) && !group.voters.contains(&id))
         };
+
         match report {
             _ if report.fenced.is_some() => "fenced",
             _ if report.fault.is_some() => "faulted",

@@ -75,6 +75,7 @@ impl Comparison {
         let most = self.currencies.values().max()?;
         let commonest = self.currencies.iter().filter(|(_, count)| *count == most);
         let commonest: Vec<&str> = commonest.map(|(currency, _)| currency.as_str()).collect();
+
         let is_unusual = |currency: &&String| commonest != [currency.as_str()];
         let with_sales = |currency: &String| {
             let ids = self.names(|sale| sale.currency == *currency)?;
@@ -85,6 +86,7 @@ impl Comparison {
         if sales.is_empty() {
             return None;
         }
+
         let (names, sales) = (commonest.join(", "), sales.join(", "));
         Some(if commonest.len() == 1 {
             format!("the usual currency is {names}, but these differ: {sales}")

@@ -35,14 +35,17 @@ impl Findings {
     pub(super) fn into_check(mut self, name: &str, if_none: impl Into<String>) -> CheckView {
         self.0.sort_by_key(|it| std::cmp::Reverse(it.status));
         let (shown, rest) = self.0.split_at(SHOWN_MAX.min(self.0.len()));
+
         let mut details: Vec<String> = shown.iter().map(|it| it.detail.clone()).collect();
         details.extend((!rest.is_empty()).then(|| format!("and {} more", rest.len())));
+
         let mut remedies: Vec<&str> = Vec::new();
         for finding in shown {
             if !remedies.contains(&finding.remedy.as_str()) {
                 remedies.push(&finding.remedy);
             }
         }
+
         let worst = shown.first();
         CheckView {
             name: name.to_owned(),

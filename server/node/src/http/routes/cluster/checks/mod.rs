@@ -27,10 +27,12 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     let (sinks, archives) = (query.take_all("sink"), query.take_all("archive"));
     query.finish()?;
     dc.as_deref().map(check_dc).transpose()?;
+
     let service = &context.service;
     let (promotions, retention) = (promotions::check(service), retention::check(service));
     let (cluster, promotions, retention) =
         tokio::join!(status(service.node(), false), promotions, retention);
+
     let (view, reports) = (cluster.to_json(), cluster.self_checks());
     let now = Time(service.now()).timestamp();
     let checks = vec![

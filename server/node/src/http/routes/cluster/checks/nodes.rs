@@ -35,6 +35,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         found.fail(detail, "Run `qiang status`, which says how to resolve it");
         return found.into_check("nodes", "");
     }
+
     if let Some(other) = &view.second_life {
         let detail = format!("another cluster at {} has the same units", other.peer_address);
         found.fail(detail, SEE_STATUS);
@@ -51,11 +52,13 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
             "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`",
         );
     }
+
     if let Some(stop) = &view.not_selling {
         found.fail(format!("sales have stopped: {}", stop.detail), SEE_STATUS);
     } else if !view.shards.iter().all(|shard| shard.deciding) {
         found.fail("no leader accepts writes", SEE_STATUS);
     }
+
     for node in &view.nodes {
         check_node(node, &mut found);
     }
@@ -63,6 +66,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         let detail = format!("node {to} does not respond to node {from}");
         found.fail(detail, "Repair the network between them");
     }
+
     let count = view.nodes.len();
     found.into_check("nodes", format!("{count} of {count} ready"))
 }
@@ -73,12 +77,14 @@ fn check_node(node: &NodeView, found: &mut Findings) {
         let remedy = "Repair or replace that disk, and restart no other node meanwhile";
         return found.fail(format!("the disk of node {id} is stalled"), remedy);
     }
+
     if node.disk_slow == Some(true) {
         found.warn(
             format!("the disk of node {id} is too slow for a failover"),
             "Use a faster disk, or raise peer.election_timeout_ms",
         );
     }
+
     // `switches` reports a drained node.
     if node.state != "ready" && !node.is_only_drained() {
         let detail = format!("node {id} ({}) is {}", node.http_address, node.state);
@@ -97,12 +103,14 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
         *voters.entry(&node.dc).or_default() += usize::from(node.voter);
     }
     let total: usize = voters.values().sum();
+
     let mut found = Findings::default();
     if view.groups().any(|group| group.has_quorum != Some(true)) {
         found.fail("a Raft group has no quorum", SEE_STATUS);
     } else if !view.groups().all(GroupView::votes_as_planned) {
         found.fail("the voters are not the planned ones", SEE_STATUS);
     }
+
     if let Some(primary) = &view.primary {
         if let Some(alone) = &primary.alone {
             let detail = format!("grabs are stored in one data centre, {}", alone.dc);
@@ -126,6 +134,7 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
             );
         }
     }
+
     let spread: Vec<String> = voters.iter().map(|(dc, count)| format!("{count} in {dc}")).collect();
     found.into_check("redundancy", format!("voters: {}", spread.join(", ")))
 }
@@ -134,6 +143,7 @@ pub(super) fn versions(view: &ClusterView) -> CheckView {
     let versions = view.nodes.iter().filter_map(|node| node.version.as_deref());
     let versions = Vec::from_iter(versions.collect::<BTreeSet<_>>());
     let detail = format!("the nodes run {}", versions.join(" and "));
+
     let mut found = Findings::default();
     if versions.len() > 1 {
         found.fail(&detail, "Finish the upgrade, or roll it back");
@@ -148,6 +158,7 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
         found.fail("there is no leader", SEE_STATUS);
         return found.into_check("leader", "");
     };
+
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
     let mut nodes = view.nodes.iter().filter(|node| node.dc == dc).peekable();
     if nodes.peek().is_none() {
@@ -158,6 +169,7 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
     } else if leader.dc != dc {
         found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));
     }
+
     found.into_check("leader", detail)
 }
 
@@ -179,6 +191,7 @@ pub(super) fn clocks(view: &ClusterView) -> CheckView {
             _ => largest_ms = largest_ms.max(offset_ms.unwrap_or(0)),
         }
     }
+
     found.into_check("clocks", format!("they agree within {largest_ms} ms"))
 }
 
@@ -190,10 +203,12 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
         let bytes = node.memory_needed_bytes.zip(node.memory_budget_bytes);
         let percent =
             bytes.map(|(needed, budget)| needed.saturating_mul(100).div_ceil(budget.max(1)));
+
         let remedy = match node.disk_stalled {
             Some(true) => "Repair its stalled disk, or stop the node",
             _ => "Give it more memory, or lower order_retention_ms",
         };
+
         match percent {
             _ if node.memory_full == Some(true) => {
                 found.fail(format!("the memory of node {id} is full"), remedy);
@@ -208,6 +223,7 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
             ),
         }
     }
+
     found.into_check("memory", format!("no node needs more than {highest} % of its budget"))
 }
 
@@ -227,6 +243,7 @@ pub(super) fn disk(view: &ClusterView) -> CheckView {
             ),
         }
     }
+
     let least = reachable(view).filter_map(|node| node.disk_free_bytes).min();
     let detail = least.map_or("no node reports its free space".to_owned(), |bytes| {
         format!("every node has {} MiB free or more", bytes >> 20)
@@ -241,6 +258,7 @@ pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
         let Some(certificate) = &node.certificate else {
             continue;
         };
+
         let at = certificate.expires_at;
         first = first.filter(|first| *first < at.timestamp()).or(Some(at.timestamp()));
         if certificate.expires_soon(now) {
@@ -249,6 +267,7 @@ pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
             found.fail(detail, "Renew it, for example with `qiang init DIRECTORY --renew`");
         }
     }
+
     let detail = first.map_or("no node uses TLS".to_owned(), |at| {
         let days = at.duration_since(now).as_hours() / 24;
         format!("the first expires in {days} days")
@@ -262,6 +281,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
     if config.degraded {
         found.fail("degraded lowers all limits", "Run `qiang config set degraded=false`");
     }
+
     for node in &view.nodes {
         if node.duty.as_deref() == Some("drained") {
             let id = node.id;
@@ -269,6 +289,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
             found.fail(format!("node {id} is drained"), remedy);
         }
     }
+
     if let Some(hold) = &view.expiry_hold {
         let detail = format!("no unpaid order expires before {}", hold.until);
         if hold.reason == "operator" {
@@ -277,11 +298,13 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
             found.warn(detail, "This hold follows an outage, and ends by itself");
         }
     }
+
     if view.upgrade.is_some_and(|it| it.held && it.rollback_possible) {
         found.warn(
             "upgrade.hold keeps the features of the new version off",
             "Run `qiang raft finalize-upgrade` once you no longer need a rollback",
         );
     }
+
     found.into_check("switches", "none is left on")
 }

@@ -46,6 +46,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
     let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
     let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
+
     let now = service.now();
     let mut late_pools = Vec::new();
     for (view, others) in coming.iter().zip(overlapping) {
@@ -54,14 +55,17 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             let remedy = "Run `qiang promo resume`, or delete the promotion";
             found.fail(format!("{id} is stopped, so it will not start"), remedy);
         }
+
         // A pool only holds the stock of its members.
         if pools.contains_key(id) {
             continue;
         }
+
         if view.available() == 0 {
             let remedy = "Add stock to it or to its pools";
             found.fail(format!("{id} has no units to sell"), remedy);
         }
+
         for warning in pool_warnings::of(&view.promotion, &pools, now) {
             let detail = format!("{id} {warning}");
             // Scripts rely on the exit code, which has never been a failure for a late pool.
@@ -71,9 +75,11 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
                 found.fail(detail, "Resume or extend the pool");
             }
         }
+
         let own_pools = view.promotion.terms.pools.iter();
         let mut own_pools = own_pools.filter_map(|pool| pools.get(pool));
         let is_limited = own_pools.any(|pool| pool.terms.limits.per_pin.is_some());
+
         let promotion = json!(PromotionJson::new(view, now));
         let mut warnings = Warning::all_of(&promotion, Time(now).timestamp());
         warnings.extend((!others.is_empty()).then_some(Warning::Overlaps));
@@ -84,14 +90,17 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
                 _ => found.warn(format!("{id} {warning}"), CORRECT),
             }
         }
+
         // Other requests share this thread.
         tokio::task::consume_budget().await;
     }
+
     // Only the first few warnings are shown, so these must not displace the ones above.
     match add_started(service, comparison).await {
         Ok(comparison) => comparison.report(found),
         Err(_) => found.warn("the running promotions cannot be read", FIND_CAUSE),
     }
+
     // One late pool can have many members, so these come last.
     for detail in late_pools {
         found.warn(detail, "Start the pool earlier");
@@ -109,6 +118,7 @@ async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Compariso
         comparison.add_open(&view.promotion, is_coming);
         coming.extend(is_coming.then_some(view));
     };
+
     let states = [PromotionState::Scheduled, PromotionState::Stopped];
     visit_all(service, states, visit).await?;
     Ok((coming, comparison))
@@ -121,6 +131,7 @@ async fn add_started(service: &Service, mut comparison: Comparison) -> Result<Co
     let now = service.now();
     let add = |view: PromotionView| comparison.add_open(&view.promotion, view.state(now) == Active);
     visit_all(service, [Active, SoldOut], add).await?;
+
     // Ended promotions only show what is usual, so the comparison can do without them.
     let ended = service.list_promotions(Some(Ended), None, ENDED_MAX).await;
     for view in ended.unwrap_or_default() {
@@ -180,6 +191,7 @@ async fn read_overlaps(
         terms: Box::new(Terms::clone(&view.promotion.terms)),
     };
     let offers: Vec<Offer> = coming.iter().map(offer).collect();
+
     let skus = offers.iter().flat_map(|offer| &offer.terms.sku_ids);
     let skus: BTreeSet<&str> = skus.map(String::as_str).collect();
     let known = service.promotions_of_skus(&skus).await?;

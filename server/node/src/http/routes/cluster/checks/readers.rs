@@ -67,6 +67,7 @@ pub(super) fn backup(
             found.fail("no archiver has reported a backup", remedy);
         }
     }
+
     let describe = |archive: &ReaderView| {
         let seconds = seconds_since_progress(archive, now);
         format!("the archive {} was complete {seconds} s ago", archive.name)
@@ -84,6 +85,7 @@ pub(super) fn backup(
             found.warn(describe(archive), remedy);
         }
     }
+
     let all: Vec<String> = view.archivers.iter().map(describe).collect();
     found.into_check("backup", all.join("; "))
 }
@@ -104,12 +106,14 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
             found.warn(format!("a sink may be missing: only {known} reported"), remedy);
         }
     }
+
     let mut details = Vec::new();
     for sink in sinks {
         let name = &sink.name;
         let seconds = seconds_since_progress(sink, now);
         let quiet = format!("{name} has made no progress for {seconds} s");
         let restart = "Start it, or read its log";
+
         if sink.is_stalled(now) {
             found.fail(quiet, restart);
         } else if let Some(behind) = sink.seconds_behind() {
@@ -123,6 +127,7 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
             details.push(format!("{name} made progress {seconds} s ago{lag}"));
         }
     }
+
     let others = view.sinks.iter().filter(|sink| !names.contains(&sink.name));
     details.extend(others.map(|sink| format!("{} is not checked", sink.name)));
     found.into_check("sinks", details.join("; "))

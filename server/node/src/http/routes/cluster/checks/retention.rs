@@ -22,6 +22,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
             && promotion.counters.confirmed > 0
             && started_at.0 < old_before
     };
+
     let mut found = Findings::default();
     let states = [PromotionState::SoldOut, PromotionState::Stopped];
     let read = read_all(service, states, is_forgotten).await;
@@ -30,6 +31,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
         found.warn("the promotions cannot be read", remedy);
         Vec::new()
     });
+
     views.sort_by_key(|view| Reverse(view.promotion.counters.confirmed));
     let units = views.iter().map(|view| view.promotion.counters.confirmed);
     if units.fold(0, u64::saturating_add) >= UNITS_MIN {
@@ -41,5 +43,6 @@ pub(super) async fn check(service: &Service) -> CheckView {
             );
         }
     }
+
     found.into_check("retention", "no old sold-out promotion keeps many orders")
 }

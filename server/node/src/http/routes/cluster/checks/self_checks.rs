@@ -35,12 +35,14 @@ pub(super) fn settings(reports: &[(u64, Option<&BTreeMap<String, String>>)]) -> 
             values.entry(value).or_default().push(id.to_string());
         }
     }
+
     for (name, values) in nodes_by_value.iter().filter(|(_, it)| it.len() > 1) {
         let describe =
             |(value, ids): (&&str, &Vec<String>)| format!("[{}] {value}", ids.join(", "));
         let mut groups: Vec<String> = values.iter().map(describe).collect();
         groups.sort();
         let detail = format!("the nodes differ in {name}: {}", groups.join(", "));
+
         let remedy = "Install the same settings on every node, and restart the changed ones";
         if SHOULD_BE_EQUAL.contains(name) {
             found.warn(detail, remedy);
@@ -58,6 +60,7 @@ pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {
         let group = groups.entry(check.files.tokens_fingerprint).or_default();
         group.push(id.to_string());
     }
+
     if groups.len() > 1 {
         let mut lists: Vec<String> = groups.values().map(|ids| ids.join(", ")).collect();
         lists.sort();
@@ -66,6 +69,7 @@ pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {
             "Install the same token file on every node, and reload each",
         );
     }
+
     let if_equal = if groups.contains_key(&0) {
         "no node requires one"
     } else {
