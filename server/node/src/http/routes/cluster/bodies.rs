@@ -68,8 +68,8 @@ pub(super) fn check_address(address: &str) -> Result<(), Problem> {
     if is_peer_address(address) {
         return Ok(());
     }
-    let what = format!("{address:?} is not the host:port where the node listens for its peers");
-    Err(Problem::invalid("address", &what))
+    let detail = format!("{address:?} is not the host:port where the node listens for its peers");
+    Err(Problem::invalid("address", &detail))
 }
 
 /// Validates the name of a data centre.

@@ -37,9 +37,9 @@ pub(super) fn other_view(other: &OtherGeneration) -> OtherGenerationView {
 }
 
 pub(super) fn replacement_view(status: &LineageStatus) -> Option<ReplacementView> {
-    status.replacement.map(|it| ReplacementView {
-        taken_over: it.has_taken_over,
-        old_side_can_win: it.old_side_can_win,
+    status.replacement.map(|replacement| ReplacementView {
+        taken_over: replacement.has_taken_over,
+        old_side_can_win: replacement.old_side_can_win,
     })
 }
 

@@ -32,15 +32,14 @@ pub(super) fn group_view(
     let leads = |(_, status): &&(u64, &GroupStatus)| {
         status.leads && status.stopped.as_deref().and_then(divergence_in).is_none()
     };
-    let leading = replicas.iter().filter(leads);
     // After a partition, a deposed leader may still believe that it leads.
-    let leading = leading.max_by_key(|(_, status)| status.term);
+    let leading = replicas.iter().filter(leads).max_by_key(|(_, status)| status.term);
 
-    let told_by = leading.or_else(|| {
-        let most = |(_, status): &&(u64, &GroupStatus)| (status.committed_index, status.term);
-        replicas.iter().max_by_key(most)
+    let source = leading.or_else(|| {
+        let progress = |(_, status): &&(u64, &GroupStatus)| (status.committed_index, status.term);
+        replicas.iter().max_by_key(progress)
     });
-    let status = told_by.map(|(_, status)| *status);
+    let status = source.map(|(_, status)| *status);
 
     GroupView {
         shard: (number < SHARDS).then_some(number),
@@ -49,7 +48,7 @@ pub(super) fn group_view(
             Scope::All => leading.map(|(node, _)| *node),
             Scope::One => status.and_then(|status| status.leader),
         },
-        planned_leader: cluster.placement.leader.filter(|_| number < SHARDS),
+        planned_leader: if number < SHARDS { cluster.placement.leader } else { None },
         term: status.map_or(0, |status| status.term),
         has_quorum: match scope {
             Scope::All => Some(leading.is_some_and(|(_, status)| status.has_quorum)),
@@ -72,12 +71,14 @@ pub(super) fn group_view(
 
 /// The group's replicas on reachable nodes that are not fenced.
 fn replicas<'a>(name: &str, reports: &[&'a NodeReport]) -> Vec<(u64, &'a GroupStatus)> {
-    let present = reports.iter().filter(|report| report.fenced.is_none());
-    let found = present.filter_map(|report| {
-        let status = report.groups.iter().find(|group| group.group == name)?;
-        status.hosted.then_some((report.node_id, status))
-    });
-    found.collect()
+    reports
+        .iter()
+        .filter(|report| report.fenced.is_none())
+        .filter_map(|report| {
+            let status = report.groups.iter().find(|group| group.group == name)?;
+            status.hosted.then_some((report.node_id, status))
+        })
+        .collect()
 }
 
 fn replica_views(

@@ -20,18 +20,17 @@ pub(super) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     let mut query = Query::parse(query)?;
     let missing = |name| Problem::invalid(name, "is missing");
     let history = query.take("history").ok_or_else(|| missing("history"))?;
-    let index = query.take("after_index");
-    let index = index.ok_or_else(|| missing("after_index"))?;
+    let index = query.take("after_index").ok_or_else(|| missing("after_index"))?;
     let index = parse_number("after_index", &index, 0, INDEX_MAX)?;
     let config_version = query.take_number("after_config_version", 0, u64::MAX, 0)?;
     query.finish()?;
 
     let after = LogPosition { index, config_version };
-    let segment = context.service.node().read_segment(&history, after).await;
-    let segment = segment.map_err(problem_of)?;
+    let segment = context.service.node().read_segment(&history, after).await.map_err(problem_of)?;
 
     // Encoding takes milliseconds, which would delay the other connections of this thread.
-    let encoded = tokio::task::spawn_blocking(move || segment.encode()).await;
-    let encoded = encoded.map_err(|error| Problem::internal(error.to_string()))?;
+    let encoded = tokio::task::spawn_blocking(move || segment.encode())
+        .await
+        .map_err(|error| Problem::internal(error.to_string()))?;
     Ok(Reply::new(200, Media::Bytes, encoded))
 }

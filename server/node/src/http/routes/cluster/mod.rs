@@ -91,10 +91,10 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let local = query.take_flag("local")?;
     query.finish()?;
 
-    let mut known = status(context.service.node(), local).await;
+    let mut report = status(context.service.node(), local).await;
     let config = &context.service.config().document;
-    known.degraded_percent = config.degraded.then_some(config.degraded_percent);
-    Ok(Reply::json(200, &known.to_json()))
+    report.degraded_percent = config.degraded.then_some(config.degraded_percent);
+    Ok(Reply::json(200, &report.to_json()))
 }
 
 /// The response to `GET /v1/cluster`, and the check `nodes` of it, for a simulation without HTTP.
@@ -105,33 +105,34 @@ pub async fn cluster_health(node: &Node) -> (ClusterView, CheckView) {
 }
 
 async fn status(node: &Node, local: bool) -> ClusterReport {
-    let mut known = if local {
+    let mut report = if local {
         ClusterReport::from_local_node(&node.cluster(), node.status().report())
     } else {
         // Read the desired state first. A later revision could list nodes that were not queried.
         let cluster = node.cluster();
         let survey = node.status().survey().await;
-        let response = survey.into_iter().map(|(id, (info, report))| {
-            let response = report
-                .map_or(NodeResponse::Unreachable, |report| NodeResponse::Report(Box::new(report)));
+        let responses = survey.into_iter().map(|(id, (info, node_report))| {
+            let response = node_report.map_or(NodeResponse::Unreachable, |node_report| {
+                NodeResponse::Report(Box::new(node_report))
+            });
             (id, (info, response))
         });
-        ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
+        ClusterReport::from_all_nodes(&cluster, node.node_id(), responses.collect())
     };
 
-    known.generations = node.status().generations();
-    known.clock_offsets_ms = node.clock_offsets_ms();
-    known.memory_full = node.memory_full_by_node();
-    known.expiry_hold = node.expiry_hold();
-    known.overdue_since = node.status().overdue_since();
-    known.are_disks_full = node.are_disks_full();
-    known.upgrade = UpgradeView {
+    report.generations = node.status().generations();
+    report.clock_offsets_ms = node.clock_offsets_ms();
+    report.memory_full = node.memory_full_by_node();
+    report.expiry_hold = node.expiry_hold();
+    report.overdue_since = node.status().overdue_since();
+    report.are_disks_full = node.are_disks_full();
+    report.upgrade = UpgradeView {
         newest_protocol: node.upgrade().newest_protocol(),
         rollback_possible: node.upgrade().is_rollback_possible(),
         held: node.options().holds_upgrade,
     };
-    known.protocol = node.protocol_version();
-    known
+    report.protocol = node.protocol_version();
+    report
 }
 
 fn record_progress(
@@ -144,14 +145,17 @@ fn record_progress(
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<SinkBody>>(body)?;
     if !(1..=SINK_NAME_CHARS_MAX).contains(&body.name.chars().count()) {
-        let what = format!("must have 1 to {SINK_NAME_CHARS_MAX} characters");
-        return Err(Problem::invalid("name", &what));
+        let detail = format!("must have 1 to {SINK_NAME_CHARS_MAX} characters");
+        return Err(Problem::invalid("name", &detail));
     }
 
     let stalled_ms = body.stalled_ms.map(|ms| ms.0);
-    match without_base.filter(|_| body.base_missing == Some(true)) {
-        Some(without_base) => without_base.record(body.name, Some(0), None, now),
-        None => readers.record(body.name, stalled_ms, body.lag_ms.map(|ms| ms.0), now),
+    if body.base_missing == Some(true)
+        && let Some(without_base) = without_base
+    {
+        without_base.record(body.name, Some(0), None, now);
+    } else {
+        readers.record(body.name, stalled_ms, body.lag_ms.map(|ms| ms.0), now);
     }
     Ok(Reply::new(204, Media::Text, Vec::new()))
 }
@@ -211,9 +215,9 @@ async fn lead_shard(admin: &Admin, shard: &str, query: Option<&str>, body: &[u8]
 async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
     let (revision, planned) = context.service.node().admin().planned_move().await;
-    let to_json =
+    let body =
         MovesJson { revision, moves: planned.map_or(Vec::new(), |planned| by_group(&planned)) };
-    Ok(Reply::json(200, &to_json))
+    Ok(Reply::json(200, &body))
 }
 
 /// Expands a planned move into one entry per shard, because all shards move together. If the move

@@ -27,8 +27,8 @@ pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -
     };
 
     let mut renumbered = cluster.clone();
-    let fields = cluster.nodes.iter();
-    renumbered.nodes = fields.map(|(id, field)| (node_number(*id), field.clone())).collect();
+    renumbered.nodes =
+        cluster.nodes.iter().map(|(id, member)| (node_number(*id), member.clone())).collect();
     renumbered.removed = numbers(&mut cluster.removed.iter().copied()).into_iter().collect();
     renumbered.placement.voters = numbers(&mut cluster.voters().iter().copied());
     renumbered.placement.leader = cluster.placement.leader.map(node_number);

@@ -48,12 +48,12 @@ pub(super) async fn continue_alone(admin: &Admin, query: Option<&str>, body: &[u
     }
 }
 
-/// The state comes from the node that knows the most of the sales log. `own` is the report of the
-/// responding node.
+/// The state comes from the node that knows the most of the sales log. `local_report` is the report
+/// of the responding node.
 pub(super) fn view(
     cluster: &Cluster,
     reports: &[&NodeReport],
-    own: Option<&NodeReport>,
+    local_report: Option<&NodeReport>,
 ) -> Option<PrimaryView> {
     let members = || reports.iter().filter(|report| report.fenced.is_none());
     let newest = members().max_by_key(|report| {
@@ -70,7 +70,7 @@ pub(super) fn view(
         Some(_) => PrimaryState::Both,
     };
 
-    let seen_at = own.and_then(|own| own.sites.0.as_ref()?.other_dc_seen_at);
+    let seen_at = local_report.and_then(|report| report.sites.0.as_ref()?.other_dc_seen_at);
     Some(PrimaryView {
         dc: cluster.primary_dc().map(str::to_owned),
         timeout_ms: cluster.primary_timeout_ms(),

@@ -19,8 +19,7 @@ pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u
     check_no_body(body)?;
 
     // Taking a backup changes nothing, so the client may safely disconnect at any time.
-    let started = context.service.node().begin_backup().await;
-    let backup = started.map_err(|error| problem_of(&error))?;
+    let backup = context.service.node().begin_backup().await.map_err(|error| problem_of(&error))?;
 
     let history = HeaderValue::from_str(backup.history()).ok();
     let body = stream(move |out| backup.write(out));

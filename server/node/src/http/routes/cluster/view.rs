@@ -76,13 +76,17 @@ impl ClusterReport {
     }
 
     /// Builds the view from one node's local knowledge.
-    pub(super) fn from_local_node(cluster: &Cluster, own: NodeReport) -> Self {
-        let fields = cluster.nodes.iter();
-        let mut nodes: Nodes = fields
-            .map(|(id, field)| (*id, (field.info.clone(), NodeResponse::NotQueried)))
+    pub(super) fn from_local_node(cluster: &Cluster, local_report: NodeReport) -> Self {
+        let mut nodes: Nodes = cluster
+            .nodes
+            .iter()
+            .map(|(id, member)| (*id, (member.info.clone(), NodeResponse::NotQueried)))
             .collect();
-        let told_by = own.node_id;
-        nodes.insert(told_by, (own.info.clone(), NodeResponse::Report(Box::new(own))));
+        let told_by = local_report.node_id;
+        nodes.insert(
+            told_by,
+            (local_report.info.clone(), NodeResponse::Report(Box::new(local_report))),
+        );
         Self::of(cluster, told_by, nodes, Scope::One)
     }
 
@@ -115,34 +119,33 @@ impl ClusterReport {
         // The meta group is numbered after the shards.
         let meta = group(META, SHARDS);
 
-        let own = self.own_report();
+        let own_report = self.own_report();
         let generations = self.generations.as_ref();
-        let others = generations.iter().flat_map(|it| &it.others);
-        let nodes = self.nodes.iter();
-        let nodes =
-            nodes.map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
+        let others = generations.iter().flat_map(|lineage| &lineage.others);
+        let nodes = self
+            .nodes
+            .iter()
+            .map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
 
         ClusterView {
-            cluster_id: own.map(|own| own.cluster_id.clone()).unwrap_or_default(),
-            incarnation: own.map_or(0, |own| own.incarnation),
+            cluster_id: own_report.map(|report| report.cluster_id.clone()).unwrap_or_default(),
+            incarnation: own_report.map_or(0, |report| report.incarnation),
             protocol: Some(self.protocol),
             upgrade: Some(self.upgrade),
             revision: self.cluster.revision,
             preferred_dc: self.cluster.preferred_dc.clone(),
-            primary: primary::view(&self.cluster, &reports, own),
+            primary: primary::view(&self.cluster, &reports, own_report),
             told_by: self.told_by,
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
             not_selling: shards.first().and_then(|sales| self.not_selling(sales)),
             shards,
             meta,
-            sinks: latest_progress(
-                reports
-                    .iter()
-                    .flat_map(|it| readers_of(it.sinks.0.as_ref(), it.sink_lags_ms.0.as_ref())),
-            ),
+            sinks: latest_progress(reports.iter().flat_map(|report| {
+                readers_of(report.sinks.0.as_ref(), report.sink_lags_ms.0.as_ref())
+            })),
             archivers: latest_progress(
-                reports.iter().flat_map(|it| readers_of(it.archivers.0.as_ref(), None)),
+                reports.iter().flat_map(|report| readers_of(report.archivers.0.as_ref(), None)),
             ),
             disk_full: self.are_disks_full,
             expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
@@ -152,7 +155,7 @@ impl ClusterReport {
             overdue_since: self.overdue_since.map(Time),
             degraded_percent: self.degraded_percent,
             second_life: generations.and_then(second_life),
-            generation: generations.map(|it| generation_view(&it.own)),
+            generation: generations.map(|lineage| generation_view(&lineage.own)),
             other_generations: others.map(other_view).collect(),
             replacement: generations.and_then(replacement_view),
         }
@@ -160,8 +163,8 @@ impl ClusterReport {
 
     /// The self-check of each node that has responded. An older protocol has none.
     pub(super) fn self_checks(&self) -> Vec<(u64, Option<&SelfCheck>)> {
-        let nodes = self.nodes.iter();
-        nodes
+        self.nodes
+            .iter()
             .filter_map(|(id, (_, response))| Some((*id, response.report()?.self_check.0.as_ref())))
             .collect()
     }
@@ -172,34 +175,35 @@ impl ClusterReport {
         let report = leader.or(self.own_report())?;
 
         // A follower that has no leader and no cause either sells through another node.
-        let is_cut_off = |own: &GroupStatus| !own.leads && !own.has_quorum;
+        let is_cut_off = |group: &GroupStatus| !group.leads && !group.has_quorum;
         let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
 
-        let health = report.health.0.as_ref();
-        let stop = health.and_then(|it| it.not_selling.as_ref());
-        let (cause, detail) = match stop.or(self.stop_seen_by_followers().filter(|_| is_relayed)) {
+        let stop = report.health.0.as_ref().and_then(|health| health.not_selling.as_ref());
+        let followers_stop = if is_relayed { self.stop_seen_by_followers() } else { None };
+        let (cause, detail) = match stop.or(followers_stop) {
             Some(stop) => (stop.cause, stop.detail.as_str()),
             None if is_relayed || sales.has_quorum != Some(false) => return None,
             None => (Cause::NoLeader, "no leader with a quorum responds"),
         };
-        let (cause, detail) = (cause.as_str().to_owned(), detail.to_owned());
-        Some(NotSellingView { cause, detail })
+        Some(NotSellingView { cause: cause.as_str().to_owned(), detail: detail.to_owned() })
     }
 
     /// Why the leader commits nothing, according to a node in contact with it. Such a leader still
     /// answers the reads of a node that reaches it only through others.
     fn stop_seen_by_followers(&self) -> Option<&NotSelling> {
-        let reports = self.nodes.values().filter_map(|(_, it)| it.report());
-        let following = reports.filter(|it| it.groups.first().is_some_and(|own| own.has_quorum));
-        let mut stops = following.filter_map(|it| it.health.0.as_ref()?.not_selling.as_ref());
         let causes = [Cause::DiskStalled, Cause::OtherDc, Cause::NoCommit];
-        stops.find(|stop| causes.contains(&stop.cause))
+        self.nodes
+            .values()
+            .filter_map(|(_, response)| response.report())
+            .filter(|report| report.groups.first().is_some_and(|group| group.has_quorum))
+            .filter_map(|report| report.health.0.as_ref()?.not_selling.as_ref())
+            .find(|stop| causes.contains(&stop.cause))
     }
 
     /// The responding nodes, each with its shared settings if it has sent them.
     pub(super) fn settings(&self) -> Vec<(u64, Option<&BTreeMap<String, String>>)> {
-        let nodes = self.nodes.iter();
-        nodes
+        self.nodes
+            .iter()
             .filter_map(|(id, (_, response))| Some((*id, response.report()?.settings.0.as_ref())))
             .collect()
     }
@@ -221,9 +225,13 @@ impl ClusterReport {
         let groups = || shards.iter().chain([meta]);
 
         // All shards share one log, so the first shard represents them all.
-        let logs = shards.iter().take(1);
-        let held = logs.chain([meta]).flat_map(|group| &group.replicas);
-        let held: Vec<_> = held.filter(|replica| replica.node == id).collect();
+        let replicas: Vec<_> = shards
+            .iter()
+            .take(1)
+            .chain([meta])
+            .flat_map(|group| &group.replicas)
+            .filter(|replica| replica.node == id)
+            .collect();
         let holds = |group: &&GroupView| match report {
             Some(_) => group.replicas.iter().any(|replica| replica.node == id),
             None => group.voters.contains(&id) || group.learners.contains(&id),
@@ -238,7 +246,7 @@ impl ClusterReport {
             name: info.name.clone(),
             dc: info.dc.clone(),
             state: self.state(id, response, groups()).to_owned(),
-            duty: self.cluster.nodes.get(&id).map(|field| field.duty.as_str().to_owned()),
+            duty: self.cluster.nodes.get(&id).map(|member| member.duty.as_str().to_owned()),
             voter: groups().any(|group| group.voters.contains(&id)),
             leads: shards.iter().filter(|group| group.leader == Some(id)).count(),
             replicas: shards.iter().filter(holds).count(),
@@ -246,8 +254,9 @@ impl ClusterReport {
             peer_address: info.peer_address.clone(),
             version: report.map(|report| report.version.clone()),
             started_at: report.map(|report| Time(UnixMs(report.started_at))),
-            commit_index: report.map(|_| held.iter().map(|held| held.committed_index).sum()),
-            lag: report.map(|_| held.iter().map(|held| held.lag).sum()),
+            commit_index: report
+                .map(|_| replicas.iter().map(|replica| replica.committed_index).sum()),
+            lag: report.map(|_| replicas.iter().map(|replica| replica.lag).sum()),
             snapshot_progress: report.and_then(|report| report.snapshot_progress.0),
             fault: report.and_then(|report| report.fault.clone()),
             fenced: report.and_then(|report| report.fenced.clone()),
@@ -256,8 +265,8 @@ impl ClusterReport {
             memory_full: self.memory_full.get(&id).copied(),
             disk_free_bytes: disk.map(|disk| disk.free_bytes),
             disk_full: disk.map(|disk| disk.is_full),
-            memory_needed_bytes: report.and_then(|it| Some(it.memory.0?.needed_bytes)),
-            memory_budget_bytes: report.and_then(|it| Some(it.memory.0?.budget_bytes)),
+            memory_needed_bytes: report.and_then(|report| Some(report.memory.0?.needed_bytes)),
+            memory_budget_bytes: report.and_then(|report| Some(report.memory.0?.budget_bytes)),
             certificate: certificate.map(|certificate| CertificateView {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
@@ -280,7 +289,7 @@ impl ClusterReport {
             return "removed";
         }
 
-        let is_outside = self.own_report().is_some_and(|own| own.fenced.is_some());
+        let is_outside = self.own_report().is_some_and(|report| report.fenced.is_some());
         let report = match response {
             // Healthy nodes reject the requests of a fenced node.
             NodeResponse::Unreachable if is_outside => return "unknown",
@@ -289,11 +298,9 @@ impl ClusterReport {
             NodeResponse::Report(report) => report,
         };
 
-        let duty = self.cluster.nodes.get(&id).map(|field| field.duty);
-        let hears = |name: &str| {
-            let mut groups = report.groups.iter();
-            groups.any(|group| group.group == name && group.hosted)
-        };
+        let duty = self.cluster.nodes.get(&id).map(|member| member.duty);
+        let hosts =
+            |name: &str| report.groups.iter().any(|group| group.group == name && group.hosted);
         let lacks_quorum = groups.clone().any(GroupView::is_led_without_quorum);
         let mut lacks_a_vote = || {
             groups.any(|group| group.planned_voters.contains(&id) && !group.voters.contains(&id))
@@ -305,7 +312,7 @@ impl ClusterReport {
             _ if report.divergence().is_some() => "diverged",
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
-            _ if !hears(META) && !report.is_in_recovery() => "joining",
+            _ if !hosts(META) && !report.is_in_recovery() => "joining",
             _ if lacks_quorum || report.restart_obstacles().problem.is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ if report.catching_up.0.is_some() => "catching_up",

@@ -35,7 +35,7 @@ impl Comparison {
         let terms = &promotion.terms;
         self.pools.extend(terms.pools.iter().cloned());
         self.count(terms);
-        if let Some(price) = terms.price.as_ref().filter(|_| is_current) {
+        if is_current && let Some(price) = &terms.price {
             let sale =
                 PricedSale { currency: price.currency.clone(), has_sku: !terms.sku_ids.is_empty() };
             self.current.insert(promotion.id.clone(), sale);
@@ -73,21 +73,26 @@ impl Comparison {
     /// Lists the current sales that are not in the usual currency. On a tie, none is usual.
     fn currency_finding(&self) -> Option<String> {
         let most = self.currencies.values().max()?;
-        let commonest = self.currencies.iter().filter(|(_, count)| *count == most);
-        let commonest: Vec<&str> = commonest.map(|(currency, _)| currency.as_str()).collect();
+        let commonest: Vec<&str> = self
+            .currencies
+            .iter()
+            .filter(|(_, count)| *count == most)
+            .map(|(currency, _)| currency.as_str())
+            .collect();
 
         let is_unusual = |currency: &&String| commonest != [currency.as_str()];
         let with_sales = |currency: &String| {
             let ids = self.names(|sale| sale.currency == *currency)?;
             Some(format!("{currency} ({ids})"))
         };
-        let unusual = self.currencies.keys().filter(is_unusual);
-        let sales: Vec<String> = unusual.filter_map(with_sales).collect();
+        let sales: Vec<String> =
+            self.currencies.keys().filter(is_unusual).filter_map(with_sales).collect();
         if sales.is_empty() {
             return None;
         }
 
-        let (names, sales) = (commonest.join(", "), sales.join(", "));
+        let names = commonest.join(", ");
+        let sales = sales.join(", ");
         Some(if commonest.len() == 1 {
             format!("the usual currency is {names}, but these differ: {sales}")
         } else {
@@ -97,9 +102,11 @@ impl Comparison {
 
     /// Lists the current sales that differ, if any do. No shop shows a pool, so none is listed.
     fn names(&self, differs: impl Fn(&PricedSale) -> bool) -> Option<String> {
-        let sales = self.current.iter();
-        let sales = sales.filter(|(id, sale)| differs(sale) && !self.pools.contains(*id));
-        let mut ids = sales.map(|(id, _)| id.as_str());
+        let mut ids = self
+            .current
+            .iter()
+            .filter(|(id, sale)| differs(sale) && !self.pools.contains(*id))
+            .map(|(id, _)| id.as_str());
         let mut named: Vec<&str> = ids.by_ref().take(NAMED_MAX).collect();
         named.extend(ids.next().map(|_| "…"));
         (!named.is_empty()).then(|| named.join(", "))

@@ -33,11 +33,13 @@ impl Findings {
     /// The result of the check `name`, with the worst findings first. Without findings, its detail
     /// is `if_none`.
     pub(super) fn into_check(mut self, name: &str, if_none: impl Into<String>) -> CheckView {
-        self.0.sort_by_key(|it| std::cmp::Reverse(it.status));
+        self.0.sort_by_key(|finding| std::cmp::Reverse(finding.status));
         let (shown, rest) = self.0.split_at(SHOWN_MAX.min(self.0.len()));
 
-        let mut details: Vec<String> = shown.iter().map(|it| it.detail.clone()).collect();
-        details.extend((!rest.is_empty()).then(|| format!("and {} more", rest.len())));
+        let mut details: Vec<String> = shown.iter().map(|finding| finding.detail.clone()).collect();
+        if !rest.is_empty() {
+            details.push(format!("and {} more", rest.len()));
+        }
 
         let mut remedies: Vec<&str> = Vec::new();
         for finding in shown {
@@ -49,7 +51,7 @@ impl Findings {
         let worst = shown.first();
         CheckView {
             name: name.to_owned(),
-            status: worst.map_or(CheckStatus::Ok, |it| it.status),
+            status: worst.map_or(CheckStatus::Ok, |finding| finding.status),
             detail: worst.map_or_else(|| if_none.into(), |_| details.join("; ")),
             remedy: worst.map(|_| remedies.join(". ")),
         }

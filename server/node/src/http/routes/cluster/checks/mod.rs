@@ -24,16 +24,20 @@ use crate::frontend::ServerContext;
 pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse_with_repeats(query, &["sink", "archive"])?;
     let dc = query.take("dc");
-    let (sinks, archives) = (query.take_all("sink"), query.take_all("archive"));
+    let sinks = query.take_all("sink");
+    let archives = query.take_all("archive");
     query.finish()?;
     dc.as_deref().map(check_dc).transpose()?;
 
     let service = &context.service;
-    let (promotions, retention) = (promotions::check(service), retention::check(service));
-    let (cluster, promotions, retention) =
-        tokio::join!(status(service.node(), false), promotions, retention);
+    let (cluster, promotions, retention) = tokio::join!(
+        status(service.node(), false),
+        promotions::check(service),
+        retention::check(service)
+    );
 
-    let (view, reports) = (cluster.to_json(), cluster.self_checks());
+    let view = cluster.to_json();
+    let reports = cluster.self_checks();
     let now = Time(service.now()).timestamp();
     let checks = vec![
         nodes::health(&view),

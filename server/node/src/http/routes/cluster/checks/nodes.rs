@@ -153,8 +153,7 @@ pub(super) fn versions(view: &ClusterView) -> CheckView {
 
 pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
     let mut found = Findings::default();
-    let leader = view.shards.first().and_then(|sales| view.node(sales.leader?));
-    let Some(leader) = leader else {
+    let Some(leader) = view.shards.first().and_then(|sales| view.node(sales.leader?)) else {
         found.fail("there is no leader", SEE_STATUS);
         return found.into_check("leader", "");
     };
@@ -299,7 +298,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
         }
     }
 
-    if view.upgrade.is_some_and(|it| it.held && it.rollback_possible) {
+    if view.upgrade.is_some_and(|upgrade| upgrade.held && upgrade.rollback_possible) {
         found.warn(
             "upgrade.hold keeps the features of the new version off",
             "Run `qiang raft finalize-upgrade` once you no longer need a rollback",

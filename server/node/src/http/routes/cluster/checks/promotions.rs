@@ -43,7 +43,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
 /// Adds the findings about the coming promotions. Returns their number.
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
     let (coming, comparison) = read_coming(service).await?;
-    let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
+    let pools = coming.iter().flat_map(|view| &view.promotion.terms.pools);
     let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
 
@@ -76,13 +76,19 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             }
         }
 
-        let own_pools = view.promotion.terms.pools.iter();
-        let mut own_pools = own_pools.filter_map(|pool| pools.get(pool));
-        let is_limited = own_pools.any(|pool| pool.terms.limits.per_pin.is_some());
+        let is_limited = view
+            .promotion
+            .terms
+            .pools
+            .iter()
+            .filter_map(|pool| pools.get(pool))
+            .any(|pool| pool.terms.limits.per_pin.is_some());
 
         let promotion = json!(PromotionJson::new(view, now));
         let mut warnings = Warning::all_of(&promotion, Time(now).timestamp());
-        warnings.extend((!others.is_empty()).then_some(Warning::Overlaps));
+        if !others.is_empty() {
+            warnings.push(Warning::Overlaps);
+        }
         for warning in warnings {
             match warning {
                 Warning::NoLimitPerPin if is_limited => {}
@@ -111,12 +117,15 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
 /// Reads the coming promotions. The comparison gets all scheduled and stopped ones.
 async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Comparison), Refusal> {
     let now = service.now().0;
-    let (mut coming, mut comparison) = (Vec::new(), Comparison::default());
+    let mut coming = Vec::new();
+    let mut comparison = Comparison::default();
     let visit = |view: PromotionView| {
         let starts_at = view.promotion.terms.starts_at;
         let is_coming = starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0));
         comparison.add_open(&view.promotion, is_coming);
-        coming.extend(is_coming.then_some(view));
+        if is_coming {
+            coming.push(view);
+        }
     };
 
     let states = [PromotionState::Scheduled, PromotionState::Stopped];
@@ -147,7 +156,11 @@ pub(super) async fn read_all(
     is_wanted: impl Fn(&Promotion) -> bool,
 ) -> Result<Vec<PromotionView>, Refusal> {
     let mut views = Vec::new();
-    let keep = |view: PromotionView| views.extend(is_wanted(&view.promotion).then_some(view));
+    let keep = |view: PromotionView| {
+        if is_wanted(&view.promotion) {
+            views.push(view);
+        }
+    };
     visit_all(service, states, keep).await?;
     Ok(views)
 }
@@ -162,7 +175,7 @@ async fn visit_all(
         let mut after = None;
         loop {
             let page = service.list_promotions(Some(state), after, PAGE_SIZE).await?;
-            after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
+            after = page.get(PAGE_SIZE - 1).map(|view| view.promotion.id.clone());
             page.into_iter().for_each(&mut visit);
             if after.is_none() {
                 break;
@@ -175,7 +188,7 @@ async fn visit_all(
 async fn read_by_ids(service: &Service, ids: BTreeSet<PromotionId>) -> Result<Pools, Refusal> {
     let mut promotions = Pools::new();
     for found in service.find_by_id(&Vec::from_iter(ids)).await {
-        promotions.extend(found?.map(|it| (it.id.clone(), it)));
+        promotions.extend(found?.map(|promotion| (promotion.id.clone(), promotion)));
     }
     Ok(promotions)
 }
@@ -192,8 +205,8 @@ async fn read_overlaps(
     };
     let offers: Vec<Offer> = coming.iter().map(offer).collect();
 
-    let skus = offers.iter().flat_map(|offer| &offer.terms.sku_ids);
-    let skus: BTreeSet<&str> = skus.map(String::as_str).collect();
+    let skus: BTreeSet<&str> =
+        offers.iter().flat_map(|offer| &offer.terms.sku_ids).map(String::as_str).collect();
     let known = service.promotions_of_skus(&skus).await?;
     Ok(overlaps(&offers, &known, service.now()))
 }

@@ -19,8 +19,7 @@ use super::self_checks::Reports;
 const QUIET_SECONDS_MAX: i64 = 60;
 
 fn seconds_since_progress(reader: &ReaderView, now: Timestamp) -> i64 {
-    let elapsed = now.duration_since(reader.progress_at.timestamp());
-    elapsed.as_secs().max(0)
+    now.duration_since(reader.progress_at.timestamp()).as_secs().max(0)
 }
 
 /// The readers that the operator has named. Each one without a report is a failure.
@@ -46,9 +45,11 @@ fn named<'a>(
 
 /// Whether the archive's base backup was reported missing after its last progress.
 fn lacks_base(archive: &ReaderView, reports: &Reports<'_>) -> bool {
-    let checks = reports.iter().filter_map(|(_, check)| *check);
-    let mut times = checks.filter_map(|check| check.archives_without_base.get(&archive.name));
-    times.any(|at| *at >= archive.progress_at.0)
+    reports
+        .iter()
+        .filter_map(|(_, check)| *check)
+        .filter_map(|check| check.archives_without_base.get(&archive.name))
+        .any(|at| *at >= archive.progress_at.0)
 }
 
 /// Each archive in `names` must be up to date. Without names, one such archive is enough.
@@ -61,7 +62,7 @@ pub(super) fn backup(
     let mut found = Findings::default();
     let mut archives = named(&view.archivers, names, &mut found);
     if names.is_empty() {
-        archives.extend(view.archivers.iter().max_by_key(|it| it.progress_at.0));
+        archives.extend(view.archivers.iter().max_by_key(|archiver| archiver.progress_at.0));
         if archives.is_empty() {
             let remedy = "Start `qiang archive`, or the unit qiang-archive";
             found.fail("no archiver has reported a backup", remedy);
@@ -86,8 +87,8 @@ pub(super) fn backup(
         }
     }
 
-    let all: Vec<String> = view.archivers.iter().map(describe).collect();
-    found.into_check("backup", all.join("; "))
+    let details: Vec<String> = view.archivers.iter().map(describe).collect();
+    found.into_check("backup", details.join("; "))
 }
 
 /// Each sink in `names` must be up to date. Without names, all known sinks are checked, but the
@@ -98,7 +99,7 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
     if names.is_empty() {
         sinks.extend(&view.sinks);
         let remedy = "Name each sink that you run with `qiang check --sink NAME`";
-        let known: Vec<String> = sinks.iter().map(|it| format!("'{}'", it.name)).collect();
+        let known: Vec<String> = sinks.iter().map(|sink| format!("'{}'", sink.name)).collect();
         if known.is_empty() {
             found.warn("no sink has reported", remedy);
         } else {
@@ -122,8 +123,10 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
         } else if seconds > QUIET_SECONDS_MAX {
             found.warn(quiet, restart);
         } else {
-            let lag = sink.lag_ms.map(|ms| format!(", with a lag of {} s", ms / 1000));
-            let lag = lag.unwrap_or_default();
+            let lag = sink
+                .lag_ms
+                .map(|ms| format!(", with a lag of {} s", ms / 1000))
+                .unwrap_or_default();
             details.push(format!("{name} made progress {seconds} s ago{lag}"));
         }
     }

@@ -25,8 +25,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
 
     let mut found = Findings::default();
     let states = [PromotionState::SoldOut, PromotionState::Stopped];
-    let read = read_all(service, states, is_forgotten).await;
-    let mut views = read.unwrap_or_else(|_| {
+    let mut views = read_all(service, states, is_forgotten).await.unwrap_or_else(|_| {
         let remedy = "Find the cause with `qiang status`, and check again";
         found.warn("the promotions cannot be read", remedy);
         Vec::new()
@@ -36,7 +35,8 @@ pub(super) async fn check(service: &Service) -> CheckView {
     let units = views.iter().map(|view| view.promotion.counters.confirmed);
     if units.fold(0, u64::saturating_add) >= UNITS_MIN {
         for view in &views {
-            let (id, units) = (&view.promotion.id, view.promotion.counters.confirmed);
+            let id = &view.promotion.id;
+            let units = view.promotion.counters.confirmed;
             found.warn(
                 format!("{id} has no end, so it keeps the orders of {units} paid units for ever"),
                 "If its sale is over, run `qiang promo update ID --ends-at +1m`",

@@ -31,12 +31,11 @@ pub(super) fn settings(reports: &[(u64, Option<&BTreeMap<String, String>>)]) -> 
     let mut nodes_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
     for (id, settings) in known(reports, &mut found) {
         for (name, value) in settings {
-            let values = nodes_by_value.entry(name).or_default();
-            values.entry(value).or_default().push(id.to_string());
+            nodes_by_value.entry(name).or_default().entry(value).or_default().push(id.to_string());
         }
     }
 
-    for (name, values) in nodes_by_value.iter().filter(|(_, it)| it.len() > 1) {
+    for (name, values) in nodes_by_value.iter().filter(|(_, values)| values.len() > 1) {
         let describe =
             |(value, ids): (&&str, &Vec<String>)| format!("[{}] {value}", ids.join(", "));
         let mut groups: Vec<String> = values.iter().map(describe).collect();
@@ -57,8 +56,7 @@ pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {
     let mut found = Findings::default();
     let mut groups: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (id, check) in known(reports, &mut found) {
-        let group = groups.entry(check.files.tokens_fingerprint).or_default();
-        group.push(id.to_string());
+        groups.entry(check.files.tokens_fingerprint).or_default().push(id.to_string());
     }
 
     if groups.len() > 1 {
