@@ -49,9 +49,11 @@ pub(super) async fn import(
     let unchanged = |_| (Ok(LineOutcome::Exists), Relations::default());
     let mut results: Vec<(LineResult, Relations)> = lines.iter().map(unchanged).collect();
     let mut pending: Vec<usize> = (0..lines.len()).collect();
+
     for _ in 0..ATTEMPTS_MAX {
         let undecided = pending.iter().map(|at| lines[*at]).collect();
         let steps = decide(context, undecided).await;
+
         let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (step, mut notes)) in pending.drain(..).zip(steps) {
             notes.plan.unrecorded &= dry_run;
@@ -60,6 +62,7 @@ pub(super) async fn import(
                     new.extend((outcome == LineOutcome::Valid).then_some(at));
                     return outcome;
                 };
+
                 let offer = lines[at].offer;
                 changed.push(at);
                 commands.push((&offer.promotion_id, &*offer.terms, command.audited(by)));
@@ -67,12 +70,14 @@ pub(super) async fn import(
             });
             results[at] = (result, notes);
         }
+
         // New promotions come first, because a correction may name one as its pool.
         let new_offers: Vec<Offer> = new.iter().map(|at| lines[*at].offer.clone()).collect();
         let created = create(context, &new_offers, dry_run, by).await;
         for (at, result) in new.into_iter().zip(created) {
             results[at].0 = result;
         }
+
         let done = context.service.change_each(commands, PoolOrder::PoolsFirst);
         for (at, result) in changed.into_iter().zip(done.await) {
             let Err(refusal) = result else { continue };
@@ -83,6 +88,7 @@ pub(super) async fn import(
             }
             results[at].0 = Err(refusal.into());
         }
+
         if pending.is_empty() {
             break;
         }
@@ -102,6 +108,7 @@ async fn decide(
             known.filter(|_| !matches!(outcome, LineOutcome::Past | LineOutcome::Removed))?;
         Some(live::predict(known, command.as_ref(), now))
     };
+
     let mut steps = Vec::with_capacity(lines.len());
     if let Some(plan) = lines.first().and_then(|line| line.rules.plan.as_ref()) {
         let ids: Vec<_> = lines.iter().map(|line| &line.offer.promotion_id).collect();
@@ -137,8 +144,10 @@ fn compare(context: &ServerContext, known: &Promotion, line: Line<'_>) -> Result
     if state == PromotionState::Deleted {
         return Err(offer.rejected(Code::Deleted).into());
     }
+
     let old = view(&known.terms, known.imported_quantity());
     let wanted = offer_of(&corrected(old, body))?;
+
     // A new end time would reopen a called-off sale, so an import never changes an ended promotion.
     if state == PromotionState::Ended {
         let is_old_row = known.was_created_with(offer.quantity, &offer.terms);
@@ -148,6 +157,7 @@ fn compare(context: &ServerContext, known: &Promotion, line: Line<'_>) -> Result
             Err(offer.rejected(Code::Ended).into())
         };
     }
+
     if rules.match_sku_and_start {
         check_same_start(known, &wanted)?;
         check_same_stock(&known.terms, line)?;
@@ -187,12 +197,14 @@ pub(super) fn update(
     if changes.is_empty() {
         return Ok((LineOutcome::Exists, None));
     }
+
     let new = view(&wanted.terms, wanted.quantity);
     let mut fields = Map::new();
     for change in &changes {
         let name = change.field.split('.').next().unwrap_or_default();
         fields.insert(name.to_owned(), new[name].clone());
     }
+
     if fields.get("draw").is_some_and(Value::is_null) {
         return Err(Problem::invalid("draw", "cannot be removed"));
     }
@@ -204,6 +216,7 @@ pub(super) fn update(
         );
         return Err(Problem::invalid("pools", &reason));
     }
+
     let is_cap = rules.current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
         caps_remaining: Since(is_cap.then_some(())),
@@ -216,8 +229,10 @@ pub(super) fn update(
         revision: Since((revision != Revision::default()).then_some(revision)),
         ..parse_change(json!(fields).to_string().as_bytes(), &context.service)?
     };
+
     let predicted = known.predict_change(&change, context.service.now());
     predicted.map_err(|code| Rejection::new(code, Some(known.id.clone())))?;
+
     let command = Command::ChangePromotion {
         promotion_id: known.id.clone(),
         change: context.fit_to_protocol(change),
@@ -299,6 +314,7 @@ pub(super) fn corrected(mut old: Value, body: &Value) -> Value {
     if body["limits"].get("per_key").is_some() {
         old["limits"]["per_key"] = Value::Null;
     }
+
     // Keep the old original price only if it was set separately and the currency stays the same.
     // Otherwise the new `price` replaces the old one completely.
     let keeps_original =

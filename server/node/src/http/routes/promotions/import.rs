@@ -89,10 +89,13 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
     let query = parse_query(request.query)?;
     let mut batch = Batch::new(query.rules);
     let parsed = parse_lines(request.body, &mut batch, &context.service)?;
+
     let needed = (batch.offers.iter()).map(|offer| offer.terms.min_protocol_version());
     let needed = needed.chain(batch.rules.plan.iter().map(|_| protocol::PLANS));
     context.require_protocol(needed.max().unwrap_or_default())?;
+
     let results = batch.run(context, query.dry_run, request.by()).await?;
+
     let mut out = Vec::with_capacity(RESULT_BYTES * parsed.len());
     let mut results = batch.ids().zip(results);
     for (at, parsed) in parsed {
@@ -148,6 +151,7 @@ impl Batch {
         if self.rules.update && !self.ids.insert(offer.promotion_id.clone()) {
             return Err(Problem::invalid("promotion_id", "is in an earlier line"));
         }
+
         let body = serde_json::from_slice(line);
         self.bodies.push(body.unwrap_or_default());
         self.offers.push(offer);
@@ -170,12 +174,14 @@ impl Batch {
         let skus = self.offers.iter().flat_map(|offer| &offer.terms.sku_ids);
         let skus: BTreeSet<&str> =
             skus.filter(|_| dry_run || must_match).map(|sku| &**sku).collect();
+
         let known = match context.service.promotions_of_skus(&skus).await {
             Ok(known) => known,
             Err(refusal) if must_match => return Err(refusal.into()),
             // The dry run then reports the same failure for each line.
             Err(_) => Vec::new(),
         };
+
         let now = context.service.now();
         if must_match {
             same_sku::adopt_ids(&mut self.offers, &known, self.rules.plan.is_some(), now);
@@ -194,12 +200,14 @@ impl Batch {
         let rules = &self.rules;
         let lines = self.offers.iter().zip(&self.bodies);
         let lines: Vec<_> = lines.map(|(offer, body)| Line { offer, body, rules }).collect();
+
         let mut results = if rules.update {
             corrections::import(context, &lines, dry_run, by).await
         } else {
             let results = create(context, &self.offers, dry_run, by).await.into_iter();
             results.map(|own| (own, Relations::default())).collect()
         };
+
         if dry_run && !rules.update {
             note_existing(context, &lines, &mut results).await;
         }
@@ -210,10 +218,12 @@ impl Batch {
                 relations.live = after.map(|own| live::describe(own, *line, now));
             }
         }
+
         note_pools(context, &self.offers, dry_run, &mut results).await;
         if let Some(plan) = rules.plan.as_ref().filter(|_| dry_run) {
             other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
+
         // Where a plan changes nothing, the promotion counts as it is, and not as its line says.
         let is_compared = |result: &LineResult| {
             let changes = matches!(result, Ok(LineOutcome::Valid | LineOutcome::Changed(_)));
@@ -222,6 +232,7 @@ impl Batch {
         let compared = self.offers.iter().zip(&results);
         let compared = compared.filter(|(_, (result, _))| is_compared(result));
         let compared: Vec<Offer> = compared.map(|(offer, _)| offer.clone()).collect();
+
         let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
         for (result, relations) in results.iter_mut().filter(|(result, _)| is_compared(result)) {
             relations.overlaps = found.next().filter(|_| result.is_ok()).unwrap_or_default();
@@ -242,6 +253,7 @@ async fn note_existing(
         all.filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists))).collect();
     let offers: Vec<&Offer> = existing.iter().map(|(line, _)| line.offer).collect();
     let found = context.service.find_existing(&offers).await;
+
     for ((_, (result, relations)), found) in existing.into_iter().zip(found) {
         match found {
             Ok(known) => relations.after = known,
@@ -264,6 +276,7 @@ async fn note_pools(
         Err(_) => None,
     };
     let promotions: Vec<Option<Promotion>> = offers.iter().zip(&*results).map(after).collect();
+
     let written: Vec<&Promotion> = promotions.iter().flatten().collect();
     let pools = pool_warnings::read_pools(&context.service, &written, dry_run).await;
     for (promotion, (_, relations)) in promotions.iter().zip(results) {
@@ -313,6 +326,7 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
     };
     let first_line = query.take_number("first_line", 1, u64::from(u32::MAX), 1)?;
     query.finish()?;
+
     Ok(ImportQuery { dry_run, rules, first_line })
 }
 
@@ -335,6 +349,7 @@ fn parse_lines(
     let mut lines = numbered_lines(body);
     let parse = |(at, line)| (at, batch.push(line, declared));
     let parsed = lines.by_ref().take(IMPORT_LINES_MAX).map(parse).collect();
+
     if lines.next().is_some() {
         let reason = format!(
             "an import can have at most {IMPORT_LINES_MAX} lines: split it; nothing was created"
@@ -373,6 +388,7 @@ fn write_result(
     for (name, value) in json!(relations).as_object().into_iter().flatten() {
         out.extend_from_slice(format!("\"{name}\":{value},").as_bytes());
     }
+
     match result {
         Ok((id, outcome)) => {
             let is_created = *outcome == LineOutcome::Created;

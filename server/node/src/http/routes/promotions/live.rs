@@ -60,15 +60,18 @@ pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJs
         counters.original.saturating_add_signed(counters.added)
     };
     let mut live = view(&after.terms, quantity);
+
     // A line's `per_key` stands for all keys.
     let is_stated = |field: &str| {
         let is_key = field.starts_with("limits.per_key.");
         names(line.body, if is_key { "limits.per_key" } else { field })
     };
+
     let changes = changes_between(&view(&line.offer.terms, line.offer.quantity), &live);
     let stated = changes.into_iter().filter(|own| is_stated(&own.field));
     let differences =
         stated.map(|own| Difference { field: own.field, sheet: own.old, live: own.new });
+
     LiveJson {
         state: after.state(now).as_str().to_owned(),
         differences: differences.collect(),

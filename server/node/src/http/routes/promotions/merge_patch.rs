@@ -35,6 +35,7 @@ pub(super) async fn change(
     let patch = parse_patch(body)?;
     // If the client sent its own expected version, a conflict is not retried.
     let is_expected = patch.contains_key("expected_version");
+
     for tries in 1.. {
         let get = Command::GetPromotion { promotion_id: promotion_id.clone() };
         let (view, _) = context.service.promotion(promotion_id, get).await?;
@@ -44,11 +45,13 @@ pub(super) async fn change(
         if !is_expected {
             change.expected_version = Some(view.promotion.version);
         }
+
         let command = Command::ChangePromotion {
             promotion_id: promotion_id.clone(),
             change: context.fit_to_protocol(change),
         };
         context.check_protocol(&command)?;
+
         let command = command.audited(by);
         match context.service.promotion(promotion_id, command).await {
             Ok((view, _)) => return Ok(view),
@@ -171,6 +174,7 @@ pub(super) fn merged(present: &Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();
     };
+
     let mut fields = present.as_object().cloned().unwrap_or_default();
     for (name, new) in patch {
         let new = merged(&fields.remove(name).unwrap_or_default(), new);

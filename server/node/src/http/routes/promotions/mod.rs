@@ -97,10 +97,12 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
     Query::parse(request.query)?.finish()?;
     let offer = parse_create(request.body, &context.service)?;
     context.require_protocol(offer.terms.min_protocol_version())?;
+
     let (view, created) = context
         .service
         .promotion(&offer.promotion_id, offer.create().audited(request.by()))
         .await?;
+
     let status = if created { 201 } else { 200 };
     let warnings = warnings::of_terms(&view.promotion.terms, true);
     Ok(show_written(context, status, &view, warnings).await)
@@ -127,6 +129,7 @@ pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&
     let stale = context.service.node().replica().stale_promotion(&promotion_id).await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
+
     // Only the leader counts attempts.
     let view = PromotionView {
         promotion,
@@ -135,6 +138,7 @@ pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&
         pool_remaining: stale.pool_remaining,
         kept: stale.kept,
     };
+
     let shape = StalePromotionJson {
         promotion: PromotionJson::new(&view, context.service.now()),
         stale: StaleJson {
@@ -154,15 +158,18 @@ pub(crate) async fn change(
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
     let by = request.identity.name();
+
     let media = request.headers.get(CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or("");
     let media = media.split(';').next().unwrap_or("").trim();
+
     let (view, before) = if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
         let change = merge_patch::change(context, &promotion_id, request.body, by);
         (change.await?, None)
     } else {
         replace_fields(context, &promotion_id, request.body, by).await?
     };
+
     let body: Value = serde_json::from_slice(request.body).unwrap_or_default();
     let terms = &view.promotion.terms;
     let mut warnings = warnings::of_terms(terms, body["price"].is_object());
@@ -185,6 +192,7 @@ async fn replace_fields(
     let may_remove = warnings::replaces_object(&change);
     let command = Command::ChangePromotion { promotion_id: promotion_id.clone(), change };
     context.check_protocol(&command)?;
+
     // The read is only for a warning, so the change does not depend on the version that it finds.
     let before =
         if may_remove { context.service.read_promotion(promotion_id).await? } else { None };
@@ -225,6 +233,7 @@ pub(crate) async fn call_off(
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
     let refund = !request.body.is_empty() && parse::<Object<CallOffBody>>(request.body)?.0.refund;
+
     let called_off = context.service.call_off(&promotion_id, refund, request.by()).await?;
     let body = CallOffProgressJson {
         promotion: PromotionJson::new(&called_off.view, context.service.now()),
@@ -265,12 +274,15 @@ pub(crate) async fn discard(
 /// Lists promotions in the order of their ids.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let ListQuery { filter, after, limit } = parse_list(query)?;
+
     // Fetch one extra promotion to learn whether there is a next page.
     let found = context.service.find_promotions(&filter, after, limit + 1).await?;
+
     let mut views = found.views;
     let count_fitting = count_fitting(&views).min(limit);
     let more = views.len() > count_fitting;
     views.truncate(count_fitting);
+
     let now = context.service.now();
     let page = PromotionsPage {
         promotions: views.iter().map(|view| PromotionJson::new(view, now)).collect(),
@@ -338,12 +350,15 @@ fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
         ids: query.take_ids("promotion_id")?,
         sku_id: query.take("sku_id"),
     };
+
     if let Some(sku_id) = &filter.sku_id {
         check_id(sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
     }
+
     let after = query.take_id("after")?;
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
+
     let limit = usize::try_from(limit).expect("at most 1000");
     Ok(ListQuery { filter, after, limit })
 }

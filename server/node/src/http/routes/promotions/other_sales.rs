@@ -45,8 +45,10 @@ pub(super) async fn note(
         .filter(|own| own.closed.is_none() && own.terms.ends_at.is_none_or(|end| end > now))
         .filter(|own| !named.contains(&own.id))
         .collect();
+
     let ids: Vec<&PromotionId> = open.iter().map(|own| &own.id).collect();
     let found = context.service.find_planned(&ids).await;
+
     let mut unplanned: HashMap<&String, Vec<&PromotionId>> = HashMap::new();
     let mut planned: HashMap<&String, Vec<PlannedSale<'_>>> = HashMap::new();
     for (sale, found) in open.into_iter().zip(found) {
@@ -66,12 +68,14 @@ pub(super) async fn note(
     for sales in planned.values_mut() {
         sales.sort_by_key(|(sale, _)| sale.terms.starts_at);
     }
+
     for (offer, (result, relations)) in offers.iter().zip(results) {
         if matches!(result, Ok(LineOutcome::Valid)) {
             let skus = &offer.terms.sku_ids;
             let others = skus.iter().filter_map(|sku| unplanned.get(sku));
             let others: BTreeSet<_> = others.flatten().take(LISTED_MAX).copied().collect();
             relations.plan.unplanned = others.into_iter().map(ToString::to_string).collect();
+
             let others = skus.iter().filter_map(|sku| planned.get(sku));
             relations.plan.other_sales = nearest(&offer.terms, others.map(Vec::as_slice));
         }
@@ -88,6 +92,7 @@ fn nearest<'a, 'b: 'a>(
         let end = earlier.ends_at.unwrap_or(UnixMs(u64::MAX));
         later.starts_at.unwrap_or_default().ms_since(end)
     };
+
     let mut near = BTreeSet::new();
     for sales in lists {
         let at = sales.partition_point(|(sale, _)| sale.terms.starts_at < line.starts_at);
@@ -101,6 +106,7 @@ fn nearest<'a, 'b: 'a>(
             }
         }
     }
+
     let near = near.into_iter().take(LISTED_MAX);
     near.map(|(_, id, plan, start, end)| OtherSale {
         plan: plan.to_string(),

@@ -35,11 +35,13 @@ pub(super) fn decide(
     if is_over && !(own.is_some() && found.is_open(now)) {
         return Ok((LineOutcome::Past, None));
     }
+
     if let Some(other) = found.statement.as_ref().filter(|it| own.is_none() && !it.is_kept) {
         notes.other_plan = Some(other.plan.to_string());
         let reason = format!("{} belongs to the plan {}", found.id, other.plan);
         return Err(Problem::invalid("plan", &reason));
     }
+
     let record = |stated: Offer, command| {
         let statement = Statement {
             plan: plan.clone(),
@@ -50,6 +52,7 @@ pub(super) fn decide(
         };
         Some(PlanCommand::write(found, Some(statement), command))
     };
+
     // An adopted promotion counts as if the plan had stated it as it is.
     let (terms, quantity) = match (own, &found.promotion) {
         (Some(own), _) => (&own.terms, own.quantity),
@@ -59,9 +62,11 @@ pub(super) fn decide(
             return Ok((LineOutcome::Valid, create));
         }
     };
+
     let before = view(terms, quantity);
     let mut stated = offer_of(&corrected(before.clone(), line.body))?;
     let after = view(&stated.terms, stated.quantity);
+
     let (outcome, command) = match found.promotion.as_ref().map(|it| (it, it.state(now))) {
         None | Some((_, PromotionState::Deleted)) => (LineOutcome::Removed, None),
         Some((known, PromotionState::Ended)) if !reopens(known, own, &stated, now)? => {
@@ -94,6 +99,7 @@ pub(super) fn decide(
             step
         }
     };
+
     // The changed cells of an ended sale are not recorded, so they apply if staff reopen it.
     let is_restated = before != after && outcome != LineOutcome::Ended;
     notes.adopts = own.is_none();
@@ -101,6 +107,7 @@ pub(super) fn decide(
     if !notes.unrecorded {
         return Ok((outcome, None));
     }
+
     // A row without an end is never past, so its statement must outlive the promotion.
     stated.terms.ends_at = line.offer.terms.ends_at;
     Ok((outcome, record(stated, command)))

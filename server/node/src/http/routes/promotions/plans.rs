@@ -44,6 +44,7 @@ pub(crate) async fn list(context: &ServerContext, plan: &str, query: Option<&str
     let mut query = Query::parse(query)?;
     let after = query.take_id("after")?;
     query.finish()?;
+
     let (promotions, next) = page(context, &path_id("plan", plan)?, after).await?;
     let next = next.map(|id| id.to_string());
     Ok(Reply::json(200, &PlanPage { promotions, next }))
@@ -99,10 +100,12 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         return Err(Problem::invalid("promotion_ids", &reason));
     }
     context.require_protocol(protocol::PLANS)?;
+
     let service = &context.service;
     let found = service.find_planned(&Vec::from_iter(&body.promotion_ids)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (mut skipped, mut commands) = (Vec::new(), Vec::new());
+
     let remembers = body.action == PlanAction::Remember;
     let mark = remembers.then(|| Statement {
         plan: plan.clone(),
@@ -111,14 +114,17 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         is_kept: false,
         version: 1,
     });
+
     for own in &found {
         let statement = own.statement.as_ref().or(mark.as_ref());
         let statement = statement.filter(|it| it.plan == plan);
         let command = statement.and_then(|it| command_for(body.action, own, it, service.now()));
+
         // A retry finds that the first attempt has removed the statement.
         let is_done = !remembers
             && own.statement.is_none()
             && (own.promotion.is_none() || body.action == PlanAction::Forget);
+
         if let Some((statement, command)) = statement.zip(command) {
             let terms = own.promotion.as_ref().map_or(&statement.terms, |it| &it.terms);
             commands.push((&own.id, &**terms, command.audited(request.by())));
@@ -126,6 +132,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
             skipped.push(own.id.to_string());
         }
     }
+
     for result in service.change_each(commands, PoolOrder::MembersFirst).await {
         match result {
             Ok(_) => {}

@@ -29,6 +29,7 @@ pub(crate) fn of(member: &Promotion, pools: &Pools, now: UnixMs) -> Vec<PoolWarn
     if matches!(member.state(now), Ended | Deleted) {
         return Vec::new();
     }
+
     let terms = &member.terms;
     let start = terms.starts_at.unwrap_or(now).max(now);
     let warning = |pool: &Promotion| {
@@ -39,6 +40,7 @@ pub(crate) fn of(member: &Promotion, pools: &Pools, now: UnixMs) -> Vec<PoolWarn
         };
         Some(PoolWarning { pool: pool.id.to_string(), code: code.to_owned() })
     };
+
     let own = terms.pools.iter().filter_map(|id| pools.get(id));
     own.filter_map(warning).collect()
 }
@@ -60,6 +62,7 @@ pub(super) async fn read_pools(service: &Service, written: &[&Promotion], dry_ru
             pools.insert(promotion.id.clone(), Promotion::clone(promotion));
         }
     }
+
     let others: Vec<PromotionId> = named.into_iter().cloned().collect();
     let found = in_time(service.find_by_id(&others), dry_run).await.into_iter();
     pools.extend(found.flatten().flatten().map(|own| (own.id.clone(), own)));

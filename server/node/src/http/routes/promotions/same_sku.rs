@@ -26,6 +26,7 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool
     let own_starts: HashMap<PromotionId, Option<UnixMs>> =
         offers.iter().map(|own| (own.promotion_id.clone(), own.terms.starts_at)).collect();
     let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
+
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
     let mut deleted = HashMap::new();
     for promotion in known {
@@ -37,6 +38,7 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool
         {
             continue;
         }
+
         let sale = identity(&promotion.terms);
         if promotion.state(now) == PromotionState::Deleted {
             deleted.insert(sale, &promotion.id);
@@ -44,10 +46,12 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool
             matches.entry(sale).or_default().push(&promotion.id);
         }
     }
+
     for offer in offers {
         if known_ids.contains(&offer.promotion_id) {
             continue;
         }
+
         let sale = identity(&offer.terms);
         let gone = Vec::from_iter(deleted.remove(&sale));
         if let [id] = matches.remove(&sale).unwrap_or(gone).as_slice() {
@@ -86,6 +90,7 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
         all.push((&offer.promotion_id, &*offer.terms, old, Some(line)));
     }
     all.extend(open.values().map(|own| (&own.id, &*own.terms, None, None)));
+
     let mut by_sku: HashMap<&str, Vec<Sale<'_>>> = HashMap::new();
     for (id, terms, old, line) in all {
         let old = old.unwrap_or(terms);
@@ -96,10 +101,12 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
             end: terms.ends_at.or(old.ends_at).unwrap_or(UnixMs(u64::MAX)),
             line,
         };
+
         for sku in terms.sku_ids.iter().filter(|_| sale.start < sale.end) {
             by_sku.entry(sku).or_default().push(sale);
         }
     }
+
     let mut found = vec![BTreeSet::new(); offers.len()];
     for sales in by_sku.into_values() {
         for_each_overlap(sales, |sale, other| {
@@ -111,6 +118,7 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
             }
         });
     }
+
     let names = |ids: BTreeSet<&PromotionId>| ids.iter().map(ToString::to_string).collect();
     found.into_iter().map(names).collect()
 }

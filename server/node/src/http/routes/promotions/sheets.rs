@@ -49,20 +49,24 @@ pub(crate) async fn preview(
     let now = Timestamp::from_millisecond(context.service.now().0.cast_signed())
         .unwrap_or(Timestamp::MAX);
     let mut options = parse_query(query, context.service.declared_channels(), now)?;
+
     let permit = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await;
     let Ok(Ok(permit)) = permit else {
         return Err(Problem::overloaded("other files are being read; try again"));
     };
     let permit = Arc::new(permit);
+
     if let Some(plan) = options.plan() {
         options.planned = plans::read_all(context, plan).await?;
     }
+
     let (mut sheet, mut batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     options.existing = existing(context, &sheet).await?;
     if !options.existing.is_empty() {
         drop((sheet, batch));
         (sheet, batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     }
+
     let results = batch.run(context, true, None).await?;
     let offered = sheet.rows.iter_mut().filter(|row| row.is_pending());
     for ((row, (result, relations)), id) in offered.zip(results).zip(batch.ids()) {
@@ -81,10 +85,12 @@ pub(crate) async fn preview(
             Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
+
         row.relate(id.as_str(), relations.overlaps);
         (row.plan, row.live) = (relations.plan, relations.live);
         row.pool_warnings = relations.pool_warnings;
     }
+
     drop(batch);
     sheet.find_leftovers(&options);
     Ok(Reply::json(200, &sheet))
@@ -130,9 +136,11 @@ fn parse_query(
 ) -> Result<SheetOptions, Problem> {
     let repeated = ["column", "ignore_column", "ignore_note", "where"];
     let mut query = Query::parse_with_repeats(query, &repeated)?;
+
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
     let currency = currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?;
+
     let id_from = query.take("id_from").unwrap_or_default();
     let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
@@ -160,6 +168,7 @@ fn parse_query(
         bounds: BOUNDS,
         channels: Some(channels),
     };
+
     query.finish()?;
     Ok(options)
 }
@@ -207,6 +216,7 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
             }
         }
     };
+
     sheet.extend_pools(options, false);
     let mut batch = Batch::new(Rules {
         update: options.updates(),
@@ -214,6 +224,7 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
         current_stock: sheet.current_stock,
         match_sku_and_start: sheet.is_identified_by_sku_and_start,
     });
+
     for row in sheet.rows.iter_mut().filter(|row| row.is_pending()) {
         let line = json!(row.promotion).to_string();
         if let Err(problem) = batch.push(line.as_bytes(), &declared) {

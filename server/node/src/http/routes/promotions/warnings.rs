@@ -43,6 +43,7 @@ pub(super) fn of_removals(before: &Terms, after: &Terms, body: &Value) -> Vec<Wa
     if has_original_price(&before) && after["price"].is_object() {
         after["price"]["original_cents"] = body["price"]["original_cents"].clone();
     }
+
     let objects = [
         ("limits", Warning::LimitRemoved),
         ("rate", Warning::RateLimitRemoved),
