@@ -54,13 +54,20 @@ pub(super) async fn import(
         let undecided = pending.iter().map(|at| lines[*at]).collect();
         let steps = decide(context, undecided).await;
 
-        let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
+        let mut new = Vec::new();
+        let mut changed = Vec::new();
+        let mut commands = Vec::new();
         for (at, (step, mut notes)) in pending.drain(..).zip(steps) {
             notes.plan.unrecorded &= dry_run;
             let result = step.map(|(outcome, command)| {
-                let Some(command) = command.filter(|_| !dry_run) else {
-                    new.extend((outcome == LineOutcome::Valid).then_some(at));
-                    return outcome;
+                let command = match command {
+                    Some(command) if !dry_run => command,
+                    _ => {
+                        if outcome == LineOutcome::Valid {
+                            new.push(at);
+                        }
+                        return outcome;
+                    }
                 };
 
                 let offer = lines[at].offer;
@@ -78,8 +85,8 @@ pub(super) async fn import(
             results[at].0 = result;
         }
 
-        let done = context.service.change_each(commands, PoolOrder::PoolsFirst);
-        for (at, result) in changed.into_iter().zip(done.await) {
+        let change_results = context.service.change_each(commands, PoolOrder::PoolsFirst).await;
+        for (at, result) in changed.into_iter().zip(change_results) {
             let Err(refusal) = result else { continue };
             if matches!(&refusal, Refusal::Rejected(rejection)
                 if matches!(rejection.code, Code::VersionConflict { .. }))
@@ -104,9 +111,10 @@ async fn decide(
     let now = context.service.now();
     let predict = |known: Option<&Promotion>, step: &Result<Step, Problem>| {
         let (outcome, command) = step.as_ref().ok()?;
-        let known =
-            known.filter(|_| !matches!(outcome, LineOutcome::Past | LineOutcome::Removed))?;
-        Some(live::predict(known, command.as_ref(), now))
+        if matches!(outcome, LineOutcome::Past | LineOutcome::Removed) {
+            return None;
+        }
+        Some(live::predict(known?, command.as_ref(), now))
     };
 
     let mut steps = Vec::with_capacity(lines.len());
@@ -167,8 +175,7 @@ fn compare(context: &ServerContext, known: &Promotion, line: Line<'_>) -> Result
 
 /// Parses a promotion that was merged from a line and stored terms.
 pub(super) fn offer_of(promotion: &Value) -> Result<Offer, Problem> {
-    let offer = read_offer(promotion.to_string().as_bytes());
-    offer.map_err(|reason| Problem::invalid("", &reason))
+    read_offer(promotion.to_string().as_bytes()).map_err(|reason| Problem::invalid("", &reason))
 }
 
 fn changes_to(known: &Promotion, wanted: &Offer) -> Vec<FieldChange> {
@@ -230,8 +237,9 @@ pub(super) fn update(
         ..parse_change(json!(fields).to_string().as_bytes(), &context.service)?
     };
 
-    let predicted = known.predict_change(&change, context.service.now());
-    predicted.map_err(|code| Rejection::new(code, Some(known.id.clone())))?;
+    known
+        .predict_change(&change, context.service.now())
+        .map_err(|code| Rejection::new(code, Some(known.id.clone())))?;
 
     let command = Command::ChangePromotion {
         promotion_id: known.id.clone(),
@@ -258,8 +266,7 @@ fn check_same_start(known: &Promotion, wanted: &Offer) -> Result<(), Problem> {
 /// Refuses a line with its own stock in place of a time slot that shares a pool.
 pub(super) fn check_same_stock(old: &Terms, line: Line<'_>) -> Result<(), Problem> {
     let id = &line.offer.promotion_id;
-    let mut pools = old.pools.iter();
-    let shared = pools.find(|pool| qiang_sheets::is_pool_of_slots(pool.as_str()));
+    let shared = old.pools.iter().find(|pool| qiang_sheets::is_pool_of_slots(pool.as_str()));
     if let (Some(pool), None) = (shared, line.body.get("pools")) {
         let reason = format!(
             "is missing, but {id} shares the quantity of {pool}: import the row with shared \
@@ -283,11 +290,14 @@ fn how_to_remove_slots(rules: &Rules) -> &'static str {
 /// Whether a time slot would move to the pool of another first slot. That pool would sell the
 /// row's quantity a second time.
 fn changes_slot_pool(old: &Terms, new: &Terms) -> bool {
-    let has_own = |terms: &Terms, other: &Terms| {
-        let mut own = terms.pools.iter().filter(|id| !other.pools.contains(id));
-        own.any(|id| qiang_sheets::is_pool_of_slots(&id.to_string()))
+    let has_unshared_pool = |terms: &Terms, other: &Terms| {
+        terms
+            .pools
+            .iter()
+            .filter(|id| !other.pools.contains(id))
+            .any(|id| qiang_sheets::is_pool_of_slots(&id.to_string()))
     };
-    has_own(old, new) && has_own(new, old)
+    has_unshared_pool(old, new) && has_unshared_pool(new, old)
 }
 
 /// A promotion in the format of the request that creates it, without its id.

@@ -90,8 +90,11 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
     let mut batch = Batch::new(query.rules);
     let parsed = parse_lines(request.body, &mut batch, &context.service)?;
 
-    let needed = (batch.offers.iter()).map(|offer| offer.terms.min_protocol_version());
-    let needed = needed.chain(batch.rules.plan.iter().map(|_| protocol::PLANS));
+    let needed = batch
+        .offers
+        .iter()
+        .map(|offer| offer.terms.min_protocol_version())
+        .chain(batch.rules.plan.iter().map(|_| protocol::PLANS));
     context.require_protocol(needed.max().unwrap_or_default())?;
 
     let results = batch.run(context, query.dry_run, request.by()).await?;
@@ -101,8 +104,9 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
     for (at, parsed) in parsed {
         let mut relations = Relations::default();
         let result = parsed.and_then(|()| {
-            let (id, (result, own)) = results.next().expect("every offer has its result");
-            relations = own;
+            let (id, (result, line_relations)) =
+                results.next().expect("every offer has its result");
+            relations = line_relations;
             let about = |problem: Problem| problem.about(Some(id.clone()));
             result.map(|outcome| (id, outcome)).map_err(about)
         });
@@ -152,8 +156,7 @@ impl Batch {
             return Err(Problem::invalid("promotion_id", "is in an earlier line"));
         }
 
-        let body = serde_json::from_slice(line);
-        self.bodies.push(body.unwrap_or_default());
+        self.bodies.push(serde_json::from_slice(line).unwrap_or_default());
         self.offers.push(offer);
         Ok(())
     }
@@ -171,9 +174,12 @@ impl Batch {
         dry_run: bool,
     ) -> Result<Vec<Promotion>, Problem> {
         let must_match = self.rules.match_sku_and_start;
-        let skus = self.offers.iter().flat_map(|offer| &offer.terms.sku_ids);
-        let skus: BTreeSet<&str> =
-            skus.filter(|_| dry_run || must_match).map(|sku| &**sku).collect();
+        let mut skus = BTreeSet::new();
+        if dry_run || must_match {
+            skus.extend(
+                self.offers.iter().flat_map(|offer| &offer.terms.sku_ids).map(|sku| &**sku),
+            );
+        }
 
         let known = match context.service.promotions_of_skus(&skus).await {
             Ok(known) => known,
@@ -198,14 +204,21 @@ impl Batch {
     ) -> Result<Vec<(LineResult, Relations)>, Problem> {
         let known = self.match_ids(context, dry_run).await?;
         let rules = &self.rules;
-        let lines = self.offers.iter().zip(&self.bodies);
-        let lines: Vec<_> = lines.map(|(offer, body)| Line { offer, body, rules }).collect();
+        let lines: Vec<_> = self
+            .offers
+            .iter()
+            .zip(&self.bodies)
+            .map(|(offer, body)| Line { offer, body, rules })
+            .collect();
 
         let mut results = if rules.update {
             corrections::import(context, &lines, dry_run, by).await
         } else {
-            let results = create(context, &self.offers, dry_run, by).await.into_iter();
-            results.map(|own| (own, Relations::default())).collect()
+            create(context, &self.offers, dry_run, by)
+                .await
+                .into_iter()
+                .map(|result| (result, Relations::default()))
+                .collect()
         };
 
         if dry_run && !rules.update {
@@ -214,13 +227,13 @@ impl Batch {
         if dry_run {
             let now = context.service.now();
             for (line, (_, relations)) in lines.iter().zip(&mut results) {
-                let after = relations.after.as_ref();
-                relations.live = after.map(|own| live::describe(own, *line, now));
+                relations.live =
+                    relations.after.as_ref().map(|promotion| live::describe(promotion, *line, now));
             }
         }
 
         note_pools(context, &self.offers, dry_run, &mut results).await;
-        if let Some(plan) = rules.plan.as_ref().filter(|_| dry_run) {
+        if dry_run && let Some(plan) = &rules.plan {
             other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
 
@@ -229,13 +242,19 @@ impl Batch {
             let changes = matches!(result, Ok(LineOutcome::Valid | LineOutcome::Changed(_)));
             dry_run && (changes || rules.plan.is_none())
         };
-        let compared = self.offers.iter().zip(&results);
-        let compared = compared.filter(|(_, (result, _))| is_compared(result));
-        let compared: Vec<Offer> = compared.map(|(offer, _)| offer.clone()).collect();
+        let compared: Vec<Offer> = self
+            .offers
+            .iter()
+            .zip(&results)
+            .filter(|(_, (result, _))| is_compared(result))
+            .map(|(offer, _)| offer.clone())
+            .collect();
 
         let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
         for (result, relations) in results.iter_mut().filter(|(result, _)| is_compared(result)) {
-            relations.overlaps = found.next().filter(|_| result.is_ok()).unwrap_or_default();
+            // `found` has an entry for each compared line, so a failed line must consume its own.
+            let overlaps = found.next().unwrap_or_default();
+            relations.overlaps = if result.is_ok() { overlaps } else { Vec::new() };
         }
         Ok(results)
     }
@@ -248,9 +267,11 @@ async fn note_existing(
     lines: &[Line<'_>],
     results: &mut [(LineResult, Relations)],
 ) {
-    let all = lines.iter().zip(results);
-    let existing: Vec<_> =
-        all.filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists))).collect();
+    let existing: Vec<_> = lines
+        .iter()
+        .zip(results)
+        .filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists)))
+        .collect();
     let offers: Vec<&Offer> = existing.iter().map(|(line, _)| line.offer).collect();
     let found = context.service.find_existing(&offers).await;
 
@@ -332,9 +353,10 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
 
 /// The non-blank lines, each with its index from 0.
 pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    let lines = body.split(|byte| *byte == b'\n');
     // Concatenated files have a byte-order mark at the start of each part.
-    let lines = lines.map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
+    let lines = body
+        .split(|byte| *byte == b'\n')
+        .map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
     (0..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
@@ -394,7 +416,8 @@ fn write_result(
             let is_created = *outcome == LineOutcome::Created;
             let status = if is_created { 201 } else { 200 };
             let outcome = serde_json::to_string(outcome).unwrap_or_default();
-            let (id, outcome) = (json!(id), outcome.trim_start_matches('{'));
+            let id = json!(id);
+            let outcome = outcome.trim_start_matches('{');
             let fields = format!("\"status\":{status},\"promotion_id\":{id},{outcome}");
             out.extend_from_slice(fields.as_bytes());
         }

@@ -42,9 +42,10 @@ pub(super) fn created(offer: &Offer, now: UnixMs) -> Promotion {
 pub(super) fn predict(known: &Promotion, command: Option<&Command>, now: UnixMs) -> Promotion {
     let mut after = known.clone();
     let change = command.and_then(change_in);
-    if let Some((terms, added)) = change.and_then(|own| known.predict_change(own, now).ok()) {
+    if let Some((terms, added)) = change.and_then(|change| known.predict_change(change, now).ok()) {
         // A closed promotion accepts only a change that reopens it.
-        (after.terms, after.closed) = (Arc::new(terms), None);
+        after.terms = Arc::new(terms);
+        after.closed = None;
         after.counters.added += added;
         after.counters.remaining = after.counters.remaining.saturating_add_signed(added);
     }
@@ -68,9 +69,10 @@ pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJs
     };
 
     let changes = changes_between(&view(&line.offer.terms, line.offer.quantity), &live);
-    let stated = changes.into_iter().filter(|own| is_stated(&own.field));
-    let differences =
-        stated.map(|own| Difference { field: own.field, sheet: own.old, live: own.new });
+    let differences = changes
+        .into_iter()
+        .filter(|change| is_stated(&change.field))
+        .map(|change| Difference { field: change.field, sheet: change.old, live: change.new });
 
     LiveJson {
         state: after.state(now).as_str().to_owned(),

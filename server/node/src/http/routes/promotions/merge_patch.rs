@@ -159,8 +159,8 @@ fn merged_change(
 
 /// Returns null if the patch has removed every limit from the merged `rate`.
 fn null_if_unlimited(rate: Value) -> Value {
-    let fields = rate.as_object().into_iter().flatten();
-    let mut limits = fields.filter(|(name, _)| *name != "window_ms").peekable();
+    let mut limits =
+        rate.as_object().into_iter().flatten().filter(|(name, _)| *name != "window_ms").peekable();
     let is_removed = |(name, limit): (&String, &Value)| {
         limit.is_null() && ["attempts", "per_pin", "per_ip"].contains(&name.as_str())
     };

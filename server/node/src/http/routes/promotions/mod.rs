@@ -126,8 +126,13 @@ async fn show_written(
 pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = context.service.node().replica().stale_promotion(&promotion_id).await;
-    let stale = stale.ok_or_else(Problem::unavailable)?;
+    let stale = context
+        .service
+        .node()
+        .replica()
+        .stale_promotion(&promotion_id)
+        .await
+        .ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
 
     // Only the leader counts attempts.
@@ -159,13 +164,18 @@ pub(crate) async fn change(
     let promotion_id = parse_target(id, request.query)?;
     let by = request.identity.name();
 
-    let media = request.headers.get(CONTENT_TYPE);
-    let media = media.and_then(|media| media.to_str().ok()).unwrap_or("");
-    let media = media.split(';').next().unwrap_or("").trim();
+    let media = request
+        .headers
+        .get(CONTENT_TYPE)
+        .and_then(|media| media.to_str().ok())
+        .unwrap_or("")
+        .split(';')
+        .next()
+        .unwrap_or("")
+        .trim();
 
     let (view, before) = if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
-        let change = merge_patch::change(context, &promotion_id, request.body, by);
-        (change.await?, None)
+        (merge_patch::change(context, &promotion_id, request.body, by).await?, None)
     } else {
         replace_fields(context, &promotion_id, request.body, by).await?
     };
@@ -196,8 +206,8 @@ async fn replace_fields(
     // The read is only for a warning, so the change does not depend on the version that it finds.
     let before =
         if may_remove { context.service.read_promotion(promotion_id).await? } else { None };
-    let changed = context.service.promotion(promotion_id, command.audited(by));
-    Ok((changed.await?.0, before))
+    let (view, _) = context.service.promotion(promotion_id, command.audited(by)).await?;
+    Ok((view, before))
 }
 
 /// Stops a promotion, or resumes it.
@@ -280,13 +290,13 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
 
     let mut views = found.views;
     let count_fitting = count_fitting(&views).min(limit);
-    let more = views.len() > count_fitting;
+    let has_more = views.len() > count_fitting;
     views.truncate(count_fitting);
 
     let now = context.service.now();
     let page = PromotionsPage {
         promotions: views.iter().map(|view| PromotionJson::new(view, now)).collect(),
-        next: if more {
+        next: if has_more {
             views.last().map(|view| view.promotion.id.to_string())
         } else {
             found.resume_after.map(|id| id.to_string())
@@ -299,8 +309,8 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
 fn count_fitting(views: &[PromotionView]) -> usize {
     let mut bytes = 0;
     let fits = |view: &&PromotionView| {
-        let sku_ids = view.promotion.terms.sku_ids.iter();
-        bytes += PROMOTION_BYTES + sku_ids.map(|sku_id| sku_id.len() + 3).sum::<usize>();
+        bytes += PROMOTION_BYTES
+            + view.promotion.terms.sku_ids.iter().map(|sku_id| sku_id.len() + 3).sum::<usize>();
         bytes <= LIST_BYTES_MAX
     };
     views.iter().take_while(fits).count().max(1)
@@ -322,8 +332,8 @@ fn parse_stale_read(id: &str, query: Option<&str>) -> Result<PromotionId, Proble
     let promotion_id = path_id("promotion_id", id)?;
     let mut query = Query::parse(query)?;
     if let Some(text) = query.take("consistency").filter(|text| text != "stale") {
-        let what = format!("{text:?} is not known: omit it, or use stale");
-        return Err(Problem::invalid("consistency", &what));
+        let detail = format!("{text:?} is not known: omit it, or use stale");
+        return Err(Problem::invalid("consistency", &detail));
     }
     query.finish()?;
     Ok(promotion_id)

@@ -39,14 +39,16 @@ pub(super) async fn note(
     results: &mut [(LineResult, Relations)],
 ) -> Result<(), Problem> {
     let now = context.service.now();
-    let named: HashSet<&PromotionId> = offers.iter().map(|own| &own.promotion_id).collect();
+    let named: HashSet<&PromotionId> = offers.iter().map(|offer| &offer.promotion_id).collect();
     let open: Vec<&Promotion> = known
         .iter()
-        .filter(|own| own.closed.is_none() && own.terms.ends_at.is_none_or(|end| end > now))
-        .filter(|own| !named.contains(&own.id))
+        .filter(|promotion| {
+            promotion.closed.is_none() && promotion.terms.ends_at.is_none_or(|end| end > now)
+        })
+        .filter(|promotion| !named.contains(&promotion.id))
         .collect();
 
-    let ids: Vec<&PromotionId> = open.iter().map(|own| &own.id).collect();
+    let ids: Vec<&PromotionId> = open.iter().map(|promotion| &promotion.id).collect();
     let found = context.service.find_planned(&ids).await;
 
     let mut unplanned: HashMap<&String, Vec<&PromotionId>> = HashMap::new();
@@ -72,8 +74,13 @@ pub(super) async fn note(
     for (offer, (result, relations)) in offers.iter().zip(results) {
         if matches!(result, Ok(LineOutcome::Valid)) {
             let skus = &offer.terms.sku_ids;
-            let others = skus.iter().filter_map(|sku| unplanned.get(sku));
-            let others: BTreeSet<_> = others.flatten().take(LISTED_MAX).copied().collect();
+            let others: BTreeSet<_> = skus
+                .iter()
+                .filter_map(|sku| unplanned.get(sku))
+                .flatten()
+                .take(LISTED_MAX)
+                .copied()
+                .collect();
             relations.plan.unplanned = others.into_iter().map(ToString::to_string).collect();
 
             let others = skus.iter().filter_map(|sku| planned.get(sku));
@@ -107,12 +114,13 @@ fn nearest<'a, 'b: 'a>(
         }
     }
 
-    let near = near.into_iter().take(LISTED_MAX);
-    near.map(|(_, id, plan, start, end)| OtherSale {
-        plan: plan.to_string(),
-        promotion_id: id.to_string(),
-        starts_at: start.map(Time),
-        ends_at: end.map(Time),
-    })
-    .collect()
+    near.into_iter()
+        .take(LISTED_MAX)
+        .map(|(_, id, plan, start, end)| OtherSale {
+            plan: plan.to_string(),
+            promotion_id: id.to_string(),
+            starts_at: start.map(Time),
+            ends_at: end.map(Time),
+        })
+        .collect()
 }

@@ -52,11 +52,12 @@ pub(crate) async fn list(context: &ServerContext, plan: &str, query: Option<&str
 
 /// All pages of a plan.
 pub(super) async fn read_all(context: &ServerContext, plan: &PlanName) -> Result<Planned, Problem> {
-    let (mut planned, mut after) = (Planned::new(), None);
+    let mut planned = Planned::new();
+    let mut after = None;
     loop {
-        let promotions;
-        (promotions, after) = page(context, plan, after).await?;
-        planned.extend(promotions.into_iter().map(|own| (own.promotion_id.clone(), own)));
+        let (promotions, next) = page(context, plan, after).await?;
+        planned.extend(promotions.into_iter().map(|json| (json.promotion_id.clone(), json)));
+        after = next;
         if after.is_none() {
             return Ok(planned);
         }
@@ -71,13 +72,14 @@ async fn page(
     context.require_protocol(protocol::PLANS)?;
     let (found, next) = context.service.plan_page(plan, after).await?;
     let now = context.service.now();
-    Ok((found.iter().filter_map(|own| json_of(own, now)).collect(), next))
+    Ok((found.iter().filter_map(|planned| json_of(planned, now)).collect(), next))
 }
 
 fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
-    let (statement, promotion) = (found.statement.as_ref()?, found.promotion.as_ref());
-    let terms = promotion.map_or(&statement.terms, |own| &own.terms);
-    let state = promotion.map_or(DISCARDED, |own| own.state(now).as_str());
+    let statement = found.statement.as_ref()?;
+    let promotion = found.promotion.as_ref();
+    let terms = promotion.map_or(&statement.terms, |promotion| &promotion.terms);
+    let state = promotion.map_or(DISCARDED, |promotion| promotion.state(now).as_str());
     Some(PlannedJson {
         promotion_id: found.id.to_string(),
         state: state.to_owned(),
@@ -102,9 +104,11 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
     context.require_protocol(protocol::PLANS)?;
 
     let service = &context.service;
-    let found = service.find_planned(&Vec::from_iter(&body.promotion_ids)).await;
-    let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let (mut skipped, mut commands) = (Vec::new(), Vec::new());
+    let found = service
+        .find_planned(&Vec::from_iter(&body.promotion_ids))
+        .await
+        .into_iter()
+        .collect::<Result<Vec<_>, _>>()?;
 
     let remembers = body.action == PlanAction::Remember;
     let mark = remembers.then(|| Statement {
@@ -115,29 +119,33 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         version: 1,
     });
 
-    for own in &found {
-        let statement = own.statement.as_ref().or(mark.as_ref());
-        let statement = statement.filter(|it| it.plan == plan);
-        let command = statement.and_then(|it| command_for(body.action, own, it, service.now()));
+    let mut skipped = Vec::new();
+    let mut commands = Vec::new();
+    for planned in &found {
+        let statement =
+            planned.statement.as_ref().or(mark.as_ref()).filter(|statement| statement.plan == plan);
+        let command = statement
+            .and_then(|statement| command_for(body.action, planned, statement, service.now()));
 
         // A retry finds that the first attempt has removed the statement.
         let is_done = !remembers
-            && own.statement.is_none()
-            && (own.promotion.is_none() || body.action == PlanAction::Forget);
+            && planned.statement.is_none()
+            && (planned.promotion.is_none() || body.action == PlanAction::Forget);
 
         if let Some((statement, command)) = statement.zip(command) {
-            let terms = own.promotion.as_ref().map_or(&statement.terms, |it| &it.terms);
-            commands.push((&own.id, &**terms, command.audited(request.by())));
+            let terms =
+                planned.promotion.as_ref().map_or(&statement.terms, |promotion| &promotion.terms);
+            commands.push((&planned.id, &**terms, command.audited(request.by())));
         } else if !is_done {
-            skipped.push(own.id.to_string());
+            skipped.push(planned.id.to_string());
         }
     }
 
     for result in service.change_each(commands, PoolOrder::MembersFirst).await {
         match result {
             Ok(_) => {}
-            Err(Refusal::Rejected(why)) => {
-                skipped.extend(why.promotion_id.map(|id| id.to_string()));
+            Err(Refusal::Rejected(rejection)) => {
+                skipped.extend(rejection.promotion_id.map(|id| id.to_string()));
             }
             Err(refusal) => return Err(refusal.into()),
         }

@@ -41,8 +41,7 @@ pub(crate) fn of(member: &Promotion, pools: &Pools, now: UnixMs) -> Vec<PoolWarn
         Some(PoolWarning { pool: pool.id.to_string(), code: code.to_owned() })
     };
 
-    let own = terms.pools.iter().filter_map(|id| pools.get(id));
-    own.filter_map(warning).collect()
+    terms.pools.iter().filter_map(|id| pools.get(id)).filter_map(warning).collect()
 }
 
 /// The warnings about one promotion that was just written.
@@ -55,7 +54,8 @@ pub(super) async fn of_written(service: &Service, member: &Promotion) -> Vec<Poo
 /// because a dry run stores nothing. A pool that cannot be read is left out, because a warning must
 /// not fail a request.
 pub(super) async fn read_pools(service: &Service, written: &[&Promotion], dry_run: bool) -> Pools {
-    let mut named: BTreeSet<_> = written.iter().flat_map(|own| &own.terms.pools).collect();
+    let mut named: BTreeSet<_> =
+        written.iter().flat_map(|promotion| &promotion.terms.pools).collect();
     let mut pools = Pools::new();
     for promotion in written {
         if named.remove(&promotion.id) {
@@ -65,7 +65,7 @@ pub(super) async fn read_pools(service: &Service, written: &[&Promotion], dry_ru
 
     let others: Vec<PromotionId> = named.into_iter().cloned().collect();
     let found = in_time(service.find_by_id(&others), dry_run).await.into_iter();
-    pools.extend(found.flatten().flatten().map(|own| (own.id.clone(), own)));
+    pools.extend(found.flatten().flatten().map(|pool| (pool.id.clone(), pool)));
     pools
 }
 

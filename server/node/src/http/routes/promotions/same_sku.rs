@@ -23,17 +23,17 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool
         let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
         (skus, terms.starts_at)
     };
-    let own_starts: HashMap<PromotionId, Option<UnixMs>> =
-        offers.iter().map(|own| (own.promotion_id.clone(), own.terms.starts_at)).collect();
-    let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
+    let offered_starts: HashMap<PromotionId, Option<UnixMs>> =
+        offers.iter().map(|offer| (offer.promotion_id.clone(), offer.terms.starts_at)).collect();
+    let known_ids: HashSet<&PromotionId> = known.iter().map(|promotion| &promotion.id).collect();
 
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
     let mut deleted = HashMap::new();
     for promotion in known {
         // A moved promotion belongs to the offer with its start, not to the one with its id. But
         // in a plan, an unchanged row stays with the sale that staff have moved.
-        let own_start = own_starts.get(&promotion.id);
-        if own_start
+        let offered_start = offered_starts.get(&promotion.id);
+        if offered_start
             .is_some_and(|start| is_plan || start.is_none() || *start == promotion.terms.starts_at)
         {
             continue;
@@ -74,25 +74,26 @@ struct Sale<'a> {
 impl Sale<'_> {
     fn competes_with(&self, other: &Sale<'_>) -> bool {
         let shares_stock = |pool| pool == other.id || other.pools.contains(pool);
-        let mut own = self.pools.iter().chain([self.id]);
-        !own.any(shares_stock)
+        !self.pools.iter().chain([self.id]).any(shares_stock)
     }
 }
 
 /// For each offer, some of the promotions that sell one of its SKUs at the same time from separate
 /// stock. An offer for an existing promotion keeps the terms that it does not have.
 pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
-    let is_open = |own: &&Promotion| own.closed.is_none();
-    let mut open: HashMap<_, _> = known.iter().filter(is_open).map(|own| (&own.id, own)).collect();
-    let mut all = Vec::new();
+    let is_open = |promotion: &&Promotion| promotion.closed.is_none();
+    let mut open: HashMap<_, _> =
+        known.iter().filter(is_open).map(|promotion| (&promotion.id, promotion)).collect();
+    let mut candidates = Vec::new();
     for (line, offer) in offers.iter().enumerate() {
-        let old = open.remove(&offer.promotion_id).map(|own| &*own.terms);
-        all.push((&offer.promotion_id, &*offer.terms, old, Some(line)));
+        let old = open.remove(&offer.promotion_id).map(|promotion| &*promotion.terms);
+        candidates.push((&offer.promotion_id, &*offer.terms, old, Some(line)));
     }
-    all.extend(open.values().map(|own| (&own.id, &*own.terms, None, None)));
+    candidates
+        .extend(open.values().map(|promotion| (&promotion.id, &*promotion.terms, None, None)));
 
     let mut by_sku: HashMap<&str, Vec<Sale<'_>>> = HashMap::new();
-    for (id, terms, old, line) in all {
+    for (id, terms, old, line) in candidates {
         let old = old.unwrap_or(terms);
         let sale = Sale {
             id,
@@ -102,7 +103,10 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
             line,
         };
 
-        for sku in terms.sku_ids.iter().filter(|_| sale.start < sale.end) {
+        if sale.start >= sale.end {
+            continue;
+        }
+        for sku in &terms.sku_ids {
             by_sku.entry(sku).or_default().push(sale);
         }
     }

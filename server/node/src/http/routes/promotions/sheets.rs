@@ -50,8 +50,7 @@ pub(crate) async fn preview(
         .unwrap_or(Timestamp::MAX);
     let mut options = parse_query(query, context.service.declared_channels(), now)?;
 
-    let permit = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await;
-    let Ok(Ok(permit)) = permit else {
+    let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await else {
         return Err(Problem::overloaded("other files are being read; try again"));
     };
     let permit = Arc::new(permit);
@@ -87,7 +86,8 @@ pub(crate) async fn preview(
         }
 
         row.relate(id.as_str(), relations.overlaps);
-        (row.plan, row.live) = (relations.plan, relations.live);
+        row.plan = relations.plan;
+        row.live = relations.live;
         row.pool_warnings = relations.pool_warnings;
     }
 
@@ -115,8 +115,7 @@ async fn existing(
     context: &ServerContext,
     sheet: &Sheet,
 ) -> Result<HashMap<String, Value>, Problem> {
-    let ids = sheet.lookups.iter();
-    let ids: Vec<PromotionId> = ids.filter_map(|id| id.parse().ok()).collect();
+    let ids: Vec<PromotionId> = sheet.lookups.iter().filter_map(|id| id.parse().ok()).collect();
     let mut existing = HashMap::new();
     for found in context.service.find_by_id(&ids).await {
         if let Some(known) = found? {
@@ -137,9 +136,11 @@ fn parse_query(
     let repeated = ["column", "ignore_column", "ignore_note", "where"];
     let mut query = Query::parse_with_repeats(query, &repeated)?;
 
-    let currency = query.take("currency");
-    let currency = currency.map(|text| money::currency(&text)).transpose();
-    let currency = currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?;
+    let currency = query
+        .take("currency")
+        .map(|text| money::currency(&text))
+        .transpose()
+        .map_err(|error| Problem::invalid("currency", &error.to_string()))?;
 
     let id_from = query.take("id_from").unwrap_or_default();
     let options = SheetOptions {
@@ -177,8 +178,11 @@ fn take_parsed<T: FromStr<Err = String>>(
     query: &mut Query<'_>,
     name: &'static str,
 ) -> Result<Option<T>, Problem> {
-    let parsed = query.take(name).map(|text| text.parse()).transpose();
-    parsed.map_err(|reason: String| Problem::invalid(name, &reason))
+    query
+        .take(name)
+        .map(|text| text.parse())
+        .transpose()
+        .map_err(|reason: String| Problem::invalid(name, &reason))
 }
 
 /// Takes the `mapping` parameter, which names a built-in mapping.
@@ -197,9 +201,11 @@ fn take_built_in(query: &mut Query<'_>, has_currency: bool) -> Result<Mapping, P
 /// Takes the `time_zone` parameter. Spaces are converted to `+`, because URL decoding turns an
 /// unescaped `+` into a space. No time zone contains a real space.
 pub(crate) fn take_zone(query: &mut Query<'_>) -> Result<Option<jiff::tz::TimeZone>, Problem> {
-    let zone = query.take("time_zone");
-    let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
-    zone.transpose().map_err(|reason| Problem::invalid("time_zone", &reason))
+    query
+        .take("time_zone")
+        .map(|text| time::zone(&text.replace(' ', "+")))
+        .transpose()
+        .map_err(|reason| Problem::invalid("time_zone", &reason))
 }
 
 /// Reads the rows, and builds the promotion to create for each row that has no problem.

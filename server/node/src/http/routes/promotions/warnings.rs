@@ -33,7 +33,7 @@ pub(super) fn of_headers(headers: &HeaderMap) -> Option<Warning> {
 
 /// Whether a change replaces an object, whose omitted fields it then removes.
 pub(super) fn replaces_object(change: &PromotionChange) -> bool {
-    let list = change.extras.0.as_ref().and_then(|own| own.waiting_list);
+    let list = change.extras.0.as_ref().and_then(|extras| extras.waiting_list);
     change.limits.is_some() || change.rate.is_some() || change.price.is_some() || list.is_some()
 }
 
@@ -53,9 +53,8 @@ pub(super) fn of_removals(before: &Terms, after: &Terms, body: &Value) -> Vec<Wa
     let has_lost = |name: &str| {
         let mut changes = Vec::new();
         diff(name.to_owned(), &before[name], &after[name], &mut changes);
-        let mut removed = changes.iter().filter(|own| own.new.is_null());
-        body[name].is_object() && removed.any(|own| !names(body, &own.field))
+        let mut removed = changes.iter().filter(|change| change.new.is_null());
+        body[name].is_object() && removed.any(|change| !names(body, &change.field))
     };
-    let lost = objects.into_iter().filter(|(name, _)| has_lost(name));
-    lost.map(|(_, warning)| warning).collect()
+    objects.into_iter().filter(|(name, _)| has_lost(name)).map(|(_, warning)| warning).collect()
 }
