@@ -55,7 +55,7 @@ pub(crate) async fn serve(
         write_result(result, || context.service.now(), &mut out);
         out.push(b',');
     };
-    &context.sale.serve(trace, started_at, list, requests.into(), encode).await?;
+    context.sale.serve(trace, started_at, list, requests.into(), encode).await?;
 
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(b"]}");

@@ -78,7 +78,7 @@ impl Reloadable {
 
     /// Reloads each certificate when its files have changed, until the task is dropped.
     pub async fn reload_on_change(self: Arc<Self>) {
-        let (http, peer) = (&self.config.http, &self.config.peer);
+        let NodeConfig { http, peer, .. } = &self.config;
         let clients = [&*http.tls_certificate, &*http.tls_key];
         let peers = [&*peer.tls_certificate, &*peer.tls_key, &*peer.tls_authority];
 

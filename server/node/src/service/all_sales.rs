@@ -131,7 +131,8 @@ fn list_sale(
     view: AvailabilityView,
     is_current: bool,
 ) -> Option<ListedSale> {
-    let (terms, now) = (view.terms(), storefront.now);
+    let terms = view.terms();
+    let now = storefront.now;
     // The record that closes a promotion is written shortly after its end time.
     if !view.is_on_channel() || terms.ends_at.is_some_and(|end| end <= now) {
         return None;

@@ -173,10 +173,8 @@ impl Service {
     /// Looks up when an order was cancelled. Returns `None` if the order is unknown, has not been
     /// returned, or has expired.
     pub(crate) async fn order_return(&self, id: &OrderId) -> Result<Option<OrderReturn>, Refusal> {
-        let order = match self
-            .execute_one(Command::GetOrder { order_id: id.clone(), promotion_hint: None })
-            .await
-        {
+        let get = Command::GetOrder { order_id: id.clone(), promotion_hint: None };
+        let order = match self.execute_one(get).await {
             Ok(Answer::Order(order)) => order,
             Ok(_) | Err(Refusal::Rejected(_)) => return Ok(None),
             Err(refusal) => return Err(refusal),

@@ -137,13 +137,11 @@ pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -
     let now = context.service.now();
     let document = past.document.clone().with_hold_of(&current.document, now);
     let later = past.later.clone();
-    put_reply(
-        expected,
-        context
-            .service
-            .put_config_with_unknown_fields(expected, document, later, request.by())
-            .await,
-    )
+    let put = context
+        .service
+        .put_config_with_unknown_fields(expected, document, later, request.by())
+        .await;
+    put_reply(expected, put)
 }
 
 fn put_reply(expected: u64, put: Result<DecodedConfig, ConfigRefusal>) -> ApiResult {

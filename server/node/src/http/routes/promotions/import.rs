@@ -252,7 +252,7 @@ impl Batch {
 
         let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
         for (result, relations) in results.iter_mut().filter(|(result, _)| is_compared(result)) {
-            // `found` has an entry for each compared line, so a failed line must consume its own.
+            // `found` has an entry for every compared line, so advance it for a failed line too.
             let overlaps = found.next().unwrap_or_default();
             relations.overlaps = if result.is_ok() { overlaps } else { Vec::new() };
         }

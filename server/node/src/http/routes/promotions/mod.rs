@@ -164,15 +164,9 @@ pub(crate) async fn change(
     let promotion_id = parse_target(id, request.query)?;
     let by = request.identity.name();
 
-    let media = request
-        .headers
-        .get(CONTENT_TYPE)
-        .and_then(|media| media.to_str().ok())
-        .unwrap_or("")
-        .split(';')
-        .next()
-        .unwrap_or("")
-        .trim();
+    let content_type =
+        request.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
+    let media = content_type.split(';').next().unwrap_or("").trim();
 
     let (view, before) = if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
         (merge_patch::change(context, &promotion_id, request.body, by).await?, None)
