@@ -91,10 +91,10 @@ impl TimelineStore {
     pub(super) fn apply(&mut self, flow: ScannedRecord<'_>, times: u64) {
         match flow {
             ScannedRecord::Grant { promotion_id, quantity, at } => {
-                self.grant_items(promotion_id, times, quantity, true, at)
+                self.grant_items(promotion_id, times, quantity, true, at);
             }
             ScannedRecord::Payment { promotion_id, quantity, at } => {
-                self.count(promotion_id, CountKind::Confirmed, times * u64::from(quantity), at)
+                self.count(promotion_id, CountKind::Confirmed, times * u64::from(quantity), at);
             }
             ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
