@@ -336,8 +336,9 @@ impl ShardGroup {
         }
 
         if !may_sell && self.deciding.load(Ordering::Relaxed) {
-            *self.write_session_ended_at.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(Instant::now());
+            let mut ended_at =
+                self.write_session_ended_at.lock().unwrap_or_else(PoisonError::into_inner);
+            *ended_at = Some(Instant::now());
         }
         self.deciding.store(may_sell, Ordering::Relaxed);
         let decided_at = sequencer.context().now.0;
@@ -371,8 +372,8 @@ impl ShardGroup {
         let is_outdated =
             self.audit_trail.read().is_ok_and(|published| published.last_seq() != trail.last_seq());
         if is_outdated {
-            *self.audit_trail.write().unwrap_or_else(PoisonError::into_inner) =
-                Arc::new(trail.clone());
+            let mut published = self.audit_trail.write().unwrap_or_else(PoisonError::into_inner);
+            *published = Arc::new(trail.clone());
         }
     }
 
