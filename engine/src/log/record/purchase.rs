@@ -98,7 +98,7 @@ impl<'a> PurchaseRecord<'a> {
             BOOKED => {
                 promotion_id = take_only_promotion(reader)?;
                 let total = take_total(reader)?;
-                // A booking with a refund is left to serde.
+                // A booking with a refund or moved revenue is left to serde.
                 reader.skip(0)?;
                 at = reader.take_u64()?;
                 PurchaseStep::Booking(total)

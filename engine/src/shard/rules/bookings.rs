@@ -81,8 +81,8 @@ impl ShardSet<'_> {
             offset_refunds(&mut amounts);
         }
 
-        // Each shard gets one booking, after its last record that may have one. Going backwards
-        // keeps the positions of the remaining records valid.
+        // Each shard gets at most one booking, after its last record that may have one. Going
+        // backwards keeps the positions of the remaining records valid.
         let mut booked_shards: SmallVec<[ShardIndex; 2]> = SmallVec::new();
         for position in (0..records.len()).rev() {
             let (shard_index, record) = &records[position];

@@ -92,7 +92,7 @@ impl ShardSet<'_> {
             }
         }
 
-        // A change that adds units, or that releases units after an earlier exchange, replaces the
+        // A change that adds units, or that releases units of an order with additions, replaces the
         // sub-orders.
         let withdrawn = if change.restock { &[] } else { &released[..] };
         let extras = view.rare_extras();
@@ -116,7 +116,8 @@ impl ShardSet<'_> {
     }
 
     /// Works out the lines of a held or paid order after the change. Rejects a release of paid
-    /// units without `refund`, and a swap that is not an exchange of paid units.
+    /// units without `refund`, and a swap that only takes, only releases, or exchanges unpaid
+    /// units.
     fn changed_lines(
         &self,
         view: OrderView<'_>,
