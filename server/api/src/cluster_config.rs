@@ -118,14 +118,18 @@ impl ClusterConfig {
             let read: Option<Self> = serde_json::from_value(fields).ok();
             read.filter(|read| read.validate().is_ok())
         };
+
         let names = json!(Self::default());
         let is_unknown = |name: &str| !OMITTED_FIELDS.contains(&name) && names.get(name).is_none();
         let later = fields.clone().into_iter();
         let later = later.filter(|(name, _)| is_unknown(name)).collect();
         fields.retain(|name, _| !is_unknown(name));
+
         if let Some(document) = read(Value::Object(fields.clone())) {
             return (document, later);
         }
+
+        // At least one field is unreadable, so check each field on its own.
         let known = json!(before());
         fields.retain(|name, value| {
             if read(json!({ name: value })).is_some() {
@@ -148,16 +152,20 @@ impl ClusterConfig {
             let detail = format!("is {value}: it must be {least} to {most}");
             Err(InvalidConfig { field, detail })
         };
+
         let retention = RETENTION_MS_MIN..=RETENTION_MS_MAX;
         let most = u64::from(GRAB_CONCURRENCY_MAX);
         within("grab_concurrency", self.grab_concurrency.into(), 1, most)?;
         within("degraded_percent", self.degraded_percent.into(), 1, 100)?;
         within("outage_hold_ms_max", self.outage_hold_ms_max, 0, HOLD_MS_MAX)?;
+
         if let Some(rate) = self.rate {
             within("rate.window_ms", rate.window_ms, 1, WINDOW_MS_MAX)?;
             within("rate.attempts", rate.attempts, 0, ATTEMPTS_MAX)?;
         }
+
         self.validate_channels().map_err(|detail| InvalidConfig { field: "channels", detail })?;
+
         let (least, most) = (*retention.start(), *retention.end());
         within("order_retention_ms", self.order_retention_ms, least, most)?;
         within("flow_retention_ms", self.flow_retention_ms, least, most)
@@ -171,6 +179,7 @@ impl ClusterConfig {
         let Some(until) = self.expiry_held_until else {
             return Ok(());
         };
+
         let detail = if until.0 <= now {
             format!("is {until}, which has passed: give a later time, or null to end a hold")
         } else if until.0.ms_since(now) > HOLD_MS_MAX {
@@ -178,6 +187,7 @@ impl ClusterConfig {
         } else {
             return Ok(());
         };
+
         let field = "expiry_held_until";
         Err(InvalidConfig { field, detail })
     }
@@ -195,6 +205,7 @@ impl ClusterConfig {
         if self.channels.len() > DECLARED_CHANNELS_MAX {
             return Err(format!("has more than {DECLARED_CHANNELS_MAX} names"));
         }
+
         for (at, name) in self.channels.iter().enumerate() {
             let channel: Channel = name.parse().map_err(|error| format!("{name:?} {error}"))?;
             if !channel.is_declared() {
@@ -204,6 +215,7 @@ impl ClusterConfig {
                 return Err(format!("{name:?} is given twice"));
             }
         }
+
         Ok(())
     }
 
@@ -219,6 +231,7 @@ impl ClusterConfig {
         if !self.degraded {
             return usual.max(1);
         }
+
         let percent = u64::from(self.degraded_percent.min(100));
         (usual * percent).div_ceil(100).max(1)
     }
@@ -245,6 +258,7 @@ fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate
         window_ms: u64,
         attempts: u64,
     }
+
     struct RateOrNull;
     impl<'de> Visitor<'de> for RateOrNull {
         type Value = Option<Rate>;
@@ -260,6 +274,7 @@ fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate
             Ok(Some(Rate { window_ms, attempts }))
         }
     }
+
     deserializer.deserialize_any(RateOrNull)
 }
 

@@ -181,11 +181,13 @@ pub fn check_token(token: &str) -> Result<(), String> {
         let why = "this is the placeholder for a hidden token: write the token, or @ and the path of a token file";
         return Err(why.to_owned());
     }
+
     // The characters that RFC 6750 allows.
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
     if !token.bytes().all(allowed) {
         return Err("a token with characters other than A-Z a-z 0-9 - . _ ~ + / =".to_owned());
     }
+
     let length = token.len();
     if !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&length) {
         return Err(format!(
@@ -193,6 +195,7 @@ pub fn check_token(token: &str) -> Result<(), String> {
              `openssl rand -hex 32` makes a good one"
         ));
     }
+
     Ok(())
 }
 
@@ -210,6 +213,7 @@ impl From<UnparsedTokens> for TokenList {
             UnparsedTokens::One(text) => vec![text],
             UnparsedTokens::Several(texts) => texts,
         };
+
         let given = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
         TokenList(given.filter(|text| !text.is_empty()).map(TokenSource::from).collect())
     }

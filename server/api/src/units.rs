@@ -48,6 +48,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let text = text.trim().to_ascii_uppercase();
     let count = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = &text[count.len()..];
+
     let of_prefix = |(prefix, power): (char, u32)| match unit.strip_prefix(prefix)? {
         "" | "I" | "IB" => Some(1024_u64.pow(power)),
         "B" => Some(1000_u64.pow(power)),
@@ -57,6 +58,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "" | "B" => Some(1),
         _ => "KMGT".chars().zip(1..).find_map(of_prefix),
     };
+
     let size = factor.and_then(|factor| factor.checked_mul(count.trim_end().parse().ok()?));
     size.ok_or_else(|| "write a whole number of bytes, or a size such as 512MiB or 8GiB".to_owned())
 }

@@ -57,6 +57,7 @@ impl Disclosure {
             source.promotion.terms.starts_at <= Some(self.horizon(now))
                 && (has_sold || !is_withdrawn)
         };
+
         self == Self::FULL || is_announced(view) && pools.iter().flatten().all(is_announced)
     }
 }
@@ -116,17 +117,20 @@ impl AvailabilityView {
             pool.as_ref().map_or(0, |it| it.promotion.counters.remaining)
         };
         view.pool_remaining.0 = pools.iter().map(remaining).min();
+
         let availability = Availability::of(&view, pools, channel, now);
         let is_revealed = disclosure.reveals(&view, pools, now);
         let capped = |count: u64| count.min(disclosure.count_max);
         let state = view.state(now);
         let available = capped(view.available());
+
         // A grab must be within the limits of the promotion and of each of its pools.
         let sources = || pools.iter().flatten().chain([&view]);
         let per_pin = sources().filter_map(|it| it.promotion.terms.limits.per_pin).min();
         let is_on_channel = channel.is_none_or(|channel| {
             sources().all(|it| it.promotion.terms.channels.contains(channel))
         });
+
         let promotion = view.promotion;
         let counters = promotion.counters;
         AvailabilityView {
@@ -188,12 +192,15 @@ impl AvailabilityView {
     pub fn json(&self) -> AvailabilityJson<'_> {
         let terms = &*self.terms;
         let (price_state, current_price_cents) = current_price(terms, self.has_sale_price());
+
         // A promotion without an original price stores its sale price in both amounts.
         let sale_cents = terms.price.as_ref().map(|price| price.promotion_cents);
         let is_secret = !self.is_revealed && current_price_cents == sale_cents;
+
         let error_code = |code| Problem::from(Rejection::new(code, None)).code();
         let reason = self.availability.rejection.map(error_code);
         let reason = reason.or(self.is_stale.then_some("unavailable"));
+
         AvailabilityJson {
             promotion_id: &self.promotion_id,
             state: self.state.as_str(),

@@ -170,6 +170,7 @@ pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mu
             ChangeBodyJson::Closed { promotion_id, reason: *reason }
         }
     };
+
     let change = ChangeEventJson {
         cursor: Cursor(cursor),
         kind: event.type_name(),
@@ -228,6 +229,7 @@ fn extras_json<'a>(extras: &'a OrderExtras, order: &'a OrderEvent) -> EventExtra
         (json.released, json.taken) = moved_units(pool, order);
         json
     };
+
     EventExtrasJson {
         draw_entry: extras.listing.map(|listing| listing.in_draw),
         served: extras.listing.map(|listing| listing.served),
@@ -253,6 +255,7 @@ fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a
         let additions = extras.additions.iter();
         additions.filter(|added| added.promotion_id == item.promotion_id && extras.is_own(added))
     });
+
     EventItemJson {
         promotion_id: item.promotion_id.as_str().into(),
         quantity: item.quantity,

@@ -282,6 +282,7 @@ impl ClusterView {
         for node in &self.nodes {
             *voters.entry(&node.dc).or_default() += usize::from(node.voter);
         }
+
         let total: usize = voters.values().sum();
         let has_witness = voters.contains_key(witness_dc);
         voters.retain(|_, count| has_witness && *count > 0 && 2 * *count >= total);
@@ -335,6 +336,7 @@ impl ClusterView {
                 "node {id} has a stalled disk, and leads only once that is healthy"
             ));
         }
+
         let leads = self.shards.iter().any(|group| group.leader == Some(id));
         let slow = || format!("node {id} has a slow disk, and leads only once that is fast");
         (node.disk_slow? && !leads).then(slow)

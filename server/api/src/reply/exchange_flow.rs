@@ -57,6 +57,7 @@ impl<'a> ExchangedJson<'a> {
             });
             items.filter(|item| item.quantity > 0).collect()
         };
+
         let all_lines = order.lines();
         let json = |line| {
             let mut json = LineJson::new(line, order.extras());
@@ -68,6 +69,7 @@ impl<'a> ExchangedJson<'a> {
             own.any(|own| own.promotion_id == line.promotion_id)
         };
         let lists_others = order.items.len() < all_lines.len();
+
         ExchangedJson {
             order_id: &order.order_id,
             from: replaced.before.as_ref().unwrap_or(order).state.as_str(),

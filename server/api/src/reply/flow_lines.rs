@@ -185,6 +185,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         body,
         money: FlowMoneyJson::of(&flow.record, flow.booking.0.as_deref()),
     };
+
     serde_json::to_writer(&mut *out, &line)
         .expect("writing to memory cannot fail, and all keys are strings");
     out.push(b'\n');

@@ -84,6 +84,7 @@ impl<'a> GrantJson<'a> {
             | GrantKind::Waiting(_) => None,
         };
         let is_offer = grant.listing().is_some_and(|listing| listing.is_offer);
+
         GrantJson {
             order_id: grant.order_id,
             pin: grant.pin,
@@ -116,6 +117,7 @@ impl ListEntryJson {
             }
         };
         let listing = grant.listing()?;
+
         Some(ListEntryJson {
             draw_entry: listing.in_draw,
             ticket: ticket_json(ticket),
@@ -132,6 +134,7 @@ fn cart_json(part: &SubOrderLink, granted_at: UnixMs) -> CartJson<'_> {
         CartRole::Other { first_promotion } => ("guest", None, Some(first_promotion)),
     };
     let legacy = part.legacy_fields(granted_at);
+
     CartJson {
         try_id: Hex(legacy.try_id.0),
         tentative_until: Time(legacy.tentative_until),

@@ -278,6 +278,7 @@ impl SerializeMap for JsonWriter<'_> {
         if has_special(&name) {
             return Err(Unsupported);
         }
+
         let mut quoted = [b'"'; NAME_BYTES_MAX + 3];
         quoted[1..][..NAME_BYTES_MAX].copy_from_slice(&name);
         quoted[length + 1..][..2].copy_from_slice(b"\":");

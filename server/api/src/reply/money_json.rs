@@ -129,6 +129,7 @@ impl<'a> FlowMoneyJson<'a> {
             _ => (None, None),
         };
         let refund = booking.and_then(|booking| booking.refund.as_deref());
+
         FlowMoneyJson {
             amounts: AmountJson::list(booking.map_or(&[], |booking| &booking.amounts)),
             refunds: RefundJson::list(refund.or(kept).map_or(&[], |refund| &refund.amounts)),

@@ -156,6 +156,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
         let checkout = order.extras().checkout;
         let items = order.items.iter().filter(|item| item.quantity > 0);
         let granted = |time| order.was_granted().then_some(Time(time));
+
         OrderJson {
             order_id: order.order_id.as_str().into(),
             state: order.state.as_str().into(),
@@ -231,6 +232,7 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
             [one] => SmallVec::from_buf([item((0, one))]),
             several => several.iter().enumerate().map(item).collect(),
         };
+
         let current = granted.current.0.as_deref();
         GrantedJson {
             order_id: granted.order_id.as_str().into(),

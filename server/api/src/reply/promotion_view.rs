@@ -258,6 +258,7 @@ impl<'a> PromotionJson<'a> {
         let state = view.state(now);
         let (price_state, current_price_cents) =
             current_price(terms, state == PromotionState::Active);
+
         PromotionJson {
             promotion_id: promotion.id.as_str().into(),
             terms: terms.into(),

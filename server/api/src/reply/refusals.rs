@@ -33,6 +33,7 @@ impl From<Rejection> for Problem {
             let basis = *basis;
             return of_stated_order(Rejection { code, promotion_id, basis }, order);
         }
+
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
         let problem = match &basis {
             Basis::Key(key) => of_key(code, name, key),
@@ -41,6 +42,7 @@ impl From<Rejection> for Problem {
             Basis::Order(_) if code == Code::OrderMismatch && !name.is_empty() => not_an_item(name),
             _ => of_code(code, name),
         };
+
         let problem = match code {
             Code::RateLimited { retry_after_ms } => problem.with_retry_after_ms(retry_after_ms),
             Code::SoldOut { remaining } | Code::InsufficientRemaining { remaining } => {
@@ -48,6 +50,7 @@ impl From<Rejection> for Problem {
             }
             _ => problem,
         };
+
         let problem = match basis {
             Basis::NoOrder | Basis::UnknownChannel(_) | Basis::WithOrder(..) => problem,
             Basis::Total(total) => problem
@@ -58,6 +61,7 @@ impl From<Rejection> for Problem {
             Basis::Holders(order_ids) => problem.with_holders(order_ids),
             Basis::Key(key) => problem.with_key(key),
         };
+
         problem.about(promotion_id)
     }
 }
@@ -76,6 +80,7 @@ fn of_stated_order(rejection: Rejection, order: Box<Order>) -> Problem {
         }
         _ => return Problem::from(rejection).with_order(order),
     };
+
     Problem::from(rejection).with_detail(detail).with_order(order)
 }
 
@@ -83,6 +88,7 @@ fn of_stated_order(rejection: Rejection, order: Box<Order>) -> Problem {
 fn detail_about(promotion: &str, what: &str) -> String {
     /// Enough for the words around the promotion, and for a number that the caller appends.
     const EXTRA_BYTES: usize = 32;
+
     let mut detail = String::with_capacity(promotion.len() + what.len() + EXTRA_BYTES);
     if !promotion.is_empty() {
         detail.push_str("promotion ");
@@ -119,6 +125,7 @@ fn of_key(code: Code, promotion: &str, key: &str) -> Problem {
         let what = format!("is missing: promotion {promotion} limits the units per {key}");
         return Problem::invalid(&format!("keys.{key}"), &what);
     }
+
     let what = format!("the limit of units per {key} would be exceeded");
     Problem::new(409, "key_limit", "Key limit exceeded", detail_about(promotion, &what))
 }

@@ -125,6 +125,7 @@ impl Reply {
     pub fn into_response(self) -> Response<ReplyBody> {
         let mut response = Response::new(());
         *response.status_mut() = self.http_status();
+
         let headers = response.headers_mut();
         if let Some(content_type) = self.content_type() {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -132,6 +133,7 @@ impl Reply {
         self.each_header(|name, value| {
             headers.insert(name, value);
         });
+
         response.map(|()| match self.streamed {
             Some(streamed) => ReplyBody::Streamed(streamed),
             None => ReplyBody::Buffered(Full::new(self.body)),
@@ -151,12 +153,14 @@ impl Reply {
         } else {
             self.write_status_and_type(out);
         }
+
         self.each_header(|name, value| write_header(name.as_str(), value.as_bytes(), out));
         // In a 304, the length would have to be that of the body that the client already has.
         if self.status != 304 {
             out.extend_from_slice(b"\r\ncontent-length: ");
             write_number(body.len() as u64, out);
         }
+
         out.extend_from_slice(b"\r\ndate: ");
         out.extend_from_slice(date.as_bytes());
         out.extend_from_slice(b"\r\n\r\n");
@@ -169,6 +173,7 @@ impl Reply {
         out.extend_from_slice(status.as_str().as_bytes());
         out.push(b' ');
         out.extend_from_slice(status.canonical_reason().unwrap_or_default().as_bytes());
+
         if let Some(content_type) = self.content_type() {
             write_header("content-type", content_type.as_bytes(), out);
         }
@@ -193,6 +198,7 @@ impl Reply {
         if self.status == 401 {
             put(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
+
         for (name, value) in self.headers {
             let name = HeaderName::from_static(name);
             put(name, HeaderValue::from_static(value));
@@ -200,12 +206,14 @@ impl Reply {
         for (name, value) in &self.computed_headers {
             put(HeaderName::from_static(name), value.clone());
         }
+
         if let Some(history) = &self.history {
             put(HeaderName::from_static(HISTORY), history.clone());
         }
         if let Some(leader) = &self.leader {
             put(HeaderName::from_static(LEADER), leader.clone());
         }
+
         if self.close {
             put(CONNECTION, HeaderValue::from_static("close"));
         }

@@ -105,6 +105,7 @@ pub fn promotion_views<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Prom
         let pool = shard.and_then(|shard| shard.promotion(pool));
         pool.map_or(0, |pool| pool.counters.remaining)
     };
+
     let views = shards.iter().flat_map(|shard| {
         let context = DecisionContext::at(UnixMs(0));
         shard.promotions().filter_map(move |promotion| shard.view(&promotion.id, &context))
@@ -145,6 +146,7 @@ pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) 
         revenue_counted: promotion.revenue.is_counted(),
         called_off_at: promotion.called_off_at.map(Time),
     };
+
     write_line(&line, out)
 }
 
@@ -155,6 +157,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
     let has_lines = !extras.pools.is_empty() || !extras.abandoned.is_empty() || extras.is_offer();
     let (items, lines) = (order.items.iter(), order.lines().iter().filter(|_| has_lines));
     let pool_item = |(pool, units)| PoolItemJson::new(pool, Some(units), &extras.pools);
+
     SnapshotOrderJson {
         order_id: order.order_id.as_str().into(),
         state: order.state.as_str().into(),

@@ -74,9 +74,11 @@ pub fn stream(
     let (blocks, body) = mpsc::channel(BLOCKS_MAX);
     let runtime = Handle::current();
     let span = tracing::Span::current();
+
     tokio::task::spawn_blocking(move || {
         let _in_span = span.enter();
         let mut writer = BlockWriter { blocks, runtime, block: Vec::with_capacity(BLOCK_BYTES) };
+
         let written = write(&mut writer)
             .and_then(|()| io::Write::flush(&mut writer))
             .and_then(|()| writer.send(Ok(Bytes::new())));
@@ -86,6 +88,7 @@ pub fn stream(
             let _ = writer.send(Err(error));
         }
     });
+
     body
 }
 
@@ -104,6 +107,7 @@ pub fn abort_on(
                 }
             }
         };
+
         tokio::select! {
             biased;
             _ = stop => {}
@@ -111,6 +115,7 @@ pub fn abort_on(
             () = pass_on => {}
         }
     });
+
     passed_on
 }
 
@@ -154,6 +159,7 @@ impl io::Write for BlockWriter {
         if self.block.is_empty() {
             return Ok(());
         }
+
         let block = std::mem::replace(&mut self.block, Vec::with_capacity(BLOCK_BYTES));
         self.send(Ok(Bytes::from(block)))
     }

@@ -63,6 +63,7 @@ impl Serialize for Time {
         /// Padded and aligned, because UTF-8 validation is fast only for aligned 16-byte blocks.
         #[repr(align(8))]
         struct Blocks([u8; 32]);
+
         let mut blocks = Blocks([0; 32]);
         blocks.0[..TIME_BYTES].copy_from_slice(&write_time(self.0));
         let text = std::str::from_utf8(&blocks.0).expect("digits and punctuation");
@@ -76,6 +77,7 @@ pub fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
     let (year, month, day) = civil_from_days((ms / MS_PER_DAY) as u32);
     let in_day = (ms % MS_PER_DAY) as u32;
     let (minutes, in_minute) = (in_day / 60_000, in_day % 60_000);
+
     let mut out = *b"0000-00-00T00:00:00.000Z";
     let mut put = |at: usize, number: u32| {
         out[at..at + 2].copy_from_slice(&TWO_DIGITS[number as usize]);
@@ -100,6 +102,7 @@ pub fn write_time(at: UnixMs) -> [u8; TIME_BYTES] {
 pub fn parse_time(text: &str) -> Result<UnixMs, String> {
     const EXAMPLE: &str =
         "write an RFC 3339 time such as 2026-06-18T00:00:00Z or 2026-06-18T08:00:00+08:00";
+
     // jiff also accepts spaces, shortened times, zone names, and offsets of a day or more. The API
     // does not.
     let bytes = text.as_bytes();
@@ -110,14 +113,17 @@ pub fn parse_time(text: &str) -> Result<UnixMs, String> {
     if !in_form {
         return Err(format!("{text:?} is not a time: {EXAMPLE}"));
     }
+
     let at: jiff::Timestamp =
         text.parse().map_err(|error| format!("{text:?} is not a time ({error}): {EXAMPLE}"))?;
+
     let range = "times are from 1970-01-01T00:00:00Z to 2500-01-01T00:00:00Z";
     let ms = u64::try_from(at.as_millisecond())
         .map_err(|_| format!("{text:?} is out of range: {range}"))?;
     if ms > TIME_MS_MAX {
         return Err(format!("{text:?} is out of range: {range}"));
     }
+
     Ok(UnixMs(ms))
 }
 
@@ -131,6 +137,7 @@ fn is_fraction_and_offset(text: &[u8]) -> bool {
         }
         _ => text,
     };
+
     match offset {
         [b'Z' | b'z'] => true,
         [b'+' | b'-', tens, ones, rest @ ..] => [*tens, *ones] < *b"24" && !rest.contains(&b'['),
@@ -145,6 +152,7 @@ fn civil_from_days(days: u32) -> (u32, u32, u32) {
     let quarter_days = 4 * (days + 719_468) + 3;
     let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
     let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
+
     let month_and_day = 2141 * day_of_year + 197_913;
     let (month, day) = (month_and_day >> 16, (month_and_day & 0xffff) / 2141 + 1);
     if month > 12 { (year + 1, month - 12, day) } else { (year, month, day) }

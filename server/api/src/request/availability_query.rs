@@ -58,6 +58,7 @@ impl<'a> AvailabilityQuery<'a> {
         let id = query.take_id("promotion_id")?;
         let channel = take_channel(&mut query, declared)?;
         query.finish()?;
+
         let id =
             id.ok_or_else(|| Problem::invalid("promotion_id", "this parameter is required"))?;
         Ok((id, channel))
@@ -76,6 +77,7 @@ impl<'a> AvailabilityQuery<'a> {
             sku_ids: Vec::with_capacity(LIST_PARAMETERS_MAX),
             ..Self::default()
         };
+
         while !rest.is_empty() {
             let sku_count = list.sku_ids.len();
             if let Some((sku_id, after)) = split_literal_sku(rest) {
@@ -86,10 +88,12 @@ impl<'a> AvailabilityQuery<'a> {
                 list.add(parameter, declared)?;
                 rest = after;
             }
+
             if list.promotion_ids.len() + list.sku_ids.len() > LIST_PARAMETERS_MAX {
                 return Err(too_many(list.sku_ids.len() > sku_count));
             }
         }
+
         if list.is_all && !(list.sku_ids.is_empty() && list.promotion_ids.is_empty()) {
             let what = "cannot be combined with sku_id or promotion_id";
             return Err(Problem::invalid("all", what));
@@ -97,16 +101,19 @@ impl<'a> AvailabilityQuery<'a> {
         if list.after.is_some() && !list.is_all {
             return Err(Problem::invalid("after", "needs all=true"));
         }
+
         Ok(list)
     }
 
     fn add(&mut self, parameter: &str, declared: &dyn DeclaredChannels) -> Result<(), Problem> {
         let mut query = Query::parse(Some(parameter))?;
+
         self.promotion_ids.extend(query.take_id::<PromotionId>("promotion_id")?);
         if let Some(sku_id) = query.take("sku_id") {
             check_id(&sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
             self.sku_ids.push(Cow::Owned(sku_id));
         }
+
         if let Some(channel) = take_channel(&mut query, declared)?
             && self.channel.replace(channel).is_some()
         {
@@ -117,6 +124,7 @@ impl<'a> AvailabilityQuery<'a> {
         {
             return Err(Problem::invalid("after", "is given twice"));
         }
+
         self.is_current |= query.take_flag("current")?;
         self.is_all |= query.take_flag("all")?;
         query.finish()
@@ -130,6 +138,7 @@ fn take_channel(
     let Some(name) = query.take("channel") else {
         return Ok(None);
     };
+
     let channel = name.parse::<Channel>();
     let channel = channel.map_err(|error| Problem::invalid("channel", &error.to_string()))?;
     check_channel("channel", &channel, declared)?;

@@ -62,6 +62,7 @@ pub(super) fn parse_any_requests(
 fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> SaleRequest {
     let body = parse::<Object<ElementBody<'_>>>(element.get().as_bytes());
     let fields = body.map(|Object(body)| [body.grab, body.confirm, body.cancel, body.settle]);
+
     let (operation, command) = match fields {
         Ok([Some(grab), None, None, None]) => {
             return SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared));
@@ -82,6 +83,7 @@ fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> SaleReq
         }
         Err(problem) => (Operation::Other, Err(problem)),
     };
+
     SaleRequest { operation, command }
 }
 

@@ -14,6 +14,7 @@ pub fn change_types_named(name: &str) -> Result<Vec<&'static str>, String> {
         Some(family) => family.ends_with('.') && known.starts_with(family),
         None => *known == name,
     };
+
     let all = ChangeEvent::TYPE_NAMES;
     let types: Vec<&str> = all.into_iter().filter(is_named).collect();
     if types.is_empty() {

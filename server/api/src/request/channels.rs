@@ -43,10 +43,12 @@ pub(super) fn check_channel(
     if !channel.is_declared() {
         return Ok(());
     }
+
     let declared = declared.declared_channels();
     if declared.contains(channel) {
         return Ok(());
     }
+
     let known = Channel::ALL.iter().chain(&declared).map(Channel::as_str);
     let what = format!(
         "{:?} is not one of {}: declare further channels in `channels` of the cluster's configuration",
@@ -73,6 +75,7 @@ impl<'de> Deserialize<'de> for ChannelName {
                 text.parse().map(ChannelName).map_err(invalid)
             }
         }
+
         deserializer.deserialize_str(ChannelVisitor)
     }
 }
@@ -86,12 +89,14 @@ impl<'de> Deserialize<'de> for ChannelList {
         const MAX: usize = Channel::ALL.len() + DECLARED_CHANNELS_MAX;
         let names = List::<ChannelName, 1, MAX>::deserialize(deserializer)?.0;
         let channels: Vec<Channel> = names.into_iter().map(|name| name.0).collect();
+
         for (at, channel) in channels.iter().enumerate() {
             if channels[..at].contains(channel) {
                 let name = channel.as_str();
                 return Err(D::Error::custom(format_args!("{name:?} is given twice")));
             }
         }
+
         Ok(ChannelList(channels))
     }
 }

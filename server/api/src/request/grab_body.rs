@@ -74,11 +74,14 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         }
         Err(problem) => return Err(problem),
     };
+
     check_in_path("order_id", body.order_id.as_str())?;
+
     let mut given = body.items;
     if given.items.len() > 1 {
         given = given.summed()?;
     }
+
     let revision = body.revision.and_then(|revision| NonZeroU64::new(revision.0));
     match (body.replace, revision) {
         (false, None) if given.totals.is_empty() => given.check_not_empty()?,
@@ -94,16 +97,19 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         }
         (true, Some(_)) => {}
     }
+
     let ItemsBody { items, totals } = given;
     if body.wait && items.len() > 1 {
         let what = "only a grab of one promotion can join a waiting list";
         return Err(Problem::invalid("wait", what));
     }
+
     let options = (body.wait || body.replace || !body.keys.is_empty()).then(|| {
         let (wait, keys) = (body.wait, body.keys.into_keys());
         let replace = Since(revision.map(|revision| Replace { revision, totals }));
         Box::new(GrabOptions { wait, keys, replace })
     });
+
     Ok(Grab {
         order_id: body.order_id,
         pin: body.pin,
@@ -129,6 +135,7 @@ pub fn parse_batch(
     {
         return Ok(grabs);
     }
+
     // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
     let grabs = batch.grabs.0.into_iter();

@@ -92,6 +92,7 @@ impl ItemsBody {
         let items = sum_items(given).map_err(|id| {
             invalid_sum(&id, &format!("have a quantity of more than {QUANTITY_MAX} together"))
         })?;
+
         let stated = items.iter().take(self.totals.len());
         let totals = stated.map(|item| self.total_of(&item.promotion_id));
         let totals = totals.collect::<Result<_, _>>()?;
@@ -101,6 +102,7 @@ impl ItemsBody {
     fn total_of(&self, id: &PromotionId) -> Result<Option<LineTotal>, Problem> {
         let positions = (0..self.items.len()).filter(|at| self.items[*at].promotion_id == *id);
         let mut totals = positions.map(|at| self.totals.get(at).copied().flatten());
+
         let first = totals.next().flatten();
         let sum = totals.try_fold(first, |sum, total| match (sum, total) {
             (None, None) => Some(None),
@@ -137,11 +139,13 @@ impl<'de> Visitor<'de> for ItemsVisitor {
             if body.items.len() == ITEMS_MAX {
                 return Err(A::Error::custom(format_args!("has more than {ITEMS_MAX} items")));
             }
+
             body.items
                 .push(Item { promotion_id: item.promotion_id, quantity: item.quantity.u32() });
             body.state_total(item.total_cents.map(|cents| cents.0), item.currency)
                 .ok_or_else(|| A::Error::custom("total_cents and currency need each other"))?;
         }
+
         Ok(body)
     }
 }

@@ -35,6 +35,7 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
             (path, error.into_inner())
         }
     };
+
     if error.classify() == Category::Data {
         let (field, what) = split_error(&path, &error.to_string());
         Problem::invalid(&field, &what)
@@ -49,17 +50,20 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
 fn split_error(path: &str, message: &str) -> (String, String) {
     // Drop the line and column, because the path is more useful.
     let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
+
     let quoted = |start: &str| message.strip_prefix(start)?.strip_suffix('`');
     let field_path = |name: &str| match path {
         "" => name.to_owned(),
         _ => format!("{path}.{name}"),
     };
+
     if let Some(name) = quoted("missing field `") {
         return (field_path(name), "is missing".to_owned());
     }
     if let Some(name) = quoted("duplicate field `") {
         return (field_path(name), "is given twice".to_owned());
     }
+
     if let Some((name, known)) =
         message.strip_prefix("unknown field `").and_then(|rest| rest.split_once("`, "))
     {
@@ -72,10 +76,12 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         };
         return (field, format!("is not known here: {known}"));
     }
+
     let number = message.strip_prefix("invalid type: integer `");
     if let Some((number, _)) = number.and_then(|rest| rest.split_once("`, expected a string")) {
         return (path.to_owned(), format!("write \"{number}\""));
     }
+
     // Do not quote the number in the error message. It was parsed as a float and may have lost
     // digits.
     if message.starts_with("invalid type: floating point") && message.ends_with("expected a string")
@@ -83,6 +89,7 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         let what = "is a number, expected a string: write it in quotation marks";
         return (path.to_owned(), what.to_owned());
     }
+
     (path.to_owned(), message.to_owned())
 }
 
@@ -103,6 +110,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
                 T::deserialize(MapAccessDeserializer::new(map)).map(Object)
             }
         }
+
         deserializer.deserialize_map(ObjectVisitor(PhantomData))
     }
 }
@@ -121,13 +129,16 @@ pub fn with_plain_integers(json: &[u8]) -> Vec<u8> {
             Some(Some(_)) => values.byte_offset(),
             Some(None) => rest.len(),
         };
+
         let float = value.flatten().filter(Value::is_f64);
         match float.and_then(|float| float_to_integer(float.as_f64()?)) {
             Some(whole) => plain.extend(whole.to_string().bytes()),
             None => plain.extend(&rest[..length]),
         }
+
         rest = &rest[length..];
     }
+
     plain
 }
 
@@ -181,6 +192,7 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, 
                 }
             }
         }
+
         deserializer.deserialize_u64(UintVisitor::<MIN, MAX>)
     }
 }
@@ -217,6 +229,7 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
                 }
             }
         }
+
         deserializer.deserialize_i64(IntVisitor::<MAX>)
     }
 }
@@ -249,12 +262,14 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
                         None => return Ok(List(elements)),
                     }
                 }
+
                 match list.next_element::<serde::de::IgnoredAny>()? {
                     Some(_) => Err(A::Error::custom(format_args!("has more than {MAX} elements"))),
                     None => Ok(List(elements)),
                 }
             }
         }
+
         deserializer.deserialize_seq(ListVisitor(PhantomData))
     }
 }
@@ -282,6 +297,7 @@ impl<'de, const MAX: usize> Deserialize<'de> for Text<MAX> {
                 }
             }
         }
+
         deserializer.deserialize_str(TextVisitor::<MAX>)
     }
 }
@@ -302,6 +318,7 @@ impl<'de> Deserialize<'de> for TimeText {
                 parse_time(text).map(TimeText).map_err(E::custom)
             }
         }
+
         deserializer.deserialize_str(Rfc3339)
     }
 }
@@ -331,6 +348,7 @@ pub fn check_no_body(body: &[u8]) -> Result<(), Problem> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct EmptyBody {}
+
     if body.is_empty() {
         return Ok(());
     }

@@ -39,6 +39,7 @@ impl<T, const MAX: usize> ByKeyName<T, MAX> {
                 NAME_BYTES_MAX - 1
             ));
         }
+
         match self.0.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
             Ok(_) => return Err(format!("the key {name} is given twice")),
             Err(_) if self.0.len() == MAX => return Err(too_many()),
@@ -68,6 +69,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for ByKeyName<
                 Ok(keys)
             }
         }
+
         deserializer.deserialize_map(KeysVisitor(PhantomData))
     }
 }
@@ -107,6 +109,7 @@ impl<'de> Deserialize<'de> for KeyLimits {
             Some(KeyLimit { name, units })
         });
         let limits: Vec<KeyLimit> = limits.collect();
+
         if limits.len() > KEYS_MAX {
             return Err(D::Error::custom(too_many()));
         }

@@ -97,6 +97,7 @@ impl CancelBody {
             (Some(false), None) => Some(Vec::new()),
             (_, None) => None,
         };
+
         Ok(CancelOrder {
             order_id,
             reason: self.reason.0,
@@ -120,6 +121,7 @@ pub fn parse_order_target(
     if let Some(promotion_id) = query.and_then(plain_promotion_id) {
         return Ok((order_id, Some(promotion_id)));
     }
+
     let mut query = Query::parse(query)?;
     let promotion_id = query.take_id("promotion_id")?;
     query.finish()?;

@@ -68,6 +68,7 @@ pub fn parse_order_change(
     body: &[u8],
 ) -> Result<OrderChange, Problem> {
     let Object(body) = parse::<Object<ChangeOrderBody>>(body)?;
+
     // `refund` and `restock` apply only to the units that the change releases. Without `items` or
     // `take`, no units are released, so both options would be silently ignored.
     if body.items.is_none() && body.take.is_none() && (body.refund || body.restock.is_some()) {
@@ -84,10 +85,12 @@ pub fn parse_order_change(
         let what = "must be 1: a waiting order can only be moved to the front";
         return Err(Problem::invalid("position", what));
     }
+
     let options = ChangeOptions { keep_price: body.keep_price, to_front: body.position.is_some() };
     let items = distinct_items("items", items_in(body.items), &[])?;
     let take = distinct_items("take", items_in(body.take), &items)?;
     let keys = body.keys.into_keys();
+
     Ok(OrderChange {
         order_id,
         promotion_hint,

@@ -184,10 +184,12 @@ fn rates_of(body: Option<Object<RateBody>>) -> Result<(Option<Rate>, Option<Call
     let Some(Object(body)) = body else {
         return Ok((None, None));
     };
+
     let window_ms = body.window_ms.0;
     let [per_pin, per_ip] = [body.per_pin, body.per_ip].map(|limit| limit.map(BoundedUint::u32));
     let shared = body.attempts.map(|BoundedUint(attempts)| Rate { window_ms, attempts });
     let for_caller = per_pin.or(per_ip).map(|_| CallerRate { window_ms, per_pin, per_ip });
+
     if shared.is_none() && for_caller.is_none() {
         let what = "is missing: a rate needs attempts, per_pin or per_ip";
         return Err(Problem::invalid("rate.attempts", what));
@@ -241,6 +243,7 @@ fn parse_offer(
 ) -> Result<Offer, Problem> {
     let Object(body) = parse::<Object<CreateBody>>(body)?;
     let (rate, caller_rate) = rates_of(body.rate)?;
+
     let terms = Terms {
         kind: body.kind.map_or(0, BoundedUint::u32),
         title: body.title.map(|title| title.0).unwrap_or_default(),
@@ -258,12 +261,14 @@ fn parse_offer(
         caller_rate,
         imported_quantity: None,
     };
+
     check_order(terms.starts_at, terms.ends_at)?;
     check_draw(&terms)?;
     if terms.pools.contains(&body.promotion_id) {
         return Err(Problem::invalid("pools", "a promotion cannot be its own pool"));
     }
     check_in_path("promotion_id", body.promotion_id.as_str())?;
+
     Ok(Offer { promotion_id: body.promotion_id, quantity: body.quantity.0, terms: Box::new(terms) })
 }
 
@@ -283,6 +288,7 @@ pub fn parse_change(
     declared: &dyn DeclaredChannels,
 ) -> Result<PromotionChange, Problem> {
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
+
     let rates = body.rate.map(|rate| rates_of(rate.0)).transpose()?;
     let (rate, caller_rate) = rates.unzip();
     let extras = ExtraTermsChange {
@@ -291,6 +297,7 @@ pub fn parse_change(
         pools: body.pools.map(|pools| pools.0.unwrap_or_default().0),
         caller_rate,
     };
+
     Ok(PromotionChange {
         expected_version: body.expected_version.map(|version| version.0),
         add_quantity: body.add_quantity.map(|add| add.0),

@@ -57,6 +57,7 @@ impl<'a> Query<'a> {
     ) -> Result<Self, Problem> {
         let mut left: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
         let mut repeated = Vec::new();
+
         let query = query.unwrap_or_default();
         let is_encoded = query.bytes().any(|byte| matches!(byte, b'%' | b'+'));
         let decoded = |text: &'a str| {
@@ -66,10 +67,12 @@ impl<'a> Query<'a> {
                 Some(Cow::Borrowed(text))
             }
         };
+
         for pair in query.split('&') {
             if pair.is_empty() {
                 continue;
             }
+
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let Some(name) = decoded(name) else {
                 return Err(Problem::invalid(name, "is not valid percent-encoded UTF-8"));
@@ -77,18 +80,21 @@ impl<'a> Query<'a> {
             let Some(value) = decoded(value) else {
                 return Err(Problem::invalid(&name, "is not valid percent-encoded UTF-8"));
             };
+
             if left.len() == PARAMETERS_MAX || repeated.len() == REPEATED_MAX {
                 return Err(Problem::invalid(&name, "the query has too many parameters"));
             }
             if left.iter().any(|(known, _)| *known == name) {
                 return Err(Problem::invalid(&name, "is given twice"));
             }
+
             if repeatable.contains(&&*name) {
                 repeated.push((name, value));
             } else {
                 left.push((name, value));
             }
         }
+
         left.append(&mut repeated);
         Ok(Query { left })
     }
@@ -116,6 +122,7 @@ impl<'a> Query<'a> {
         let Some(text) = self.take_text(name) else {
             return Ok(None);
         };
+
         let id = text.parse().map_err(|error: IdError| {
             let mut what = error.to_string();
             if text.starts_with(' ') {
@@ -138,6 +145,7 @@ impl<'a> Query<'a> {
         while let Some(id) = self.take_id(name)? {
             ids.insert(id);
         }
+
         if ids.len() > IDS_MAX {
             let what = format!("at most {IDS_MAX} ids are allowed in one request");
             return Err(Problem::invalid(name, &what));
@@ -173,6 +181,7 @@ impl<'a> Query<'a> {
             let time = self.take(name).map(|text| parse_time(&text.replace(' ', "+")));
             time.transpose().map_err(|what| Problem::invalid(name, &what))
         };
+
         let (from, to) = (take("from")?, take("to")?);
         if to.is_some() && to <= from {
             return Err(Problem::invalid("to", "must be later than from"));
@@ -229,6 +238,7 @@ pub fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T
     if !segment.contains('%') {
         return segment.parse().map_err(|error: IdError| wrong(&error.to_string()));
     }
+
     let text = decode(segment).ok_or_else(|| wrong("is not valid percent-encoded UTF-8"))?;
     text.parse().map_err(|error: IdError| wrong(&error.to_string()))
 }

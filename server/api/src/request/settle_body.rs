@@ -38,6 +38,7 @@ impl SettleBody {
         if given.items.len() > 1 {
             given = given.summed()?;
         }
+
         let ItemsBody { items, totals } = given;
         Ok(Command::Settle(Arc::new(Settle {
             order_id,

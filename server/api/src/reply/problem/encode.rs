@@ -20,6 +20,7 @@ impl Problem {
     /// Appends the fields of the problem document and the closing brace.
     pub fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
+
         // `type` is a URN rather than a URL, because there is no web page for it to link to.
         // Clients use its prefix to distinguish a node's errors from a gateway's errors.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
@@ -32,6 +33,7 @@ impl Problem {
         out.extend_from_slice(parts.code.as_bytes());
         out.push(b'"');
         write_json_field("detail", &parts.detail, out);
+
         if !parts.field.is_empty() {
             write_json_field("field", &parts.field, out);
         }
@@ -46,6 +48,7 @@ impl Problem {
             out.extend_from_slice(b",\"retry_after_ms\":");
             write_number(after_ms, out);
         }
+
         if let Some(order) = &parts.order {
             write_json_field("order", &OrderJson::from(&**order), out);
         }
@@ -55,6 +58,7 @@ impl Problem {
         if let Some(key) = &parts.key {
             write_json_field("key", key, out);
         }
+
         if let Some(version) = parts.version {
             write_json_field("version", &version, out);
         }
@@ -70,6 +74,7 @@ impl Problem {
         if !parts.sheets.is_empty() {
             write_json_field("sheets", &parts.sheets, out);
         }
+
         out.extend_from_slice(&parts.members);
         out.push(b'}');
     }

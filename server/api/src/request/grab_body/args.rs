@@ -33,11 +33,13 @@ pub fn parse_grab_fields<'a>(
 ) -> Result<Grab, Problem> {
     let ip = utf8_arg("ip", args.ip)?;
     let channel = utf8_arg("channel", args.channel)?.parse();
+
     let invalid = |field, what: &str| Problem::invalid(field, what);
     if items.len() == 0 || items.len() > ITEMS_MAX {
         let what = format!("a grab needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
         return Err(invalid("items", &what));
     }
+
     let body = GrabBody {
         order_id: parse_id_arg("order_id", args.order_id)?,
         pin: parse_id_arg("pin", args.pin)?,
@@ -61,6 +63,7 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
     let quantity = str::from_utf8(quantity).ok();
     let quantity = quantity.and_then(|quantity| quantity.parse().ok());
     let quantity = quantity.filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
+
     Ok(Item {
         // The field path is formatted only if the id is invalid.
         promotion_id: parse_id_arg("promotion_id", promotion_id)

@@ -39,13 +39,16 @@ pub(in crate::request) fn read_settle(body: &[u8]) -> Option<SettleBody> {
 pub(super) fn read_batch<T>(body: &[u8], on_grab: impl Fn(GrabBody) -> T) -> Option<Vec<T>> {
     let mut reader = Scanner::of(body)?;
     let mut grabs = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
+
     reader.take("{")?;
     reader.take("\"grabs\"")?;
     reader.take(":")?;
+
     reader.list(|reader| {
         grabs.push(on_grab(reader.grab()?));
         (grabs.len() <= BATCH_GRABS_MAX).then_some(())
     })?;
+
     reader.take("}")?;
     reader.end()?;
     Some(grabs)
@@ -60,9 +63,11 @@ pub(super) fn read_requests(
 ) -> Option<Vec<SaleRequest>> {
     let mut reader = Scanner::of(body)?;
     let mut elements = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
+
     reader.take("{")?;
     reader.take("\"requests\"")?;
     reader.take(":")?;
+
     reader.list(|reader| {
         let start = reader.rest;
         if let Some(grab) = reader.grab_element() {
@@ -77,6 +82,7 @@ pub(super) fn read_requests(
         }
         (elements.len() <= BATCH_GRABS_MAX).then_some(())
     })?;
+
     reader.take("}")?;
     reader.end()?;
     Some(elements)
@@ -133,6 +139,7 @@ impl<'a> Scanner<'a> {
                 None
             }
         })?;
+
         let (items, keys) = (items?, keys.unwrap_or_default());
         Some((order_id, SettleBody { items, keys }))
     }
@@ -172,6 +179,7 @@ impl<'a> Scanner<'a> {
                 None
             }
         })?;
+
         Some(GrabBody {
             order_id: order_id?,
             pin: pin?,
@@ -197,6 +205,7 @@ impl<'a> Scanner<'a> {
     /// zero.
     fn ipv4(&mut self) -> Option<[u8; 4]> {
         self.take("\"")?;
+
         let mut rest = self.rest.as_bytes();
         let mut octets = [0; 4];
         for (octet, end) in octets.iter_mut().zip(*b"...\"") {
@@ -210,6 +219,7 @@ impl<'a> Scanner<'a> {
             *octet = u8::try_from(100 * hundreds + 10 * tens + ones).ok()?;
             rest = rest[length..].strip_prefix(&[end])?;
         }
+
         self.rest = self.rest.get(self.rest.len() - rest.len()..)?;
         Some(octets)
     }
@@ -256,6 +266,7 @@ impl<'a> Scanner<'a> {
                 None
             }
         })?;
+
         items
             .items
             .push(Item { promotion_id: promotion_id?, quantity: quantity?.try_into().ok()? });
@@ -291,6 +302,7 @@ impl<'a> Scanner<'a> {
         let Some(rest) = self.rest.strip_prefix(name) else {
             return false;
         };
+
         let mut value = Scanner { rest };
         let is_field = value.take(":").is_some();
         if is_field {
@@ -329,6 +341,7 @@ impl<'a> Scanner<'a> {
         let (number, length) = digits.fold((0, 0), |(number, length), digit| {
             (10 * number + u64::from(digit - b'0'), length + 1)
         });
+
         if self.rest.starts_with('0') || !(1..=max).contains(&number) {
             return None;
         }

@@ -34,6 +34,7 @@ impl<'a> ClusterRoute<'a> {
         if !empty.is_empty() {
             return None;
         }
+
         let parts = (parts.next(), parts.next(), parts.next(), parts.next());
         Some(match parts {
             (Some("checks"), None, None, None) => Self::Checks,

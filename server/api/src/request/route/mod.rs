@@ -105,6 +105,7 @@ impl<'a> Route<'a> {
                 _ => None,
             };
         }
+
         if let Some(rest) = path.strip_prefix("/v1/promotions/") {
             return match split_id(rest)? {
                 (id, "") => Some(Route::Promotion(id)),
@@ -115,10 +116,12 @@ impl<'a> Route<'a> {
                 _ => None,
             };
         }
+
         if let Some(rest) = path.strip_prefix("/v1/plans/") {
             let (plan, action) = split_id(rest)?;
             return action.is_empty().then_some(Route::Plan(plan));
         }
+
         let (pin, action) = split_id(path.strip_prefix("/v1/pins/")?)?;
         (action == "/erase").then_some(Route::PinErase(pin))
     }
