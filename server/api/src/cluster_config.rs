@@ -115,29 +115,32 @@ impl ClusterConfig {
         before: impl Fn() -> Self,
     ) -> (Self, UnknownFields) {
         let read = |fields: Value| {
-            let read: Option<Self> = serde_json::from_value(fields).ok();
-            read.filter(|read| read.validate().is_ok())
+            serde_json::from_value::<Self>(fields).ok().filter(|config| config.validate().is_ok())
         };
 
-        let names = json!(Self::default());
-        let is_unknown = |name: &str| !OMITTED_FIELDS.contains(&name) && names.get(name).is_none();
-        let later = fields.clone().into_iter();
-        let later = later.filter(|(name, _)| is_unknown(name)).collect();
+        let defaults = json!(Self::default());
+        let is_unknown =
+            |name: &str| !OMITTED_FIELDS.contains(&name) && defaults.get(name).is_none();
+        let unknown = fields.clone().into_iter().filter(|(name, _)| is_unknown(name)).collect();
         fields.retain(|name, _| !is_unknown(name));
 
         if let Some(document) = read(Value::Object(fields.clone())) {
-            return (document, later);
+            return (document, unknown);
         }
 
         // At least one field is unreadable, so check each field on its own.
-        let known = json!(before());
+        let previous = json!(before());
         fields.retain(|name, value| {
             if read(json!({ name: value })).is_some() {
                 return true;
             }
-            known.get(name).map(|known| value.clone_from(known)).is_some()
+            let Some(previous_value) = previous.get(name) else {
+                return false;
+            };
+            value.clone_from(previous_value);
+            true
         });
-        (read(Value::Object(fields)).unwrap_or_else(before), later)
+        (read(Value::Object(fields)).unwrap_or_else(before), unknown)
     }
 
     /// Checks the range of each value.
@@ -153,9 +156,7 @@ impl ClusterConfig {
             Err(InvalidConfig { field, detail })
         };
 
-        let retention = RETENTION_MS_MIN..=RETENTION_MS_MAX;
-        let most = u64::from(GRAB_CONCURRENCY_MAX);
-        within("grab_concurrency", self.grab_concurrency.into(), 1, most)?;
+        within("grab_concurrency", self.grab_concurrency.into(), 1, GRAB_CONCURRENCY_MAX.into())?;
         within("degraded_percent", self.degraded_percent.into(), 1, 100)?;
         within("outage_hold_ms_max", self.outage_hold_ms_max, 0, HOLD_MS_MAX)?;
 
@@ -166,9 +167,8 @@ impl ClusterConfig {
 
         self.validate_channels().map_err(|detail| InvalidConfig { field: "channels", detail })?;
 
-        let (least, most) = (*retention.start(), *retention.end());
-        within("order_retention_ms", self.order_retention_ms, least, most)?;
-        within("flow_retention_ms", self.flow_retention_ms, least, most)
+        within("order_retention_ms", self.order_retention_ms, RETENTION_MS_MIN, RETENTION_MS_MAX)?;
+        within("flow_retention_ms", self.flow_retention_ms, RETENTION_MS_MIN, RETENTION_MS_MAX)
     }
 
     /// Checks a newly set `expiry_held_until` against the clock.
@@ -188,8 +188,7 @@ impl ClusterConfig {
             return Ok(());
         };
 
-        let field = "expiry_held_until";
-        Err(InvalidConfig { field, detail })
+        Err(InvalidConfig { field: "expiry_held_until", detail })
     }
 
     /// This configuration with the hold of `current`, unless that hold has ended.
@@ -221,19 +220,18 @@ impl ClusterConfig {
 
     /// The channels that `channels` declares.
     pub fn declared_channels(&self) -> Vec<Channel> {
-        let names = self.channels.iter();
-        names.filter_map(|name| name.parse().ok()).collect()
+        self.channels.iter().filter_map(|name| name.parse().ok()).collect()
     }
 
     /// The limit of grabs in flight per node. It is lowered while degraded, and is at least 1.
     pub fn effective_grab_concurrency(&self) -> u64 {
-        let usual = u64::from(self.grab_concurrency);
+        let configured = u64::from(self.grab_concurrency);
         if !self.degraded {
-            return usual.max(1);
+            return configured.max(1);
         }
 
         let percent = u64::from(self.degraded_percent.min(100));
-        (usual * percent).div_ceil(100).max(1)
+        (configured * percent).div_ceil(100).max(1)
     }
 }
 
@@ -245,8 +243,7 @@ fn is_default_outage_hold(ms: &u64) -> bool {
 /// Deserializes a time with any offset, or null.
 fn any_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Time>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    let time = text.map(|text| parse_time(&text).map(Time));
-    time.transpose().map_err(D::Error::custom)
+    text.map(|text| parse_time(&text).map(Time)).transpose().map_err(D::Error::custom)
 }
 
 /// Deserializes a rate strictly. The engine's `Rate` is a storage format, so it accepts unknown

@@ -22,12 +22,12 @@ pub enum Priority {
 
 /// systemd sets `JOURNAL_STREAM` to the device and the inode of the journal's stream.
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
-    let is_named = |named: String| {
+    let names_stderr = |journal_stream: String| {
         let stderr = File::from(io::stderr().as_fd().try_clone_to_owned().ok()?);
         let stream = stderr.metadata().ok()?;
-        Some(named == format!("{}:{}", stream.dev(), stream.ino()))
+        Some(journal_stream == format!("{}:{}", stream.dev(), stream.ino()))
     };
-    env::var("JOURNAL_STREAM").ok().and_then(is_named) == Some(true)
+    env::var("JOURNAL_STREAM").ok().and_then(names_stderr) == Some(true)
 });
 
 impl Priority {
@@ -38,8 +38,11 @@ impl Priority {
 
     fn prefix_lines(self, text: &[u8]) -> Vec<u8> {
         let prefix = [b'<', b'0' + self as u8, b'>'];
-        let lines = text.split_inclusive(|byte| *byte == b'\n');
-        lines.flat_map(|line| [&prefix[..], line]).flatten().copied().collect()
+        text.split_inclusive(|byte| *byte == b'\n')
+            .flat_map(|line| [&prefix[..], line])
+            .flatten()
+            .copied()
+            .collect()
     }
 }
 

@@ -75,8 +75,7 @@ impl TokenSource {
         Ok(match self {
             TokenSource::Text(text) => vec![text.clone()],
             TokenSource::File(path) => {
-                let lines = read_lines(path)?.into_iter();
-                lines.map(|(_, line)| line).collect()
+                read_lines(path)?.into_iter().map(|(_, line)| line).collect()
             }
         })
     }
@@ -146,8 +145,10 @@ impl TokenList {
     /// # Errors
     /// A token is invalid.
     pub fn check(&self) -> Result<(), TokenError> {
-        let mut written = self.0.iter().filter(|given| matches!(given, TokenSource::Text(_)));
-        written.try_for_each(|given| given.load().map(drop))
+        self.0
+            .iter()
+            .filter(|source| matches!(source, TokenSource::Text(_)))
+            .try_for_each(|source| source.load().map(drop))
     }
 
     /// The paths of a setting that takes only files.
@@ -155,14 +156,16 @@ impl TokenList {
     /// # Errors
     /// An entry is not a file.
     pub fn files(&self) -> Result<Vec<&Path>, TokenError> {
-        let paths = self.0.iter().map(|given| match given {
-            TokenSource::File(path) => Ok(path.as_path()),
-            TokenSource::Text(_) => Err(TokenError::Token {
-                given: given.to_string(),
-                why: "write @ and the path of a file with lines of NAME ROLE TOKEN".to_owned(),
-            }),
-        });
-        paths.collect()
+        self.0
+            .iter()
+            .map(|source| match source {
+                TokenSource::File(path) => Ok(path.as_path()),
+                TokenSource::Text(_) => Err(TokenError::Token {
+                    given: source.to_string(),
+                    why: "write @ and the path of a file with lines of NAME ROLE TOKEN".to_owned(),
+                }),
+            })
+            .collect()
     }
 
     /// Loads all tokens, including those in files.
@@ -170,8 +173,8 @@ impl TokenList {
     /// # Errors
     /// A file cannot be read, or a token is invalid.
     pub fn load(&self) -> Result<Vec<String>, TokenError> {
-        let loaded: Result<Vec<_>, _> = self.0.iter().map(TokenSource::load).collect();
-        Ok(loaded?.concat())
+        let tokens = self.0.iter().map(TokenSource::load).collect::<Result<Vec<_>, _>>()?;
+        Ok(tokens.concat())
     }
 }
 
@@ -214,8 +217,14 @@ impl From<UnparsedTokens> for TokenList {
             UnparsedTokens::Several(texts) => texts,
         };
 
-        let given = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
-        TokenList(given.filter(|text| !text.is_empty()).map(TokenSource::from).collect())
+        let sources = texts
+            .iter()
+            .flat_map(|text| text.split(','))
+            .map(str::trim)
+            .filter(|text| !text.is_empty())
+            .map(TokenSource::from)
+            .collect();
+        TokenList(sources)
     }
 }
 

@@ -13,8 +13,9 @@ pub fn with_units(text: &str) -> Result<SignedDuration, jiff::Error> {
 
 /// Parses a duration that states its unit.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let duration = with_units(text).and_then(Duration::try_from);
-    duration.map_err(|_| "write a duration such as 30s, 15m, 12h or 7d".to_owned())
+    with_units(text)
+        .and_then(Duration::try_from)
+        .map_err(|_| "write a duration such as 30s, 15m, 12h or 7d".to_owned())
 }
 
 /// Parses a duration with a unit, or a bare number, which is multiplied by `unit`.
@@ -28,18 +29,22 @@ pub fn duration_in(text: &str, unit: Duration) -> Result<Duration, String> {
 
 /// Parses a duration of at least one second into whole seconds. A bare number is in seconds.
 pub fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = u32::try_from(duration_in(text, Duration::from_secs(1))?.as_secs()).ok();
-    let seconds = seconds.filter(|seconds| *seconds > 0);
-    seconds.ok_or_else(|| format!("write a duration from 1s to {}s", u32::MAX))
+    let duration = duration_in(text, Duration::from_secs(1))?;
+    u32::try_from(duration.as_secs())
+        .ok()
+        .filter(|seconds| *seconds > 0)
+        .ok_or_else(|| format!("write a duration from 1s to {}s", u32::MAX))
 }
 
 /// Parses a duration into milliseconds. A bare number is in milliseconds.
 pub fn milliseconds(text: &str) -> Result<u64, String> {
-    let duration = duration_in(text.trim(), Duration::from_millis(1)).ok();
-    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
-    ms.ok_or_else(|| {
-        "write a whole number of milliseconds, or a duration such as 500ms, 30s or 7d".to_owned()
-    })
+    duration_in(text.trim(), Duration::from_millis(1))
+        .ok()
+        .and_then(|duration| u64::try_from(duration.as_millis()).ok())
+        .ok_or_else(|| {
+            "write a whole number of milliseconds, or a duration such as 500ms, 30s or 7d"
+                .to_owned()
+        })
 }
 
 /// Parses a size into bytes. `G`, `Gi` and `GiB` are powers of 1024, as in systemd and Kubernetes'

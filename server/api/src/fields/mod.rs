@@ -130,8 +130,7 @@ impl Field {
 
     /// The field's value in a promotion, or null.
     pub fn get(self, promotion: &Value) -> &Value {
-        let names = self.spec().path.split('.');
-        names.fold(promotion, |inner, name| &inner[name])
+        self.spec().path.split('.').fold(promotion, |inner, name| &inner[name])
     }
 
     /// Sets the field in the body of a request. Call [`collapse_removals`] after the last field.

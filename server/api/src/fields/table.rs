@@ -195,7 +195,8 @@ impl Spec {
     }
 
     const fn column(mut self, chinese_heading: Text, other_headings: Text) -> Self {
-        (self.chinese_heading, self.other_headings) = (chinese_heading, other_headings);
+        self.chinese_heading = chinese_heading;
+        self.other_headings = other_headings;
         self
     }
 }

@@ -114,7 +114,7 @@ impl AvailabilityView {
         // The pools were read after the promotion, and may have changed in between. Compute
         // `pool_remaining` from them, so that it agrees with the availability.
         let remaining = |pool: &Option<PromotionView>| {
-            pool.as_ref().map_or(0, |it| it.promotion.counters.remaining)
+            pool.as_ref().map_or(0, |pool| pool.promotion.counters.remaining)
         };
         view.pool_remaining.0 = pools.iter().map(remaining).min();
 
@@ -126,9 +126,9 @@ impl AvailabilityView {
 
         // A grab must be within the limits of the promotion and of each of its pools.
         let sources = || pools.iter().flatten().chain([&view]);
-        let per_pin = sources().filter_map(|it| it.promotion.terms.limits.per_pin).min();
+        let per_pin = sources().filter_map(|source| source.promotion.terms.limits.per_pin).min();
         let is_on_channel = channel.is_none_or(|channel| {
-            sources().all(|it| it.promotion.terms.channels.contains(channel))
+            sources().all(|source| source.promotion.terms.channels.contains(channel))
         });
 
         let promotion = view.promotion;
@@ -198,8 +198,8 @@ impl AvailabilityView {
         let is_secret = !self.is_revealed && current_price_cents == sale_cents;
 
         let error_code = |code| Problem::from(Rejection::new(code, None)).code();
-        let reason = self.availability.rejection.map(error_code);
-        let reason = reason.or(self.is_stale.then_some("unavailable"));
+        let reason =
+            self.availability.rejection.map(error_code).or(self.is_stale.then_some("unavailable"));
 
         AvailabilityJson {
             promotion_id: &self.promotion_id,
@@ -212,9 +212,9 @@ impl AvailabilityView {
             total_quantity: self.total_quantity,
             limit_per_pin: self.limit_per_pin,
             price_state,
-            current_price_cents: current_price_cents.filter(|_| !is_secret),
+            current_price_cents: if is_secret { None } else { current_price_cents },
             currency: terms.price.as_ref().map(|price| price.currency.as_str()),
-            price: terms.price.as_ref().filter(|_| self.is_revealed),
+            price: if self.is_revealed { terms.price.as_ref() } else { None },
             starts_at: terms.starts_at.map(Time),
             ends_at: terms.ends_at.map(Time),
             draw_at: terms.draw.map(|draw| Time(draw.at)),

@@ -252,8 +252,10 @@ fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32
 fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a> {
     let (released, taken) = moved_units(item, order);
     let additions = order.extras.iter().flat_map(|extras| {
-        let additions = extras.additions.iter();
-        additions.filter(|added| added.promotion_id == item.promotion_id && extras.is_own(added))
+        extras
+            .additions
+            .iter()
+            .filter(|added| added.promotion_id == item.promotion_id && extras.is_own(added))
     });
 
     EventItemJson {

@@ -273,7 +273,7 @@ pub struct LeaderChangeJson {
 impl ClusterView {
     /// Whether a cluster that this one replaces could still win a verdict against it.
     pub fn old_side_can_win(&self) -> bool {
-        self.replacement.is_some_and(|it| it.old_side_can_win)
+        self.replacement.is_some_and(|replacement| replacement.old_side_can_win)
     }
 
     /// In a cluster with a node in `witness_dc`: the sites whose loss would leave no quorum.
@@ -316,18 +316,19 @@ impl ClusterView {
 
     /// The pairs of nodes that both run, although the second does not respond to the first.
     pub fn broken_links(&self) -> impl Iterator<Item = (u64, u64)> {
-        let runs =
-            |id: &u64| self.node(*id).is_some_and(|it| it.version.is_some() && !it.is_absent());
-        let links = self.nodes.iter().flat_map(|node| {
-            let silent = node.silent_nodes.iter();
-            silent.map(|other| (node.id, *other))
-        });
-        links.filter(move |(from, to)| runs(from) && runs(to))
+        let runs = |id: &u64| {
+            self.node(*id).is_some_and(|node| node.version.is_some() && !node.is_absent())
+        };
+        self.nodes
+            .iter()
+            .flat_map(|node| node.silent_nodes.iter().map(|other| (node.id, *other)))
+            .filter(move |(from, to)| runs(from) && runs(to))
     }
 
     /// Returns a warning message if node `id` is unavailable, because it cannot become leader then.
     pub fn absence_of_leader(&self, id: u64) -> Option<String> {
-        let (node, state) = self.node(id).map(|node| (node, &node.state))?;
+        let node = self.node(id)?;
+        let state = &node.state;
         if node.is_absent() {
             return Some(format!("node {id} is {state}, and leads only once it is back"));
         }
@@ -338,8 +339,10 @@ impl ClusterView {
         }
 
         let leads = self.shards.iter().any(|group| group.leader == Some(id));
-        let slow = || format!("node {id} has a slow disk, and leads only once that is fast");
-        (node.disk_slow? && !leads).then(slow)
+        if node.disk_slow? && !leads {
+            return Some(format!("node {id} has a slow disk, and leads only once that is fast"));
+        }
+        None
     }
 
     pub fn groups_count(&self) -> usize {

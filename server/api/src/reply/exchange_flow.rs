@@ -51,22 +51,26 @@ impl<'a> ExchangedJson<'a> {
     pub(super) fn new(replaced: &'a OrderReplaced) -> Self {
         let order = &replaced.after;
         let moved = |units: fn(u32, u32) -> u32| {
-            let items = replaced.units().map(|(promotion_id, before, after)| FlowItemJson {
-                promotion_id: promotion_id.as_str().into(),
-                quantity: units(before, after),
-            });
-            items.filter(|item| item.quantity > 0).collect()
+            replaced
+                .units()
+                .map(|(promotion_id, before, after)| FlowItemJson {
+                    promotion_id: promotion_id.as_str().into(),
+                    quantity: units(before, after),
+                })
+                .filter(|item| item.quantity > 0)
+                .collect()
         };
 
         let all_lines = order.lines();
         let json = |line| {
             let mut json = LineJson::new(line, order.extras());
-            json.granted_quantity.take_if(|_| !order.is_first());
+            if !order.is_first() {
+                json.granted_quantity = None;
+            }
             json
         };
-        let is_here = |line: &&OrderLine| {
-            let mut own = order.items.iter();
-            own.any(|own| own.promotion_id == line.promotion_id)
+        let is_on_this_shard = |line: &&OrderLine| {
+            order.items.iter().any(|item| item.promotion_id == line.promotion_id)
         };
         let lists_others = order.items.len() < all_lines.len();
 
@@ -87,8 +91,12 @@ impl<'a> ExchangedJson<'a> {
                 OrderState::Waiting { ticket } => Some(ticket_json(ticket)),
                 _ => None,
             },
-            lines: all_lines.iter().filter(is_here).map(json).collect(),
-            order_lines: all_lines.iter().filter(|_| lists_others).map(json).collect(),
+            lines: all_lines.iter().filter(is_on_this_shard).map(json).collect(),
+            order_lines: if lists_others {
+                all_lines.iter().map(json).collect()
+            } else {
+                Vec::new()
+            },
             key_hashes: replaced.new_keys().map(KeyHashJson::from).collect(),
             checkout: order.extras().checkout,
         }

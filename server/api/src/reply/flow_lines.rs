@@ -287,11 +287,13 @@ fn undone(try_id: TryId, order: Option<&SubOrder>) -> UndoneJson<'_> {
 }
 
 pub(super) fn items_json(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
-    let shapes = items.iter().map(|item| FlowItemJson {
-        promotion_id: item.promotion_id.as_str().into(),
-        quantity: item.quantity,
-    });
-    shapes.collect()
+    items
+        .iter()
+        .map(|item| FlowItemJson {
+            promotion_id: item.promotion_id.as_str().into(),
+            quantity: item.quantity,
+        })
+        .collect()
 }
 
 fn returned_from(from: &ReturnedFrom) -> &'static str {

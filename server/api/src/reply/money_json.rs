@@ -122,17 +122,19 @@ impl<'a> RefundJson<'a> {
 
 impl<'a> FlowMoneyJson<'a> {
     pub(super) fn of(record: &'a FlowRecord, booking: Option<&'a Booking>) -> Self {
-        let (kept, revenue) = match record {
+        let (stored_refund, revenue) = match record {
             FlowRecord::OrderReplaced(replaced) => (replaced.after.refund.as_deref(), None),
             FlowRecord::PromotionCreated { promotion } => (None, Some(&promotion.revenue)),
             FlowRecord::RevenueCounted(counted) => (None, Some(&counted.after)),
             _ => (None, None),
         };
-        let refund = booking.and_then(|booking| booking.refund.as_deref());
+        let booked_refund = booking.and_then(|booking| booking.refund.as_deref());
 
         FlowMoneyJson {
             amounts: AmountJson::list(booking.map_or(&[], |booking| &booking.amounts)),
-            refunds: RefundJson::list(refund.or(kept).map_or(&[], |refund| &refund.amounts)),
+            refunds: RefundJson::list(
+                booked_refund.or(stored_refund).map_or(&[], |refund| &refund.amounts),
+            ),
             revenue: revenue.and_then(RevenueJson::counted),
         }
     }

@@ -30,10 +30,10 @@ pub struct PoolItemJson<'a> {
 
 impl<'a> PoolItemJson<'a> {
     pub(super) fn new(pool: &'a PromotionId, quantity: Option<u32>, links: &'a [PoolLink]) -> Self {
-        let own = links.iter().filter(|link| link.pool == *pool);
+        let pool_links = links.iter().filter(|link| link.pool == *pool);
         PoolItemJson {
             promotion_id: pool.as_str().into(),
-            members: own.map(|link| link.member.as_str().into()).collect(),
+            members: pool_links.map(|link| link.member.as_str().into()).collect(),
             quantity,
             released: None,
             taken: None,
@@ -70,7 +70,7 @@ pub struct LineJson<'a> {
 impl<'a> LineJson<'a> {
     pub(super) fn new(line: &OrderLine, extras: &'a OrderExtras) -> Self {
         let id = &line.promotion_id;
-        let added = (extras.additions.iter()).filter(|added| added.promotion_id == *id);
+        let added = extras.additions.iter().filter(|added| added.promotion_id == *id);
         LineJson {
             promotion_id: id.to_string().into(),
             quantity: line.quantity,
@@ -80,8 +80,11 @@ impl<'a> LineJson<'a> {
             currency: line.price.map(|price| price.currency().to_owned().into()),
             refunded_cents: None,
             added: added.map(AdditionJson::from).collect(),
-            counts_as_unpaid: (extras.is_offer().then_some(false))
-                .or(extras.abandoned.contains(id).then_some(true)),
+            counts_as_unpaid: if extras.is_offer() {
+                Some(false)
+            } else {
+                extras.abandoned.contains(id).then_some(true)
+            },
             earlier_unpaid: extras.earlier_unpaid_of(id),
         }
     }

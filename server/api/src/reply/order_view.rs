@@ -155,7 +155,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
         let buyer = order.buyer.as_ref();
         let checkout = order.extras().checkout;
         let items = order.items.iter().filter(|item| item.quantity > 0);
-        let granted = |time| order.was_granted().then_some(Time(time));
+        let if_granted = |time| order.was_granted().then_some(Time(time));
 
         OrderJson {
             order_id: order.order_id.as_str().into(),
@@ -174,8 +174,8 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
                     pools: order.pools_of(item).map(|id| id.as_str().into()).collect(),
                 })
                 .collect(),
-            granted_at: granted(order.granted_at),
-            pay_by: granted(order.pay_by),
+            granted_at: if_granted(order.granted_at),
+            pay_by: if_granted(order.pay_by),
             closed_at: order.state.closed_at().map(Time),
             reason: match order.state {
                 OrderState::Returned { reason, .. } => Some(reason.as_str().into()),
@@ -247,8 +247,7 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
 }
 
 pub(super) fn missing_of(order: &Order) -> Vec<Text<'_>> {
-    let missing = order.extras().missing.iter();
-    missing.map(|id| id.as_str().into()).collect()
+    order.extras().missing.iter().map(|id| id.as_str().into()).collect()
 }
 
 /// `None` if the account was erased.

@@ -111,7 +111,8 @@ pub struct RateJson {
 
 impl RateJson {
     fn of(terms: &Terms) -> Option<Self> {
-        let (shared, for_caller) = (terms.rate, terms.caller_rate);
+        let shared = terms.rate;
+        let for_caller = terms.caller_rate;
         let window_ms = shared.map(|rate| rate.window_ms);
         Some(RateJson {
             window_ms: window_ms.or(for_caller.map(|rate| rate.window_ms))?,
@@ -167,14 +168,17 @@ pub struct LimitsJson<'a> {
 
 impl<'a> From<&'a Limits> for LimitsJson<'a> {
     fn from(limits: &'a Limits) -> Self {
-        let per_key = limits.per_key.iter();
         LimitsJson {
             per_order: limits.per_order,
             per_pin: limits.per_pin,
             per_ip: limits.per_ip,
             unpaid_per_pin: limits.unpaid_per_pin,
             ipv6_prefix: limits.ipv6_prefix,
-            per_key: per_key.map(|key| (key.name.as_str().into(), key.units)).collect(),
+            per_key: limits
+                .per_key
+                .iter()
+                .map(|key| (key.name.as_str().into(), key.units))
+                .collect(),
             period_ms: limits.period_ms,
             unpaid_counts_cancels: limits.unpaid_counts_cancels,
             count_waiting: limits.ignores_waiting.then_some(false),

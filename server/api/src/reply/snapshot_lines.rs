@@ -101,9 +101,10 @@ pub struct SnapshotOrderJson<'a> {
 /// Every promotion, with the stock of its pools. `shards` must be all shards, in order.
 pub fn promotion_views<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = PromotionView> + 'a {
     let remaining = |pool: &PromotionId| {
-        let shard = shards.get(usize::from(shard_of(pool).0));
-        let pool = shard.and_then(|shard| shard.promotion(pool));
-        pool.map_or(0, |pool| pool.counters.remaining)
+        shards
+            .get(usize::from(shard_of(pool).0))
+            .and_then(|shard| shard.promotion(pool))
+            .map_or(0, |pool| pool.counters.remaining)
     };
 
     let views = shards.iter().flat_map(|shard| {
@@ -153,9 +154,11 @@ pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) 
 fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
     let buyer = order.buyer.as_ref();
     let pin = buyer.map(|buyer| &buyer.pin);
-    let (extras, was_granted) = (order.extras(), order.was_granted());
+    let extras = order.extras();
+    let was_granted = order.was_granted();
+
     let has_lines = !extras.pools.is_empty() || !extras.abandoned.is_empty() || extras.is_offer();
-    let (items, lines) = (order.items.iter(), order.lines().iter().filter(|_| has_lines));
+    let lines: &[_] = if has_lines { order.lines() } else { &[] };
     let pool_item = |(pool, units)| PoolItemJson::new(pool, Some(units), &extras.pools);
 
     SnapshotOrderJson {
@@ -175,11 +178,11 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         confirmed_at: order.confirmed_at().map(Time),
         refunds: RefundJson::list(order.refunded()),
         missing: missing_of(order),
-        items: items.map(|item| LineJson::of_item(item, order)).collect(),
-        lines: lines.map(|line| LineJson::new(line, extras)).collect(),
+        items: order.items.iter().map(|item| LineJson::of_item(item, order)).collect(),
+        lines: lines.iter().map(|line| LineJson::new(line, extras)).collect(),
         draw_entry: extras.listing.map(|listing| listing.in_draw),
         served: extras.listing.map(|listing| listing.served),
-        shrunk: (extras.listing).and_then(|listing| listing.is_shrunk.then_some(true)),
+        shrunk: extras.listing.and_then(|listing| listing.is_shrunk.then_some(true)),
         served_quantity: extras.served_units(),
         joined_at: (buyer.is_some() && !was_granted).then_some(Time(order.granted_at)),
         ticket: match order.state {

@@ -98,9 +98,9 @@ pub fn abort_on(
     stop: impl Future + Send + 'static,
     mut body: mpsc::Receiver<Block>,
 ) -> mpsc::Receiver<Block> {
-    let (blocks, passed_on) = mpsc::channel(1);
+    let (blocks, forwarded) = mpsc::channel(1);
     tokio::spawn(async move {
-        let pass_on = async {
+        let forward = async {
             while let Some(block) = body.recv().await {
                 if blocks.send(block).await.is_err() {
                     break;
@@ -112,11 +112,11 @@ pub fn abort_on(
             biased;
             _ = stop => {}
             () = blocks.closed() => {}
-            () = pass_on => {}
+            () = forward => {}
         }
     });
 
-    passed_on
+    forwarded
 }
 
 /// Sends `text` as one block. Empty text is skipped, because an empty block would end the response.
@@ -125,8 +125,7 @@ pub async fn send_text(to: &mpsc::Sender<Block>, text: String) -> bool {
     if text.is_empty() {
         return true;
     }
-    let sent = to.send_timeout(Ok(text.into()), STALL_TIMEOUT).await;
-    sent.is_ok()
+    to.send_timeout(Ok(text.into()), STALL_TIMEOUT).await.is_ok()
 }
 
 /// Writes a streamed body in blocks. A write waits while the queue is full.
@@ -138,8 +137,8 @@ pub struct BlockWriter {
 
 impl BlockWriter {
     fn send(&self, block: Block) -> io::Result<()> {
-        let sent = self.blocks.send_timeout(block, STALL_TIMEOUT);
-        self.runtime.block_on(sent).map_err(|_| {
+        let sending = self.blocks.send_timeout(block, STALL_TIMEOUT);
+        self.runtime.block_on(sending).map_err(|_| {
             io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected or stopped reading")
         })
     }

@@ -132,8 +132,8 @@ pub fn parse_time(text: &str) -> Result<UnixMs, String> {
 fn is_fraction_and_offset(text: &[u8]) -> bool {
     let offset = match text {
         [b'.' | b',', rest @ ..] => {
-            let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
-            &rest[digits.count()..]
+            let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            &rest[digits..]
         }
         _ => text,
     };
@@ -151,10 +151,12 @@ fn civil_from_days(days: u32) -> (u32, u32, u32) {
     // In this calculation, a year starts on 1 March, and days are counted from the year 0.
     let quarter_days = 4 * (days + 719_468) + 3;
     let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
-    let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
+    let year = 100 * century + in_century / 1461;
+    let day_of_year = in_century % 1461 / 4;
 
     let month_and_day = 2141 * day_of_year + 197_913;
-    let (month, day) = (month_and_day >> 16, (month_and_day & 0xffff) / 2141 + 1);
+    let month = month_and_day >> 16;
+    let day = (month_and_day & 0xffff) / 2141 + 1;
     if month > 12 { (year + 1, month - 12, day) } else { (year, month, day) }
 }
 

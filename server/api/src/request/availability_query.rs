@@ -139,8 +139,8 @@ fn take_channel(
         return Ok(None);
     };
 
-    let channel = name.parse::<Channel>();
-    let channel = channel.map_err(|error| Problem::invalid("channel", &error.to_string()))?;
+    let channel =
+        name.parse::<Channel>().map_err(|error| Problem::invalid("channel", &error.to_string()))?;
     check_channel("channel", &channel, declared)?;
     Ok(Some(channel))
 }

@@ -67,14 +67,14 @@ fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> SaleReq
         Ok([Some(grab), None, None, None]) => {
             return SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared));
         }
-        Ok([None, Some(it), None, None]) => {
-            (Operation::Confirm, parse_batch_confirm(it.get().as_bytes()))
+        Ok([None, Some(confirm), None, None]) => {
+            (Operation::Confirm, parse_batch_confirm(confirm.get().as_bytes()))
         }
-        Ok([None, None, Some(it), None]) => {
-            (Operation::Cancel, parse_batch_cancel(it.get().as_bytes()))
+        Ok([None, None, Some(cancel), None]) => {
+            (Operation::Cancel, parse_batch_cancel(cancel.get().as_bytes()))
         }
-        Ok([None, None, None, Some(it)]) => {
-            (Operation::Settle, parse_batch_settle(it.get().as_bytes()))
+        Ok([None, None, None, Some(settle)]) => {
+            (Operation::Settle, parse_batch_settle(settle.get().as_bytes()))
         }
         Ok(_) => {
             let what =

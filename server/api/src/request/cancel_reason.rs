@@ -12,8 +12,7 @@ impl CancelReason {
     pub fn of(name: &str) -> Option<Self> {
         const KNOWN: [ReturnReason; 3] =
             [ReturnReason::User, ReturnReason::Stock, ReturnReason::Downstream];
-        let known = KNOWN.into_iter().find(|known| known.as_str() == name);
-        known.map(CancelReason)
+        KNOWN.into_iter().find(|reason| reason.as_str() == name).map(CancelReason)
     }
 }
 

@@ -77,14 +77,14 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
 
     check_in_path("order_id", body.order_id.as_str())?;
 
-    let mut given = body.items;
-    if given.items.len() > 1 {
-        given = given.summed()?;
+    let mut items_body = body.items;
+    if items_body.items.len() > 1 {
+        items_body = items_body.summed()?;
     }
 
     let revision = body.revision.and_then(|revision| NonZeroU64::new(revision.0));
     match (body.replace, revision) {
-        (false, None) if given.totals.is_empty() => given.check_not_empty()?,
+        (false, None) if items_body.totals.is_empty() => items_body.check_not_empty()?,
         (false, _) => {
             return Err(Problem::invalid(
                 "replace",
@@ -98,16 +98,16 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         (true, Some(_)) => {}
     }
 
-    let ItemsBody { items, totals } = given;
+    let ItemsBody { items, totals } = items_body;
     if body.wait && items.len() > 1 {
         let what = "only a grab of one promotion can join a waiting list";
         return Err(Problem::invalid("wait", what));
     }
 
     let options = (body.wait || body.replace || !body.keys.is_empty()).then(|| {
-        let (wait, keys) = (body.wait, body.keys.into_keys());
+        let keys = body.keys.into_keys();
         let replace = Since(revision.map(|revision| Replace { revision, totals }));
-        Box::new(GrabOptions { wait, keys, replace })
+        Box::new(GrabOptions { wait: body.wait, keys, replace })
     });
 
     Ok(Grab {
@@ -138,9 +138,12 @@ pub fn parse_batch(
 
     // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
-    let grabs = batch.grabs.0.into_iter();
-    let grabs = grabs.map(|grab| parse_grab(grab.get().as_bytes(), declared));
-    Ok(grabs.map(SaleRequest::grab).collect())
+    Ok(batch
+        .grabs
+        .0
+        .into_iter()
+        .map(|grab| SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared)))
+        .collect())
 }
 
 /// Parses a mixed batch in one pass. `on_other` gets the JSON of each element that is not a grab or

@@ -68,11 +68,11 @@ impl ItemsBody {
         currency: Option<CurrencyCode>,
     ) -> Option<()> {
         if cents.is_some() || currency.is_some() {
-            let (cents, currency) = (cents?, currency?.0);
+            let total = LineTotal { cents: cents?, currency: currency?.0 };
             while self.totals.len() + 1 < self.items.len() {
                 self.totals.push(None);
             }
-            self.totals.push(Some(LineTotal { cents, currency }));
+            self.totals.push(Some(total));
         }
         Some(())
     }
@@ -88,14 +88,16 @@ impl ItemsBody {
 
     /// Merges the items that name the same promotion.
     pub(super) fn summed(&self) -> Result<Self, Problem> {
-        let given = (self.items.iter()).map(|item| (item.promotion_id.clone(), item.quantity));
-        let items = sum_items(given).map_err(|id| {
+        let quantities = self.items.iter().map(|item| (item.promotion_id.clone(), item.quantity));
+        let items = sum_items(quantities).map_err(|id| {
             invalid_sum(&id, &format!("have a quantity of more than {QUANTITY_MAX} together"))
         })?;
 
-        let stated = items.iter().take(self.totals.len());
-        let totals = stated.map(|item| self.total_of(&item.promotion_id));
-        let totals = totals.collect::<Result<_, _>>()?;
+        let totals = items
+            .iter()
+            .take(self.totals.len())
+            .map(|item| self.total_of(&item.promotion_id))
+            .collect::<Result<_, _>>()?;
         Ok(ItemsBody { items, totals })
     }
 

@@ -123,7 +123,7 @@ pub fn with_plain_integers(json: &[u8]) -> Vec<u8> {
     while !rest.is_empty() {
         let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<Value>();
         let is_scalar = matches!(rest[0], b'"' | b'-' | b'0'..=b'9');
-        let value = is_scalar.then(|| values.next()?.ok());
+        let value = if is_scalar { Some(values.next().and_then(Result::ok)) } else { None };
         let length = match &value {
             None => 1,
             Some(Some(_)) => values.byte_offset(),

@@ -102,13 +102,12 @@ impl<'de> Deserialize<'de> for KeyLimits {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // To replace all keys, a merge patch lists the new keys and also sets the old keys to null.
         // So the object may have up to twice `KEYS_MAX` fields.
-        type Given = ByKeyName<Option<BoundedUint<1, QUANTITY_MAX>>, { 2 * KEYS_MAX }>;
-        let given = Given::deserialize(deserializer)?.0.into_iter();
-        let limits = given.filter_map(|(name, units)| {
-            let units = units?.u32();
-            Some(KeyLimit { name, units })
-        });
-        let limits: Vec<KeyLimit> = limits.collect();
+        type Patch = ByKeyName<Option<BoundedUint<1, QUANTITY_MAX>>, { 2 * KEYS_MAX }>;
+        let limits: Vec<KeyLimit> = Patch::deserialize(deserializer)?
+            .0
+            .into_iter()
+            .filter_map(|(name, units)| Some(KeyLimit { name, units: units?.u32() }))
+            .collect();
 
         if limits.len() > KEYS_MAX {
             return Err(D::Error::custom(too_many()));

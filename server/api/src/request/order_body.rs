@@ -73,9 +73,9 @@ impl ConfirmBody {
         promotion_hint: Option<PromotionId>,
     ) -> Result<Command, Problem> {
         let mut payment = Since(None);
-        if let Some(given) = self.items {
-            given.check_not_empty()?;
-            let ItemsBody { items, totals } = given.summed()?;
+        if let Some(items_body) = self.items {
+            items_body.check_not_empty()?;
+            let ItemsBody { items, totals } = items_body.summed()?;
             payment.0 = Some(Box::new(Payment { items, totals }));
         }
         Ok(Command::Confirm { order_id, promotion_hint, payment })
@@ -177,8 +177,7 @@ pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<Command, Problem> {
         restock: body.restock,
         missing: body.missing,
     };
-    let cancel = cancel.for_order(body.order_id, body.promotion_id)?;
-    Ok(cancel.into_command())
+    Ok(cancel.for_order(body.order_id, body.promotion_id)?.into_command())
 }
 
 pub(super) fn parse_batch_confirm(body: &[u8]) -> Result<Command, Problem> {

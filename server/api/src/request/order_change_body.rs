@@ -54,8 +54,8 @@ pub fn is_exchange(body: &[u8]) -> bool {
     struct AnyChange {
         take: Option<IgnoredAny>,
     }
-    let change = serde_json::from_slice::<Object<AnyChange>>(body);
-    change.is_ok_and(|Object(change)| change.take.is_some())
+    serde_json::from_slice::<Object<AnyChange>>(body)
+        .is_ok_and(|Object(change)| change.take.is_some())
 }
 
 /// Parses the body of `PATCH /v1/orders/{id}`.
@@ -120,8 +120,7 @@ fn items_in(list: Option<KeptList>) -> Items {
 /// 400 `invalid_request`, naming the second occurrence.
 pub fn distinct_items(field: &str, items: Items, earlier: &[Item]) -> Result<Items, Problem> {
     for (at, item) in items.iter().enumerate() {
-        let mut before = earlier.iter().chain(&items[..at]);
-        if before.any(|other| other.promotion_id == item.promotion_id) {
+        if earlier.iter().chain(&items[..at]).any(|other| other.promotion_id == item.promotion_id) {
             let field = format!("{field}[{at}].promotion_id");
             return Err(Problem::invalid(&field, "is given twice"));
         }

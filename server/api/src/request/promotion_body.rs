@@ -159,8 +159,7 @@ struct SkuId(#[serde(deserialize_with = "deserialize_id")] String);
 type SkuIds = List<SkuId, 0, SKUS_MAX>;
 
 fn sku_ids(list: Option<SkuIds>) -> Vec<String> {
-    let ids = list.into_iter().flat_map(|list| list.0);
-    ids.map(|id| id.0).collect()
+    list.into_iter().flat_map(|list| list.0).map(|id| id.0).collect()
 }
 
 impl From<Object<LimitsBody>> for Limits {
@@ -186,7 +185,8 @@ fn rates_of(body: Option<Object<RateBody>>) -> Result<(Option<Rate>, Option<Call
     };
 
     let window_ms = body.window_ms.0;
-    let [per_pin, per_ip] = [body.per_pin, body.per_ip].map(|limit| limit.map(BoundedUint::u32));
+    let per_pin = body.per_pin.map(BoundedUint::u32);
+    let per_ip = body.per_ip.map(BoundedUint::u32);
     let shared = body.attempts.map(|BoundedUint(attempts)| Rate { window_ms, attempts });
     let for_caller = per_pin.or(per_ip).map(|_| CallerRate { window_ms, per_pin, per_ip });
 
@@ -209,8 +209,7 @@ impl From<Object<WaitingListBody>> for WaitingList {
 
 /// A draw with a new secret seed.
 fn new_draw(Object(body): Object<DrawBody>) -> Result<Draw, Problem> {
-    let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
-    let seed = seed.map_err(|_| {
+    let seed = ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(|_| {
         Problem::unavailable_because("the operating system gave no random seed; nothing was done")
     })?;
     Ok(Draw::new(body.at.0, seed.expose()))
@@ -289,8 +288,7 @@ pub fn parse_change(
 ) -> Result<PromotionChange, Problem> {
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
 
-    let rates = body.rate.map(|rate| rates_of(rate.0)).transpose()?;
-    let (rate, caller_rate) = rates.unzip();
+    let (rate, caller_rate) = body.rate.map(|rate| rates_of(rate.0)).transpose()?.unzip();
     let extras = ExtraTermsChange {
         waiting_list: body.waiting_list.map(|list| list.0.map(WaitingList::from)),
         draw_at: body.draw.map(|Object(draw)| draw.at.0),

@@ -26,7 +26,7 @@ const IDS_MAX: usize = 100;
 /// The query parameters that the route has not consumed yet.
 #[derive(Debug)]
 pub struct Query<'a> {
-    left: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    parameters_left: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
 impl<'a> Query<'a> {
@@ -37,7 +37,7 @@ impl<'a> Query<'a> {
     #[inline]
     pub fn parse(query: Option<&'a str>) -> Result<Self, Problem> {
         match query {
-            None => Ok(Query { left: Vec::new() }),
+            None => Ok(Query { parameters_left: Vec::new() }),
             Some(_) => Self::parse_with_repeats(query, &[]),
         }
     }
@@ -55,7 +55,7 @@ impl<'a> Query<'a> {
         query: Option<&'a str>,
         repeatable: &[&str],
     ) -> Result<Self, Problem> {
-        let mut left: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
+        let mut parameters_left: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
         let mut repeated = Vec::new();
 
         let query = query.unwrap_or_default();
@@ -81,22 +81,22 @@ impl<'a> Query<'a> {
                 return Err(Problem::invalid(&name, "is not valid percent-encoded UTF-8"));
             };
 
-            if left.len() == PARAMETERS_MAX || repeated.len() == REPEATED_MAX {
+            if parameters_left.len() == PARAMETERS_MAX || repeated.len() == REPEATED_MAX {
                 return Err(Problem::invalid(&name, "the query has too many parameters"));
             }
-            if left.iter().any(|(known, _)| *known == name) {
+            if parameters_left.iter().any(|(known, _)| *known == name) {
                 return Err(Problem::invalid(&name, "is given twice"));
             }
 
             if repeatable.contains(&&*name) {
                 repeated.push((name, value));
             } else {
-                left.push((name, value));
+                parameters_left.push((name, value));
             }
         }
 
-        left.append(&mut repeated);
-        Ok(Query { left })
+        parameters_left.append(&mut repeated);
+        Ok(Query { parameters_left })
     }
 
     /// Takes the parameter `name`, if it was given.
@@ -105,8 +105,8 @@ impl<'a> Query<'a> {
     }
 
     fn take_text(&mut self, name: &str) -> Option<Cow<'a, str>> {
-        let at = self.left.iter().position(|(given, _)| given == name)?;
-        Some(self.left.swap_remove(at).1)
+        let at = self.parameters_left.iter().position(|(parameter, _)| parameter == name)?;
+        Some(self.parameters_left.swap_remove(at).1)
     }
 
     /// Takes all values of the repeatable parameter `name`, in no particular order.
@@ -178,8 +178,10 @@ impl<'a> Query<'a> {
     pub fn take_period(&mut self) -> Result<(Option<UnixMs>, Option<UnixMs>), Problem> {
         let mut take = |name: &str| {
             // An unescaped + in a UTC offset is decoded as a space.
-            let time = self.take(name).map(|text| parse_time(&text.replace(' ', "+")));
-            time.transpose().map_err(|what| Problem::invalid(name, &what))
+            self.take(name)
+                .map(|text| parse_time(&text.replace(' ', "+")))
+                .transpose()
+                .map_err(|what| Problem::invalid(name, &what))
         };
 
         let (from, to) = (take("from")?, take("to")?);
@@ -209,7 +211,7 @@ impl<'a> Query<'a> {
     /// # Errors
     /// 400, naming the first unknown parameter.
     pub fn finish(self) -> Result<(), Problem> {
-        match self.left.first() {
+        match self.parameters_left.first() {
             None => Ok(()),
             Some((name, _)) => Err(Problem::invalid(name, "this route has no such parameter")),
         }
@@ -221,12 +223,16 @@ impl<'a> Query<'a> {
 /// # Errors
 /// 400, naming the parameter.
 pub fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Result<u64, Problem> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.parse().ok().filter(|number| digits && (least..=most).contains(number));
-    number.ok_or_else(|| {
-        let what = format!("{text:?} is not a whole number from {least} to {most}");
-        Problem::invalid(name, &what)
-    })
+    let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_digits
+        && let Ok(number) = text.parse()
+        && (least..=most).contains(&number)
+    {
+        return Ok(number);
+    }
+
+    let what = format!("{text:?} is not a whole number from {least} to {most}");
+    Err(Problem::invalid(name, &what))
 }
 
 /// Parses a path segment as an id.
@@ -234,13 +240,13 @@ pub fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Result<u64
 /// # Errors
 /// 400, with `name` as the field.
 pub fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T, Problem> {
-    let wrong = |what: &str| Problem::invalid(name, what);
+    let invalid = |what: &str| Problem::invalid(name, what);
     if !segment.contains('%') {
-        return segment.parse().map_err(|error: IdError| wrong(&error.to_string()));
+        return segment.parse().map_err(|error: IdError| invalid(&error.to_string()));
     }
 
-    let text = decode(segment).ok_or_else(|| wrong("is not valid percent-encoded UTF-8"))?;
-    text.parse().map_err(|error: IdError| wrong(&error.to_string()))
+    let text = decode(segment).ok_or_else(|| invalid("is not valid percent-encoded UTF-8"))?;
+    text.parse().map_err(|error: IdError| invalid(&error.to_string()))
 }
 
 /// Checks that a new id can be used in a URL path. HTTP clients remove `.` and `..` segments.

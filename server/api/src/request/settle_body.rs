@@ -33,13 +33,13 @@ struct BatchSettleBody {
 
 impl SettleBody {
     pub(super) fn for_order(self, order_id: OrderId) -> Result<Command, Problem> {
-        let mut given = self.items;
-        given.check_not_empty()?;
-        if given.items.len() > 1 {
-            given = given.summed()?;
+        let mut items_body = self.items;
+        items_body.check_not_empty()?;
+        if items_body.items.len() > 1 {
+            items_body = items_body.summed()?;
         }
 
-        let ItemsBody { items, totals } = given;
+        let ItemsBody { items, totals } = items_body;
         Ok(Command::Settle(Arc::new(Settle {
             order_id,
             payment: Payment { items, totals },
@@ -62,8 +62,7 @@ pub fn parse_settle(order_id: OrderId, body: &[u8]) -> Result<Command, Problem> 
 
 pub(super) fn parse_batch_settle(body: &[u8]) -> Result<Command, Problem> {
     let Object(body) = parse::<Object<BatchSettleBody>>(body)?;
-    let (items, keys) = (body.items, body.keys);
-    SettleBody { items, keys }.for_order(body.order_id)
+    SettleBody { items: body.items, keys: body.keys }.for_order(body.order_id)
 }
 
 #[cfg(test)]

@@ -82,8 +82,7 @@ impl Problem {
     pub fn into_reply(self) -> Reply {
         let mut body = Vec::with_capacity(256);
         self.write(&mut body);
-        let body = body.into();
-        Reply { body, ..self.head() }
+        Reply { body: body.into(), ..self.head() }
     }
 
     /// The response without its body.

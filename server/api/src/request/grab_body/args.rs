@@ -60,9 +60,10 @@ pub fn parse_grab_fields<'a>(
 }
 
 fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<Item, Problem> {
-    let quantity = str::from_utf8(quantity).ok();
-    let quantity = quantity.and_then(|quantity| quantity.parse().ok());
-    let quantity = quantity.filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
+    let quantity = str::from_utf8(quantity)
+        .ok()
+        .and_then(|quantity| quantity.parse().ok())
+        .filter(|quantity| (1..=QUANTITY_MAX).contains(&u64::from(*quantity)));
 
     Ok(Item {
         // The field path is formatted only if the id is invalid.
@@ -80,8 +81,9 @@ fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<It
 /// # Errors
 /// 400 `invalid_request`, naming the field.
 pub fn parse_id_arg<T: FromStr<Err = IdError>>(name: &str, arg: &[u8]) -> Result<T, Problem> {
-    let id = utf8_arg(name, arg)?.parse();
-    id.map_err(|error: IdError| Problem::invalid(name, &error.to_string()))
+    utf8_arg(name, arg)?
+        .parse()
+        .map_err(|error: IdError| Problem::invalid(name, &error.to_string()))
 }
 
 fn utf8_arg<'a>(name: &str, arg: &'a [u8]) -> Result<&'a str, Problem> {

@@ -127,7 +127,10 @@ impl<'a> Scanner<'a> {
     }
 
     fn settle(&mut self) -> Option<(Option<OrderId>, SettleBody)> {
-        let (mut order_id, mut items, mut keys) = (None, None, None);
+        let mut order_id = None;
+        let mut items = None;
+        let mut keys = None;
+
         self.object(|reader| {
             if reader.field("\"order_id\"") {
                 set_once(&mut order_id, reader.id(OrderId::at_start_of))
@@ -140,8 +143,7 @@ impl<'a> Scanner<'a> {
             }
         })?;
 
-        let (items, keys) = (items?, keys.unwrap_or_default());
-        Some((order_id, SettleBody { items, keys }))
+        Some((order_id, SettleBody { items: items?, keys: keys.unwrap_or_default() }))
     }
 
     /// Consumes any JSON value, with the full parser.
@@ -153,9 +155,16 @@ impl<'a> Scanner<'a> {
     }
 
     fn grab(&mut self) -> Option<GrabBody> {
-        let (mut order_id, mut pin, mut ip, mut channel, mut items) =
-            (None, None, None, None, None);
-        let (mut wait, mut keys, mut replace, mut revision) = (None, None, None, None);
+        let mut order_id = None;
+        let mut pin = None;
+        let mut ip = None;
+        let mut channel = None;
+        let mut items = None;
+        let mut wait = None;
+        let mut keys = None;
+        let mut replace = None;
+        let mut revision = None;
+
         self.object(|reader| {
             if reader.field("\"order_id\"") {
                 set_once(&mut order_id, reader.id(OrderId::at_start_of))
@@ -225,8 +234,11 @@ impl<'a> Scanner<'a> {
     }
 
     fn boolean(&mut self) -> Option<bool> {
-        let is_true = self.take("true").is_some();
-        (is_true || self.take("false").is_some()).then_some(is_true)
+        if self.take("true").is_some() {
+            return Some(true);
+        }
+        self.take("false")?;
+        Some(false)
     }
 
     #[cold]
@@ -252,7 +264,11 @@ impl<'a> Scanner<'a> {
     }
 
     fn item(&mut self, items: &mut ItemsBody) -> Option<()> {
-        let (mut promotion_id, mut quantity, mut cents, mut currency) = (None, None, None, None);
+        let mut promotion_id = None;
+        let mut quantity = None;
+        let mut cents = None;
+        let mut currency = None;
+
         self.object(|reader| {
             if reader.field("\"promotion_id\"") {
                 set_once(&mut promotion_id, reader.id(PromotionId::at_start_of))

@@ -48,8 +48,7 @@ impl ConsoleRoute {
             "/console" => PAGE,
             _ => path.strip_prefix("/console/").filter(|name| *name != PAGE)?,
         };
-        let found = FILES.iter().position(|(known, _)| *known == name);
-        found.map(Self::File)
+        FILES.iter().position(|(file_name, _)| *file_name == name).map(Self::File)
     }
 }
 

@@ -84,13 +84,13 @@ impl<'a> Route<'a> {
             "/readyz" => Route::Readyz,
             "/metrics" => Route::Metrics,
             "/openapi.json" => Route::OpenApi,
-            _ => {
-                let below = path.strip_prefix("/v1/cluster");
-                let cluster = below.and_then(ClusterRoute::of).map(Route::Cluster);
-                let found = cluster.or_else(|| Self::of_named(path));
-                let found = found.or_else(|| ConsoleRoute::of(path).map(Route::Console));
-                found.unwrap_or(Route::Unknown)
-            }
+            _ => path
+                .strip_prefix("/v1/cluster")
+                .and_then(ClusterRoute::of)
+                .map(Route::Cluster)
+                .or_else(|| Self::of_named(path))
+                .or_else(|| ConsoleRoute::of(path).map(Route::Console))
+                .unwrap_or(Route::Unknown),
         }
     }
 
@@ -226,7 +226,8 @@ impl<'a> Route<'a> {
 
     /// Whether the route allows this method.
     pub fn allows(self, method: &Method) -> bool {
-        let (allowed, method) = (self.allow(), method.as_str());
+        let allowed = self.allow();
+        let method = method.as_str();
         // Shortcut for the common case of a route with one method.
         allowed == method || allowed.split(", ").any(|allowed| allowed == method)
     }
