@@ -128,23 +128,28 @@ fn main() -> ExitCode {
 /// `NAME=VALUE` per line.
 fn run() -> Result<(), String> {
     exit_with_parent()?;
+
     let mut arguments = std::env::args().skip(1);
     let mut next = |what: &str| {
         let missing =
             || format!("{what} is missing: this program is started by `qiang sink kafka`");
         arguments.next().ok_or_else(missing)
     };
+
     let topic = next("the topic")?;
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", next("the list of brokers")?);
     if let Some(path) = arguments.next() {
         read_settings(&path, &mut config)?;
     }
+
     let mut lines = std::io::stdin().lock().lines();
     let mut read = || lines.next().transpose().map_err(|error| error.to_string());
     let Some(first) = read()? else {
         return Ok(());
     };
+
+    // The first line is the checkpoint. Respond with the position that the topic has reached.
     let known: State = serde_json::from_str(&first).map_err(|error| error.to_string())?;
     let (mut state, partitions) = recover_position(&config, &topic, known)?;
     respond(&state)?;
@@ -153,11 +158,14 @@ fn run() -> Result<(), String> {
     let deliveries = Deliveries::default();
     let producer: ThreadedProducer<Deliveries> =
         config.create_with_context(deliveries.clone()).map_err(|error| error.to_string())?;
+
     while let Some(line) = read()? {
         if !line.is_empty() {
             send(&producer, &state, &topic, partitions, &line)?;
             continue;
         }
+
+        // An empty line asks for a response once the brokers have acknowledged every message.
         while producer.flush(FLUSH_TIMEOUT).is_err() {
             deliveries.check()?;
         }
@@ -165,6 +173,7 @@ fn run() -> Result<(), String> {
         state.offsets.append(&mut deliveries.get().offsets);
         respond(&state)?;
     }
+
     // Exit without flushing: `qiang` has exited, and the next sink finds its position in the topic.
     std::process::exit(0)
 }
@@ -221,6 +230,7 @@ fn send(
         .partition(i32::from(message.lane) % partitions)
         .payload(message.payload)
         .headers(message.headers(&state.history, &state.sink));
+
     loop {
         record = match producer.send(record) {
             Ok(()) => return Ok(()),

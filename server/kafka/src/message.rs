@@ -63,6 +63,7 @@ impl<'a> Outgoing<'a> {
         if matches!(fields.kind, "buyer.erased" | "orders_erased" | "pin_erased") {
             return format!("erasure-{}-{}", self.lane, fields.cursor).into();
         }
+
         let promotion_id = fields.promotion_id.as_ref();
         let key = match fields.shard {
             Some(_) => promotion_id.or(fields.items.first().map(|item| &item.promotion_id)),
@@ -86,6 +87,7 @@ impl<'a> Outgoing<'a> {
             Some(shard) => (format!("{history}-{shard}-{cursor}"), None),
             None => (format!("{history}-{cursor}"), Some(self.lane.to_string())),
         };
+
         let headers: [(&str, &str); 7] = [
             ("ce_specversion", "1.0"),
             (ID, &id),
@@ -95,6 +97,7 @@ impl<'a> Outgoing<'a> {
             ("content-type", "application/json"),
             (SINK, sink),
         ];
+
         let add = |all: OwnedHeaders, (key, value): (&str, &str)| {
             let value = Some(value);
             all.insert(Header { key, value })
@@ -112,7 +115,9 @@ pub fn position_of(headers: &impl Headers, history: &str, sink: &str) -> Option<
         let header = headers.iter().find(|header| header.key == name)?;
         std::str::from_utf8(header.value?).ok()
     };
+
     let id = text(ID).filter(|_| text(SINK) == Some(sink))?;
+
     let rest = id.strip_prefix(history)?.strip_prefix('-')?;
     let (lane, cursor) = match text(LANE) {
         Some(lane) => (lane, rest),

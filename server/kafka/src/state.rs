@@ -48,6 +48,7 @@ pub fn recover_position(
     config.set("isolation.level", "read_uncommitted");
     config.set("enable.partition.eof", "true");
     config.set("auto.offset.reset", "earliest");
+
     let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
     let cannot = |error: KafkaError| format!("cannot read topic {topic}: {error}");
 
@@ -60,6 +61,8 @@ pub fn recover_position(
         return Err(format!("there is no topic {topic}: create it, with 16 partitions or fewer"));
     }
 
+    // Read each partition from its offset in the checkpoint. A first run starts at the end, and a
+    // partition that was added later is read from its start.
     let mut state = known;
     let is_first = state.offsets.is_empty();
     let mut wanted = TopicPartitionList::new();
@@ -71,11 +74,13 @@ pub fn recover_position(
         wanted.add_partition_offset(topic, *partition, Offset::Offset(from)).map_err(cannot)?;
     }
     consumer.assign(&wanted).map_err(cannot)?;
+
     let mut unread = partitions;
     while !unread.is_empty() {
         match consumer.poll(RESPONSE_TIMEOUT) {
             Some(Ok(message)) => {
                 state.offsets.insert(message.partition(), message.offset() + 1);
+
                 let headers = message.headers();
                 let position =
                     headers.and_then(|headers| position_of(headers, &state.history, &state.sink));
@@ -92,5 +97,6 @@ pub fn recover_position(
             }
         }
     }
+
     Ok((state, count))
 }

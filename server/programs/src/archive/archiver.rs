@@ -87,10 +87,12 @@ pub async fn run(options: ArchiveOptions, client: &Client) -> Result<(), Failure
         last_failure: Mutex::default(),
         options,
     };
+
     if let Some(address) = archiver.options.metrics {
         let metrics = archiver.metrics.clone();
         serve_metrics(address, move || metrics.page()).await?;
     }
+
     let archive = async {
         loop {
             let Err(failure) = archiver.resume_and_archive().await;
@@ -99,6 +101,7 @@ pub async fn run(options: ArchiveOptions, client: &Client) -> Result<(), Failure
             }
         }
     };
+
     tokio::select! {
         fatal = archive => Err(fatal),
         never = archiver.report_progress() => match never {},
@@ -133,6 +136,7 @@ impl Archiver {
     async fn report_progress(&self) -> Infallible {
         let dir = std::path::absolute(self.dir.path()).unwrap_or_default();
         let name: String = dir.to_string_lossy().chars().take(SINK_NAME_CHARS_MAX).collect();
+
         loop {
             let report = if self.metrics.is_base_missing() {
                 Some(json!({"name": name, "base_missing": true}))
@@ -140,10 +144,12 @@ impl Archiver {
                 let lag_ms = self.metrics.lag_ms();
                 lag_ms.map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
             };
+
             if let Some(report) = report {
                 // An older node lacks this route, and the archiver logs all other failures.
                 drop(self.client.post("/v1/cluster/archivers", Some(&report)).await);
             }
+
             sleep(REPORT_INTERVAL).await;
         }
     }
@@ -151,6 +157,7 @@ impl Archiver {
     async fn resume_and_archive(&self) -> Result<Infallible, Failure> {
         let dir = self.dir.clone();
         let all = blocking(move || list_series(dir.path())).await?;
+
         if let [.., _, newest] = &all[..]
             && let Some(first) = newest.bases.first()
         {
@@ -159,6 +166,8 @@ impl Archiver {
         if all.last().is_some_and(|series| series.bases.is_empty()) {
             self.metrics.on_base_missing();
         }
+
+        // Continue the newest series, unless it is damaged.
         let mut number = all.last().map_or(0, |series| series.dir.number);
         if let Some(series) = all.into_iter().next_back() {
             match blocking(move || Tail::of(&series)).await {
@@ -172,6 +181,7 @@ impl Archiver {
                 Err(failure) => return Err(failure),
             }
         }
+
         loop {
             number += 1;
             let tail = self.start_series(number).await?;
@@ -188,6 +198,7 @@ impl Archiver {
             complete_until: base.summary.header.at,
             base_at: base.summary.header.at,
         };
+
         self.store_base(&tail.series, base).await?;
         if number > 1 {
             self.metrics.on_gap(tail.base_at);
@@ -200,8 +211,10 @@ impl Archiver {
         let (series, index) = (tail.series.clone(), tail.position.index);
         let path = series.path.display();
         print_stderr(format_args!("archiving to {path}, after log entry {index}"));
+
         self.metrics.on_complete_until(tail.complete_until);
         self.metrics.on_base(tail.base_at);
+
         let base_age = Duration::from_millis(now().0.saturating_sub(tail.base_at.0));
         let (archived, position) = watch::channel(tail.position);
         let end = tokio::select! {
@@ -209,6 +222,7 @@ impl Archiver {
             end = self.renew_bases(&series, base_age, position) => end?,
             end = self.watch_base(&series) => end?,
         };
+
         report_end(series.number, &end);
         // A faulty node could end every new series at once. Start at most one series per second.
         sleep(RETRY_AFTER).await;
@@ -226,10 +240,12 @@ impl Archiver {
         let mut may_have_verdict = true;
         let mark_after = self.options.interval.saturating_mul(INTERVALS_PER_IDLE_MARK);
         let mut stored_at = Instant::now();
+
         loop {
             if std::mem::take(&mut may_have_verdict) {
                 self.note_verdicts().await;
             }
+
             self.metrics.on_log_index(tail.position.index);
             let (started, started_at) = (Instant::now(), now());
             let fetched = fetch_segment(&self.client, &tail.series.history, tail.position).await;
@@ -243,10 +259,13 @@ impl Archiver {
                     continue;
                 }
             };
+
             let Ok(Some(last_change_set)) = segment.check_chain(0, Some(tail.last_change_set))
             else {
                 return Ok(SeriesEnd(DIVERGED.to_owned()));
             };
+
+            // Store the new changes. Without any, store an idle mark from time to time.
             let has_changes = segment.end() != tail.position;
             if has_changes {
                 let path = tail.series.segment_path(segment.end());
@@ -266,6 +285,9 @@ impl Archiver {
                 }
                 stored_at = started;
             }
+
+            // A segment without `current_at` may not reach the end of the log. If it had changes,
+            // fetch the next one at once.
             if segment.current_at.is_some() {
                 stalled_since = None;
                 self.metrics.on_complete_until(started_at);
@@ -277,6 +299,7 @@ impl Archiver {
                 stalled_since = None;
                 self.base_wanted.notify_one();
             }
+
             sleep_until(started + self.options.interval).await;
         }
     }
@@ -287,6 +310,7 @@ impl Archiver {
         let Ok(view) = self.client.cluster(true).await else {
             return;
         };
+
         let dir = self.dir.clone();
         if let Err(failure) = blocking(move || record_verdicts(&dir, &view)).await {
             self.metrics.on_failure();
@@ -311,6 +335,7 @@ impl Archiver {
         if !blocking(move || Ok(series.lacks_base())).await? {
             return Ok(None);
         }
+
         self.metrics.on_base_missing();
         Ok(Some(SeriesEnd("its base backup has been deleted".to_owned())))
     }
@@ -326,6 +351,7 @@ impl Archiver {
             if let Some(end) = self.check_base(series).await? {
                 return Ok(Some(end));
             }
+
             let (dir, path, bytes) = (self.dir.clone(), path.clone(), bytes.clone());
             match blocking(move || dir.write(&path, &bytes)).await {
                 Ok(()) => return Ok(None),
@@ -345,9 +371,11 @@ impl Archiver {
         loop {
             self.prune().await;
             let _ = timeout(due_in, self.base_wanted.notified()).await;
+
             let before = *archived.borrow();
             let base = self.take_base().await?;
             let position = base.summary.position;
+
             if base.history != series.history {
                 let reason = format!("the cluster now has the history {}", base.history);
                 return Ok(SeriesEnd(reason));
@@ -355,8 +383,11 @@ impl Archiver {
             if !before.is_within(position) {
                 return Ok(SeriesEnd(DIVERGED.to_owned()));
             }
+
+            // Store the backup only once the segments have reached its position.
             let reached = archived.wait_for(|archived| position.is_within(*archived));
             reached.await.expect("the sender outlives this function");
+
             due_in = self.options.base_interval;
             if let Err(failure) = self.store_base(series, base).await {
                 self.tolerate(failure, Duration::ZERO).await?;
@@ -373,6 +404,7 @@ impl Archiver {
                 Ok(base) => return Ok(base),
                 Err(failure) => self.tolerate(failure, delay).await?,
             }
+
             delay = BASE_RETRY_AFTER_MAX.min(2 * delay);
         }
     }
@@ -382,11 +414,13 @@ impl Archiver {
         let file = blocking(move || dir.create()).await?;
         let target = file.file().try_clone()?;
         let saved = save_backup(&self.client, target, file.path(), |_, _| {}).await?;
+
         let server = self.client.server();
         let history = saved.history.filter(|history| is_history(history));
         let history = history.ok_or_else(|| {
             Failure::Server(format!("{server} is too old to be archived: upgrade it"))
         })?;
+
         blocking(move || {
             let summary = BaseSummary::read(file.path())
                 .map_err(|error| rejected("cannot use the new base backup", &error))?;
@@ -400,6 +434,7 @@ impl Archiver {
         let path = series.base_path(base.summary.position, at);
         let target = path.clone();
         blocking(move || publish(base.file, &target)).await?;
+
         self.metrics.on_base(at);
         print_stderr(format_args!("wrote the base backup {}", path.display()));
         Ok(())
@@ -424,11 +459,13 @@ impl Archiver {
         if matches!(failure, Failure::Usage(_) | Failure::Unauthorised(_) | Failure::Outdated(_)) {
             return Err(failure);
         }
+
         self.metrics.on_failure();
         let message = failure.to_string();
         if self.replace_last_failure(Some(message.clone())).as_ref() != Some(&message) {
             print_warning(format_args!("{message}; retrying"));
         }
+
         sleep(delay).await;
         Ok(())
     }

@@ -82,6 +82,7 @@ impl ArchivedCallOff {
                     self.later.count(&event, event.concerns_promotion(promotion_id));
                 }
             }
+
             if segment.current_at.is_some() {
                 return Ok(());
             }
@@ -107,6 +108,7 @@ pub fn find_call_off(
     if number.is_none() && !series.dir.lost_to().is_empty() {
         series = newest_winner(&all)?;
     }
+
     let (id, number) = (promotion_id, series.dir.number);
     let (mut found, position) = call_offs_in(series, id)?;
     if found.len() > 1 {
@@ -116,6 +118,7 @@ pub fn find_call_off(
             found.join("\n  ")
         )));
     }
+
     let call_off = found.pop().ok_or_else(|| {
         let advice = advice_on_other_series(&all, number, id);
         Failure::Usage(format!(
@@ -138,6 +141,7 @@ fn advice_on_other_series(all: &[ArchiveSeries], searched: u64, id: &PromotionId
             Err(failure) => lines.push(line(format!("cannot be searched: {failure}"))),
         }
     }
+
     if lines.is_empty() {
         return "Check with `qiang archive verify` that the archive covers it. For a call-off from \
                 before protocol 15, use --before with the cursor of its first change"
@@ -157,6 +161,7 @@ fn call_offs_in(
     let base = series.bases.first().ok_or_else(|| series.no_base())?;
     let mut search =
         Search { promotion_id, series: series.dir.number, found: Vec::new(), is_reopened: false };
+
     let mut previous = (base.path.as_path(), base.position);
     for file in series.segments_after(base.position) {
         let segment = series.read(file)?;
@@ -169,6 +174,7 @@ fn call_offs_in(
         }
         previous = (&file.path, file.end);
     }
+
     Ok((search.found, previous.1))
 }
 
@@ -190,6 +196,7 @@ impl Search<'_> {
                 return Ok(());
             }
         }
+
         let mut events = (Cursor::start_of_entry(index).0..).zip(events_in(change_set)?).peekable();
         while let Some((cursor, event)) = events.next() {
             let is_last = events.peek().is_none();
@@ -238,6 +245,7 @@ impl LaterChanges {
             OrderEventKind::Changed { release, .. } => release,
             OrderEventKind::Waiting { .. } | OrderEventKind::WaitingChanged { .. } => None,
         };
+
         match release.map(|release| release.reason) {
             Some(ReturnReason::Expired) => {}
             Some(ReturnReason::Stock | ReturnReason::NotServed) if is_of_promotion => {}

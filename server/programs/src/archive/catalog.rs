@@ -112,6 +112,7 @@ impl SeriesDir {
         if !self.lost_to().is_empty() {
             return Ok(None);
         }
+
         let marks = self.idle_marks()?.into_iter();
         let covered = marks.filter(|mark| mark.position.is_within(reached));
         Ok(covered.map(|mark| mark.at).max())
@@ -129,6 +130,7 @@ impl SeriesDir {
         for dir in [&segments, &bases] {
             let _ = fs::remove_dir(dir);
         }
+
         if !bases.exists() && !segments.exists() {
             for winner in self.lost_to() {
                 let _ = fs::remove_file(self.lost_to_path(&winner));
@@ -140,12 +142,14 @@ impl SeriesDir {
 
     fn list(self) -> Result<ArchiveSeries, Failure> {
         let bases = list(&self.path.join(BASES), BaseFile::parse)?;
+
         // If files are created during a listing, it may miss one file but include a newer one. So
         // list twice. The second listing has no gap up to the newest file of the first listing.
         let dir = self.path.join(SEGMENTS);
         let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
         let mut segments = list(&dir, SegmentFile::parse)?;
         segments.retain(|segment| Some(segment) <= newest.as_ref());
+
         let mut series = ArchiveSeries { dir: self, bases, segments };
         series.bases.sort();
         series.segments.sort();
@@ -277,6 +281,7 @@ fn list<T>(dir: &Path, parse: fn(&str, PathBuf) -> Option<T>) -> Result<Vec<T>, 
         Err(error) if is_absent(&error) => return Ok(Vec::new()),
         entries => entries.map_err(failure)?,
     };
+
     let mut found = Vec::new();
     for entry in entries {
         let entry = entry.map_err(failure)?;
@@ -305,6 +310,7 @@ pub(super) fn check_no_gap(
     } else {
         return Ok(());
     };
+
     Err(Failure::Check(format!(
         "gap: {what} {} to {last} are missing between {} and {}",
         known + 1,

@@ -31,6 +31,7 @@ impl ArchiveDir {
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
         let incomplete = path.join(INCOMPLETE);
         create_dir(&incomplete).map_err(|error| cannot("create", &incomplete, &error))?;
+
         let name = incomplete.join("lock");
         let mut options = OpenOptions::new();
         let lock = options.write(true).create(true).truncate(false).open(&name);
@@ -42,6 +43,7 @@ impl ArchiveDir {
             )),
             TryLockError::Error(error) => cannot("lock", &name, &error),
         })?;
+
         let left =
             fs::read_dir(&incomplete).map_err(|error| cannot("list", &incomplete, &error))?;
         for file in left.flatten().map(|entry| entry.path()) {
@@ -52,6 +54,7 @@ impl ArchiveDir {
         for series in series_dirs(path)? {
             series.remove_if_empty();
         }
+
         Ok(ArchiveDir { path: path.to_owned(), _lock: lock })
     }
 
@@ -74,6 +77,7 @@ impl ArchiveDir {
             let synced = File::open(dir).and_then(|dir| dir.sync_all());
             return synced.map_err(|error| cannot("write", target, &error));
         }
+
         let file = self.create()?;
         let written = file.file().write_all(bytes);
         written.map_err(|error| cannot("write", target, &error))?;
@@ -85,6 +89,7 @@ impl ArchiveDir {
 pub(super) fn publish(file: AtomicFile, target: &Path) -> Result<(), Failure> {
     let dir = target.parent().expect("a file of a series has a directory");
     create_dir(dir).map_err(|error| cannot("create", dir, &error))?;
+
     // Errors are ignored, because a mounted object storage bucket has no file permissions.
     let _ = fs::set_permissions(file.path(), Permissions::from_mode(FINISHED_FILE_MODE));
     file.finish(target)
@@ -105,6 +110,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
+
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     create_dir(parent)?;

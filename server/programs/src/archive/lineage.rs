@@ -24,6 +24,7 @@ pub(super) fn abandoned_before<'a>(
     let Some(first) = all.iter().position(is_usable) else {
         return Ok(None);
     };
+
     for earlier in all[..first].iter().rev() {
         if let Some(end) = end_of_sales(earlier) {
             return Ok((!began_with_sales_until(&all[first], end)?).then_some(earlier));
@@ -49,6 +50,7 @@ fn end_of_sales(series: &ArchiveSeries) -> Option<UnixMs> {
     let Ok(tail) = Tail::of(series) else {
         return Some(newest.at);
     };
+
     // A rebuilt cluster has promotions before its first change set. So a series is empty only if it
     // has neither change sets nor promotions.
     let is_empty = tail.last_change_set == ChangeSetId::default()

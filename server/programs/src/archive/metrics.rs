@@ -83,6 +83,7 @@ impl ArchiveMetrics {
         let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
         let seconds = |ms: u64| format!("{}.{:03}", ms / 1000, ms % 1000);
         let running_ms = now().0.saturating_sub(self.started_at.0);
+
         let gauges = [
             (
                 "lag_seconds",
@@ -110,11 +111,13 @@ impl ArchiveMetrics {
                 seconds(read(&self.gap_at)),
             ),
         ];
+
         let mut page = String::new();
         for (name, help, value) in gauges {
             let name = format!("qiang_archive_{name}");
             let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}");
         }
+
         let failures = read(&self.failures);
         let _ = writeln!(
             page,

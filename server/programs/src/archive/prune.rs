@@ -27,6 +27,7 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     let Some((series, base)) = anchor(&all, keep) else {
         return Ok(0);
     };
+
     let kept = (0..series).find(|older| is_abandoned(&all[*older], &all[older + 1..]));
     if let Some(kept) = kept {
         print_warning(format_args!(
@@ -35,15 +36,18 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
             all[kept].dir.path.display()
         ));
     }
+
     // While the newest series is of a generation that has lost, a restore needs the winner's.
     let winners = all.last().map(|it| it.dir.lost_to()).unwrap_or_default();
     let has_won = |older: &usize| winners.contains(&all[*older].dir.history);
     let first_kept = kept.into_iter().chain((0..series).rfind(has_won)).min();
+
     let files = obsolete_files(&all, first_kept.unwrap_or(series), series, base);
     if !files.is_empty() {
         all[series].bases[base].verify()?;
     }
     files.iter().try_for_each(|file| remove(file))?;
+
     let anchor_at = all[series].bases[base].at;
     for pruned in &all[..=series] {
         remove_idle_marks(pruned, anchor_at)?;
@@ -51,6 +55,7 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     for older in &all[..series] {
         older.dir.remove_if_empty();
     }
+
     Ok(files.len())
 }
 
@@ -68,6 +73,7 @@ fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     let newest = all.last()?.bases.last()?;
     let keep_ms = u64::try_from(keep.as_millis()).ok()?;
     let cutoff = newest.at.0.checked_sub(keep_ms)?;
+
     all.iter().enumerate().rev().find_map(|(number, series)| {
         let base = series.bases.iter().rposition(|base| base.at.0 <= cutoff)?;
         Some((number, base))
@@ -88,14 +94,17 @@ fn obsolete_files(
             files.extend(older.segments.iter().map(|file| file.path.as_path()));
             continue;
         };
+
         files.extend(files_before(older, older.bases.len() - 1));
         if position >= first_kept {
             continue;
         }
+
         let rest = older.segments_after(newest.position).iter().rev();
         files.extend(rest.map(|file| file.path.as_path()));
         files.push(&newest.path);
     }
+
     files.extend(files_before(&all[series], base));
     files
 }

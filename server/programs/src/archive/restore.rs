@@ -41,11 +41,13 @@ pub fn restore(
     on_segment: impl FnMut(usize, usize),
 ) -> Result<RestoreReport, Failure> {
     options.check().map_err(|error| failure_of(&error))?;
+
     let all = open_archive(archive)?;
     let (mut series, mut base) = choose(numbered(&all, number)?, target)?;
     if number.is_none() {
         (series, base) = skip_losers(&all, (series, base), target)?;
     }
+
     if number.is_none()
         && let Some(earlier) = abandoned_before(&all, series)?
     {
@@ -57,6 +59,7 @@ pub fn restore(
             describe(all.iter())
         )));
     }
+
     let state = roll_forward(series, base, target, on_segment)?;
     let point = state.finish(options, now());
     Ok(RestoreReport {
@@ -101,11 +104,13 @@ fn choose(
                 && cursor <= cursor_after(series.last_index())
         }
     };
+
     let mut found: Vec<(&ArchiveSeries, &BaseFile)> = Vec::new();
     for series in all {
         let base = series.bases.iter().rfind(|base| is_usable(series, base));
         found.extend(base.map(|base| (series, base)));
     }
+
     match (target, all.last(), &found[..]) {
         // Falling back to an earlier series would silently restore an outdated state.
         (RestoreTarget::End, Some(newest), _) if newest.bases.is_empty() => Err(newest.no_base()),
@@ -145,6 +150,7 @@ fn skip_losers<'a>(
         // A cursor names a change of one series.
         RestoreTarget::Cursor(_) | RestoreTarget::Before(_) => return Ok(chosen),
     };
+
     for _ in all {
         let winners = chosen.0.dir.lost_to();
         let mut of_winners = all.iter().filter(|it| winners.contains(&it.dir.history)).rev();
@@ -158,6 +164,7 @@ fn skip_losers<'a>(
             None => break,
         }
     }
+
     let number = chosen.0.dir.number;
     Err(Failure::Usage(format!(
         "the cluster of series {number} has lost to another generation, whose orders the archive \
@@ -193,14 +200,17 @@ fn roll_forward(
     base.verify()?;
     let state = RollForward::load(&base.path, target);
     let mut state = state.map_err(|error| unusable(&base.path, &error))?;
+
     let mut previous = (base.path.as_path(), base.position);
     let mut complete_until = base.at;
     let is_covered = |until: UnixMs| matches!(target, RestoreTarget::Time(time) if time <= until);
     let segments = series.segments_after(base.position);
+
     for (done, file) in segments.iter().enumerate() {
         if state.has_reached_target() {
             break;
         }
+
         let next = series.read(file).and_then(|segment| {
             check_no_gap(previous, (&file.path, segment.after))?;
             Ok(segment)
@@ -209,16 +219,20 @@ fn roll_forward(
         // start with a decision that was made before that time but committed after it. Only reading
         // a decision from after the target time rules this out.
         let segment = next.map_err(|problem| with_advice(problem, previous.1.index))?;
+
         let damaged = |error| unusable(&file.path, &error);
         state.apply(&segment).map_err(damaged)?;
         let until = segment.complete_until().map_err(damaged)?;
         complete_until = complete_until.max(until.unwrap_or(complete_until));
+
         previous = (&file.path, file.end);
         on_segment(done + 1, segments.len());
     }
+
     if state.has_reached_target() || is_covered(complete_until) || target == RestoreTarget::End {
         return Ok(state);
     }
+
     // The log has ended before the target. A later base backup shows why: either segments are
     // missing, or nothing has happened since.
     if let Some(newest) = series.bases.last() {
@@ -229,9 +243,11 @@ fn roll_forward(
     if let Some(until) = series.dir.idle_until(previous.1)? {
         complete_until = complete_until.max(until);
     }
+
     if is_covered(complete_until) {
         return Ok(state);
     }
+
     let number = series.dir.number;
     Err(Failure::Usage(format!(
         "series {number} of the archive ends at {}, before --until. Later changes, if there were \

@@ -30,6 +30,7 @@ impl Tail {
         let (Some(oldest), Some(newest)) = (series.bases.first(), series.bases.last()) else {
             return Err(series.no_base());
         };
+
         let segments = series.segments_after(oldest.position);
         let (mut last_change_set, mut complete_until) = (None, newest.at);
         for file in segments.iter().rev() {
@@ -37,11 +38,13 @@ impl Tail {
             let damaged = |error| unusable(&file.path, &error);
             let until = segment.complete_until().map_err(damaged)?;
             complete_until = complete_until.max(until.unwrap_or(complete_until));
+
             last_change_set = segment.check_chain(0, None).map_err(damaged)?;
             if last_change_set.is_some() {
                 break;
             }
         }
+
         Ok(Tail {
             series: series.dir.clone(),
             position: segments.last().map_or(oldest.position, |file| file.end),

@@ -34,6 +34,7 @@ pub(super) fn record_verdicts(archive: &ArchiveDir, view: &ClusterView) -> Resul
     let Some(own) = &view.generation else {
         return Ok(());
     };
+
     for other in &view.other_generations {
         let (winner, loser) = match other.standing {
             StandingView::Won => (&other.generation.history, &own.history),
@@ -43,6 +44,7 @@ pub(super) fn record_verdicts(archive: &ArchiveDir, view: &ClusterView) -> Resul
         if winner == loser || !is_history(winner) || !is_history(loser) {
             continue;
         }
+
         for series in series_dirs(archive.path())? {
             if series.history == *winner {
                 remove(&series.lost_to_path(loser))?;

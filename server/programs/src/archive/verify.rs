@@ -38,12 +38,14 @@ pub fn verify(
     let all = open_archive(archive)?;
     let files = |series: &ArchiveSeries| series.bases.len() + series.segments.len();
     let (mut done, total) = (0, all.iter().map(files).sum());
+
     let mut reports: Vec<SeriesReport> = Vec::new();
     for series in &all {
         let mut report = check_series(series, &mut || {
             done += 1;
             on_file(done, total);
         });
+
         let expected = reports.last().map(|previous| previous.number + 1);
         if let Some(expected) = expected.filter(|expected| *expected != report.number) {
             let path = series.dir.path.display();
@@ -55,8 +57,10 @@ pub fn verify(
             let is_later = report.number > expected;
             report.problems.push(if is_later { problem } else { twice });
         }
+
         reports.push(report);
     }
+
     Ok(reports)
 }
 
@@ -68,6 +72,7 @@ fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesRepo
         last_change_set: None,
         complete_until: series.bases.last().map(|base| base.at),
     };
+
     for base in &series.bases {
         match base.verify() {
             Ok(summary) => check.unlinked.push((base, summary)),
@@ -75,11 +80,13 @@ fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesRepo
         }
         on_file();
     }
+
     let oldest = series.bases.first();
     match oldest {
         Some(oldest) => check.check_log(oldest, on_file),
         None => check.problems.push(series.no_base()),
     }
+
     let bases = series.bases.iter().map(|file| &file.path);
     let files = bases.chain(series.segments.iter().map(|file| &file.path));
     let last_cursor = cursor_after(series.last_index());
@@ -122,13 +129,16 @@ impl SeriesCheck<'_> {
                 let unlinked = &mut self.unlinked;
                 unlinked.retain(|(base, _)| base.position.index >= file.end.index);
             }
+
             previous = (&file.path, file.end);
             on_file();
         }
+
         if let Some(newest) = series.bases.last() {
             let reached = check_no_gap(previous, (&newest.path, newest.position));
             self.problems.extend(reached.err());
         }
+
         match series.dir.idle_until(previous.1) {
             Ok(until) => self.complete_until = self.complete_until.max(until),
             Err(problem) => self.problems.push(problem),
@@ -141,8 +151,10 @@ impl SeriesCheck<'_> {
         let damaged = |error| unusable(path, &error);
         let until = segment.complete_until().map_err(damaged)?;
         self.complete_until = self.complete_until.max(until);
+
         let last_change_set = segment.check_chain(after, self.last_change_set);
         self.last_change_set = last_change_set.map_err(damaged)?;
+
         let is_followed = |(base, _): &mut (&BaseFile, BaseSummary)| {
             segment.change_sets_after(base.position.index).next().is_some()
         };

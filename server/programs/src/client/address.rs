@@ -20,11 +20,13 @@ impl FromStr for ServerAddress {
         let secured = text.strip_prefix("https://");
         let bare = secured.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
         let bare = bare.strip_suffix('/').unwrap_or(bare);
+
         let authority: hyper::http::uri::Authority =
             bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
         if authority.port_u16().is_none() || authority.host().is_empty() {
             return Err(format!("{text:?} has no port: give host:port, such as 127.0.0.1:7400"));
         }
+
         Ok(Self { authority: bare.to_owned(), uses_tls: secured.is_some() })
     }
 }

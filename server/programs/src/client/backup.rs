@@ -38,6 +38,7 @@ pub async fn save_backup(
     let download = client.download(Method::POST, "/v1/cluster/snapshot", BEGIN_TIMEOUT);
     let download = download.await?;
     let (server, history) = (download.server.clone(), download.history.clone());
+
     let written = download.read_with(move |input| {
         let mut copy = TeeReader { input, file: BufWriter::new(file), bytes: 0 };
         let mut done = 0;
@@ -48,12 +49,14 @@ pub async fn save_backup(
         copy.file.flush()?;
         Ok::<_, BackupError>((header, copy.bytes))
     });
+
     let (header, bytes) = written.await?.map_err(|error| match error {
         BackupError::Io(error) => {
             Failure::Server(format!("cannot write {}: {error}", name.display()))
         }
         error => rejected(&format!("{server} sent an invalid backup"), &error),
     })?;
+
     Ok(SavedBackup { header, bytes, history })
 }
 
@@ -71,11 +74,13 @@ pub(crate) async fn fetch_segment(
     ];
     let path = with_query("/v1/cluster/log", &parameters);
     let bytes = client.get(&path).await?.body;
+
     let what = format!("cannot use the segment from {}", client.server());
     let segment = Segment::decode(&bytes).map_err(|error| rejected(&what, &error))?;
     if segment.after != after || segment.history != history {
         return Err(Failure::Server(format!("{what}: it is not the requested one")));
     }
+
     Ok((segment, bytes))
 }
 

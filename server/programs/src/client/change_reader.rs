@@ -87,10 +87,12 @@ impl ChangePage {
             let start = value.get().as_ptr().addr() - body.as_ptr().addr();
             start..start + value.get().len()
         };
+
         let (next, end) = (json.next.0, json.end.0);
         if next < after {
             return Err(format!("its cursor {next} is before {after}"));
         }
+
         Ok(ChangePage {
             after,
             next,
@@ -147,6 +149,7 @@ impl ChangeReader {
             ("promotion_id", filter.promotion_id.clone()),
             ("order_id", filter.order_id.clone()),
         ];
+
         let path = with_query("/v1/changes", &parameters);
         read_page(&self.client, &path, self.after, wait).await
     }

@@ -40,11 +40,13 @@ pub fn outsider_warning(view: &ClusterView) -> Option<String> {
         ),
         _ => return None,
     };
+
     let or_recover = if own.state == "fenced" {
         ". Recover here only if a recovery was interrupted, or they are lost too"
     } else {
         ""
     };
+
     Some(format!(
         "node {} {why}, and cannot report on the other nodes: query one of them with --server{or_recover}",
         own.id
@@ -60,6 +62,7 @@ pub fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
     if found.is_empty() {
         return Ok(());
     }
+
     let lines = Vec::from_iter(found).join("\n");
     Err(Failure::Check(format!("the logs have diverged:\n{lines}")))
 }

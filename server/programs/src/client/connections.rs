@@ -51,6 +51,7 @@ impl Connections {
         connector.enforce_http(false);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
+
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http()
@@ -65,6 +66,7 @@ impl Connections {
             Err(error) if !error.is_connect() => error,
             result => return result,
         };
+
         let repeated = pool(&self.connector, READ_IDLE_MAX).request(request);
         match repeated.await {
             // A connect error would claim that nothing was sent.

@@ -48,12 +48,14 @@ impl Download {
         let block = Bytes::new();
         let consumer = move || consume(&mut BodyReader { incoming, block });
         let consumed = tokio::task::spawn_blocking(consumer);
+
         let nodes = self.nodes.clone();
         let node = nodes.named(&self.server).expect("one of the nodes sent it");
         let forwarded = tokio::select! {
             forwarded = self.forward(blocks) => forwarded,
             failure = nodes.lost(node) => Err(failure),
         };
+
         let consumed = consumed.await;
         forwarded?;
         consumed.map_err(|error| Failure::Server(format!("reading the response failed: {error}")))
@@ -66,6 +68,7 @@ impl Download {
                 let (server, seconds) = (&self.server, READ_TIMEOUT.as_secs());
                 return Err(Failure::Server(format!("{server} sent nothing for {seconds} s")));
             };
+
             let Some(frame) = frame else {
                 return Ok(());
             };
@@ -93,6 +96,7 @@ impl Read for BodyReader {
             };
             self.block = block;
         }
+
         let given = buffer.len().min(self.block.len());
         buffer[..given].copy_from_slice(&self.block.split_to(given));
         Ok(given)

@@ -30,6 +30,7 @@ impl RequestKind {
         if call.is_read() {
             return Self::Read;
         }
+
         let (path, _) = call.path.split_once('?').unwrap_or((call.path, ""));
         match (call.method.as_str(), Route::of(path)) {
             (
@@ -67,6 +68,7 @@ impl AttemptOutcome {
             Ok(reply) if !reply.status.is_success() => reply,
             Ok(_) | Err(_) => return Self::Final,
         };
+
         match reply.code().as_deref() {
             // During a rolling upgrade, an older node lacks routes that the others have.
             Some("unavailable" | "snapshot_refused" | "not_found") => Self::NotExecuted,
@@ -94,6 +96,7 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
     // The first node that may have executed a write.
     let mut unknown_on = None;
     let mut node = nodes.choose(&tried).await?;
+
     loop {
         let result = tokio::select! {
             biased;
@@ -102,10 +105,12 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
             // waiting, because the response may still come.
             failure = nodes.lost(node), if kind != RequestKind::OtherWrite => Err(failure),
         };
+
         let outcome = AttemptOutcome::of(&result, kind);
         if outcome == AttemptOutcome::Unknown && kind != RequestKind::Read {
             unknown_on.get_or_insert(node);
         }
+
         tried.push(node);
         if outcome.allows_retry(kind)
             && tried.len() < nodes.count()
@@ -114,6 +119,7 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
             node = next;
             continue;
         }
+
         return match (unknown_on, result) {
             (None, result) => result,
             (_, Ok(reply)) if reply.status.is_success() => Ok(reply),

@@ -134,9 +134,11 @@ impl HttpFlowReader {
             ("promotion_id", filter.promotion_id.clone()),
             ("order_id", filter.order_id.clone()),
         ];
+
         let path = with_query("/v1/flows", &parameters);
         let response = self.get(&path, wait).await?;
         let text = response.text()?.to_owned();
+
         let last = text.lines().rfind(|line| !line.is_empty());
         let last: Option<FeedLineJson> = last.map(|line| client.read_line(line)).transpose()?;
         if let (Some(last), Some(after)) = (&last, self.after)
@@ -145,6 +147,7 @@ impl HttpFlowReader {
             let why = format!("cursor {} comes after {after}", last.cursor.0);
             return Err(unreadable(client.server(), "a flow", why));
         }
+
         Ok(FlowPage { text, history: response.history, scanned_to: response.next, last })
     }
 }

@@ -15,6 +15,7 @@ pub fn health_of(view: &ClusterView, earlier: &ClusterView) -> ClusterHealth {
         has_slow_disk: node.disk_slow == Some(true),
         has_full_disk: node.disk_full == Some(true) && !view.disk_full,
     };
+
     let primary = view.primary.as_ref().map(|primary| primary.state);
     let stop = view.not_selling.as_ref().filter(|stop| !stop.is_full());
     ClusterHealth {

@@ -116,6 +116,7 @@ impl Client {
             trust::no_roots()
         };
         let transport = Transport::new(tls, token.map(Token::read).transpose()?);
+
         let nodes = NodeList::new(transport, servers).map(Arc::new);
         let nodes = nodes.ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
         Ok(Self { nodes })
@@ -175,6 +176,7 @@ impl Client {
         if reply.status.is_success() {
             return Ok(None);
         }
+
         reply.code().ok_or_else(|| reply.failure())?;
         Ok(serde_json::from_slice(&reply.body).ok())
     }
@@ -270,10 +272,12 @@ impl Client {
             wait,
             ..ClientRequest::get(path)
         };
+
         let reply = failover::send(&self.nodes, &call).await?;
         if !reply.status.is_success() {
             return Err(reply.failure());
         }
+
         Ok(ClientResponse {
             body: reply.body,
             history: reply.history,

@@ -68,6 +68,7 @@ impl NodeList {
                 });
             }
         }
+
         (!list.is_empty()).then(|| NodeList { transport, list, current: AtomicUsize::new(0) })
     }
 
@@ -121,6 +122,7 @@ impl NodeList {
         if self.count() == 1 {
             return Ok(0);
         }
+
         let current = self.current();
         let mut candidates = [current]
             .into_iter()
@@ -128,6 +130,9 @@ impl NodeList {
             .filter(|node| !tried.contains(node))
             .collect::<Vec<_>>()
             .into_iter();
+
+        // Check the first candidate alone. The others are checked only if it is not ready after its
+        // head start.
         let check = |node: usize| async move { (self.health(node).await, node) };
         let mut checks = FuturesUnordered::new();
         checks.extend(candidates.next().map(check));
@@ -140,11 +145,13 @@ impl NodeList {
             };
             found.push(next);
         }
+
         found.sort_by_key(|(health, node)| (health.clone(), *node != current, *node));
         if let Some((Health::Ready | Health::NotReady, node)) = found.first() {
             self.switch(current, *node);
             return Ok(*node);
         }
+
         let reason = |(health, node): &(Health, usize)| self.describe(*node, health);
         let reasons: Vec<String> = found.iter().map(reason).collect();
         let reasons = reasons.join("; ");
@@ -167,12 +174,14 @@ impl NodeList {
         if self.count() == 1 {
             return std::future::pending().await;
         }
+
         loop {
             sleep(CHECK_INTERVAL).await;
             let health = self.health(node).await;
             if health == Health::Ready {
                 continue;
             }
+
             let checks: Vec<_> = self.others(node).map(|other| self.health(other)).collect();
             let is_better = |other: &Health| !matches!(other, Health::Down(_)) && *other < health;
             if join_all(checks).await.iter().any(is_better) {
@@ -195,6 +204,7 @@ impl NodeList {
         {
             return health.clone();
         }
+
         let call = ClientRequest::get("/readyz");
         let health = match timeout(CHECK_TIMEOUT, self.send(node, &call)).await {
             Ok(Ok(reply)) if reply.status.is_success() => Health::Ready,
@@ -205,6 +215,7 @@ impl NodeList {
                 Health::Down(format!("{name} did not respond within {seconds} s"))
             }
         };
+
         *checked = Some((Instant::now(), health.clone()));
         health
     }

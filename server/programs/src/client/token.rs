@@ -45,6 +45,7 @@ fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
     let tokens = token.read();
     let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
     let token = tokens.first().map_or("", |token| token.trim());
+
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| {
         let why = "the token of --token or QIANG_TOKEN contains invalid characters";
         Failure::Usage(why.to_owned())

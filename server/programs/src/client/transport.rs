@@ -124,7 +124,10 @@ impl Transport {
                 self.connections.write(request).await
             }
         };
+
         let mut response = send(Self::request(server, call, sent.as_ref())?).await;
+
+        // The token file may have been rotated. If so, send the request again with the new token.
         if response.as_ref().is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
             && let Some((token, sent)) = self.token.as_ref().zip(sent)
             && let Some(next) = token.replace(&sent)
@@ -132,6 +135,7 @@ impl Transport {
             response = send(Self::request(server, call, Some(&next))?).await;
         }
         let response = response.map_err(|error| send_failure(server, &error))?;
+
         let header = |name: &str| response.headers().get(name)?.to_str().ok();
         let mut reply = NodeReply {
             server: server.to_string(),
@@ -141,6 +145,7 @@ impl Transport {
             body: Bytes::new(),
             stream: None,
         };
+
         if call.is_streamed && reply.status.is_success() {
             reply.stream = Some(response.into_body());
         } else {
@@ -164,11 +169,13 @@ impl Transport {
         if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);
         }
+
         let mut content = Bytes::new();
         if let Some((media, bytes)) = &call.body {
             request = request.header(CONTENT_TYPE, *media);
             content = bytes.clone();
         }
+
         request.body(Full::new(content)).map_err(|error| {
             Failure::Usage(format!("cannot build the request for {path}: {error}"))
         })

@@ -84,10 +84,12 @@ pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String>
         if let Some(refused) = error.downcast_ref() {
             return Some(describe(refused));
         }
+
         let io = error.downcast_ref::<io::Error>();
         if io.is_some_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
             return Some(NOT_TLS.to_owned());
         }
+
         // `io::Error::source` skips the wrapped error, so use `get_ref`.
         cause = match io.and_then(io::Error::get_ref) {
             Some(held) => Some(held),

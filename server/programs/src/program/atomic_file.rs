@@ -34,9 +34,11 @@ impl AtomicFile {
             let message = "this file cannot go to stdout; for a file named -, write ./-";
             return Err(Failure::Usage(message.to_owned()));
         }
+
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".{:08x}.part", rand::random::<u32>()));
         let path = PathBuf::from(name);
+
         let opened = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path);
         let file = opened.map_err(|error| {
             Failure::Usage(format!("cannot create {}: {error}", path.display()))

@@ -91,6 +91,7 @@ impl Failure {
         let Some(code) = code_from_node(&problem).map(printable) else {
             return Failure::Server(format!("{reason} (status {status}, not from a qiang node)"));
         };
+
         let orders = orders_in(&problem).unwrap_or_default();
         let mut message = format!("{reason}{orders} ({code})");
         if code == "outcome_unknown" {
@@ -99,6 +100,7 @@ impl Failure {
         if status == 401 {
             message.push_str("; give one with --token or QIANG_TOKEN");
         }
+
         match status {
             // A promotion's rate limit is a business rule, whereas `overloaded` is a server error.
             429 if code == "rate_limited" => Failure::Refused(message),
@@ -124,15 +126,18 @@ fn orders_in(problem: &Value) -> Option<String> {
         let orders: Vec<String> = orders.iter().map(cell).collect();
         return Some(format!("; held by {}", orders.join(", ")));
     }
+
     if let Some(cents) = problem["total_cents"].as_u64() {
         let (id, currency) = (cell(&problem["promotion_id"]), cell(&problem["currency"]));
         return Some(format!("; the right total is {id}:{cents}:{currency}"));
     }
+
     let order = &problem["order"];
     let item =
         |item: &Value| format!("{}:{}", cell(&item["promotion_id"]), cell(&item["quantity"]));
     let items: Vec<String> = order["items"].as_array()?.iter().map(item).collect();
     let (pin, items) = (cell(&order["pin"]), items.join(" "));
+
     // A returned order still lists the items that it last held.
     Some(if order["state"] == "returned" {
         format!("; the order of {pin} holds nothing")

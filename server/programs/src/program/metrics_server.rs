@@ -29,12 +29,14 @@ pub(crate) async fn serve_metrics(
     let listener = TcpListener::bind(address).await;
     let listener = listener
         .map_err(|error| Failure::Usage(format!("cannot serve metrics at {address}: {error}")))?;
+
     tokio::spawn(async move {
         loop {
             let Ok((stream, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+
             let page = page.clone();
             let respond = move |request: Request<Incoming>| {
                 let response = respond(request.uri().path(), &*page);
@@ -51,6 +53,7 @@ pub(crate) async fn serve_metrics(
 fn respond(path: &str, page: &impl Fn() -> String) -> Response<Full<Bytes>> {
     let is_known = path == "/metrics";
     let body = if is_known { page() } else { String::new() };
+
     let mut response = Response::new(Full::new(Bytes::from(body)));
     if !is_known {
         *response.status_mut() = StatusCode::NOT_FOUND;

@@ -37,6 +37,7 @@ impl StopSignals {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -52,6 +53,7 @@ pub fn exit_on_signal_as_init() -> Result<(), Failure> {
     if std::process::id() != 1 {
         return Ok(());
     }
+
     let install = || {
         let runtime = Builder::new_current_thread().enable_io().build()?;
         let (mut interrupt, mut terminate) = {
@@ -59,18 +61,21 @@ pub fn exit_on_signal_as_init() -> Result<(), Failure> {
             let interrupt = signal(SignalKind::interrupt())?;
             (interrupt, signal(SignalKind::terminate())?)
         };
+
         let received = async move {
             tokio::select! {
                 _ = interrupt.recv() => SignalKind::interrupt(),
                 _ = terminate.recv() => SignalKind::terminate(),
             }
         };
+
         // The command may be blocked in a read or a write, so another thread waits for the signal.
         std::thread::Builder::new().spawn(move || {
             let signal = runtime.block_on(received);
             std::process::exit(KILLED_BY_SIGNAL + signal.as_raw_value());
         })
     };
+
     let failure = |error| Failure::Server(format!("cannot listen for signals: {error}"));
     install().map(drop).map_err(failure)
 }

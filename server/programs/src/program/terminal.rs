@@ -55,6 +55,7 @@ pub fn escape_controls(json: &str) -> Cow<'_, str> {
     if !json.contains(is_unescaped_control) {
         return Cow::Borrowed(json);
     }
+
     let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {
         if is_unescaped_control(c) {

@@ -160,6 +160,7 @@ impl CounterChange {
         let missing = |field| Contradiction::Incomplete { kind: kind.to_string(), field };
         let promotion = || flow.promotion_id.ok_or_else(|| missing("promotion_id"));
         let order = || flow.order_id.clone().ok_or_else(|| missing("order_id"));
+
         Ok(match &*kind {
             "promotion_created" => {
                 let quantity = flow.quantity.ok_or_else(|| missing("quantity"))?;
@@ -282,6 +283,7 @@ impl CounterChange {
             });
             units.filter(|(_, units)| *units > 0).collect()
         };
+
         if replaced.is_grant() {
             let items = moved(1);
             return if replaced.holds_again() {
@@ -290,6 +292,7 @@ impl CounterChange {
                 CounterChange::Granted { order, items }
             };
         }
+
         let from = replaced.before.as_ref().unwrap_or(&replaced.after).state;
         if !from.live() {
             return CounterChange::Nothing;

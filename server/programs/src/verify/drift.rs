@@ -39,8 +39,10 @@ pub fn drift(
             flows,
         })
     };
+
     let units = (NAMES.into_iter().enumerate())
         .filter_map(|(position, name)| one(name, &|counters| counters.values()[position]));
+
     let both = counted.into_iter().chain(flows);
     let sums: BTreeSet<&str> = both.flat_map(|counters| counters.revenue.names()).collect();
     let money =
@@ -66,6 +68,7 @@ pub fn verdict(drift: &[&Drift]) -> Result<(), Failure> {
     let Some(first) = drift.first() else {
         return Ok(());
     };
+
     let display = |value: Option<i64>| value.map_or("absent".to_owned(), |value| value.to_string());
     Err(Failure::Check(format!(
         "{} counters drift from their flows, the first: {} of promotion {} on shard {} is {}, its flows say {}",

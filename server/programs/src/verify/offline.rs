@@ -40,6 +40,7 @@ pub fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
     if error.is_damage() && !message.contains("`qiang flows rebuild") {
         message = format!("{message}; {SALVAGE}");
     }
+
     Failure::Server(message)
 }
 
@@ -69,6 +70,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     for damage in &damage {
         print_stderr(format_args!("{damage}"));
     }
+
     warn_of_uncertain_entries(&offline);
     Ok((offline, !damage.is_empty()))
 }
@@ -79,6 +81,7 @@ pub fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), Failure
     if offline.has_flows().map_err(fail)? {
         return Ok(());
     }
+
     let helps =
         if offline.has_snapshot().map_err(fail)? { REBUILD } else { "no snapshot is left either" };
     let dir = dir.display();
@@ -90,10 +93,12 @@ pub fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), Failure
 pub fn verify(dir: &Path) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let offline = open(dir)?;
+
     let mut reports = Vec::new();
     for part in offline.parts().map_err(fail)? {
         reports.extend(verify_part(&offline, dir, part)?);
     }
+
     reports.sort_unstable_by_key(|report| report.shard);
     Ok(reports)
 }
@@ -109,6 +114,7 @@ fn verify_part(
         if is_whole { FlowTally::default() } else { FlowTally::partial() }
     };
     let mut tallies: Vec<FlowTally> = offline.shards().map(|_| begin()).collect();
+
     let mut contradiction = None;
     let replayed = offline.replay(part, ReplaySource::BestAvailable, |shard, record| {
         if contradiction.is_none() {
@@ -117,11 +123,13 @@ fn verify_part(
         }
     });
     let replayed = replayed.map_err(fail)?;
+
     if let Some((shard, error)) = contradiction {
         return Err(Failure::Check(format!(
             "the flows of shard {shard} contradict themselves: {error}"
         )));
     }
+
     let report = |shard: &Rebuilt| shard_report(shard, &tallies[usize::from(shard.id.0)]);
     Ok(replayed.shards.iter().map(report).collect())
 }
@@ -129,6 +137,7 @@ fn verify_part(
 fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     let number = shard.id.0;
     let counted = shard.counted.as_ref().unwrap_or(&shard.state);
+
     let mut found = ShardReport { shard: number, flows: tally.flows(), ..ShardReport::default() };
     for promotion in counted.promotions() {
         let id = promotion.id.as_str();
@@ -141,10 +150,12 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
             }
         }
     }
+
     let known: HashSet<&str> = counted.promotions().map(|one| one.id.as_str()).collect();
     for (id, flows) in tally.promotions().filter(|(id, _)| !known.contains(id)) {
         found.drift.extend(drift(number, id, None, Some(flows)));
     }
+
     if found.drift.is_empty() {
         found.drift = drift_between(shard);
     }
@@ -157,12 +168,14 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     let Some(counted) = &shard.counted else {
         return Vec::new();
     };
+
     let of =
         |state: &Shard, id: &PromotionId| state.promotion(id).map(TalliedCounters::from_engine);
     let all = counted.promotions().chain(shard.state.promotions());
     let mut ids: Vec<_> = all.map(|promotion| &promotion.id).collect();
     ids.sort_unstable();
     ids.dedup();
+
     let drift_of = |id: &PromotionId| {
         drift(shard.id.0, id.as_str(), of(counted, id).as_ref(), of(&shard.state, id).as_ref())
     };
@@ -180,6 +193,7 @@ pub fn rebuild_part(
     if ignore_snapshots {
         return offline.replay(part, ReplaySource::FlowsWithoutSnapshots, |_, _| {});
     }
+
     let snapshot_index = offline.snapshot_index(part.0)?;
     let mut missing = Vec::new();
     if snapshot_index.is_none() || offline.is_whole(&part)? {
@@ -195,6 +209,7 @@ pub fn rebuild_part(
             Err(error) => return Err(error),
         }
     }
+
     let replayed = offline.replay(part, ReplaySource::Snapshot, |_, _| {})?;
     missing.retain(|one| !replayed.missing.contains(one) && one.last.is_some());
     missing.extend(replayed.missing);

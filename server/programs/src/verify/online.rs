@@ -90,6 +90,7 @@ async fn check_shard(
         tally,
         open: BTreeMap::new(),
     };
+
     shard.read_committed(client).await?;
     shard.open = counters_of(client, number).await?;
     for (promotion, _) in shard.tally.promotions() {
@@ -98,15 +99,19 @@ async fn check_shard(
             shard.open.insert(promotion.to_owned(), counters_by_id(client, promotion).await?);
         }
     }
+
     let compared = shard.open.len();
     shard.remove_matching();
+
     // Read again, so that the tally includes every flow that the fetched counters include.
     shard.read_committed(client).await?;
     let too_old = shard.remove_too_old();
     shard.settle(client, settle_within).await?;
+
     if !shard.open.is_empty() {
         check_not_behind(client).await?;
     }
+
     let drift = shard.open.iter().flat_map(|(promotion, counted)| {
         drift(number, promotion, counted.as_ref(), shard.tally.promotion(promotion))
     });
@@ -124,16 +129,19 @@ impl ShardCheck {
     async fn read(&mut self, wait: Duration) -> Result<FlowPage, Failure> {
         let page = self.reader.next(wait).await?;
         let shard = self.reader.shard();
+
         for line in page.lines() {
             let change = CounterChange::from_line(line);
             if let Ok(CounterChange::PromotionForgotten { promotion }) = &change {
                 // A purged promotion has no counters left to match.
                 self.open.remove(promotion);
             }
+
             let applied = change.and_then(|change| self.tally.apply(change));
             applied.map_err(|error| {
                 Failure::Check(format!("the flows of shard {shard} contradict themselves: {error}"))
             })?;
+
             if !self.open.is_empty() {
                 self.remove_matching();
             }
@@ -164,6 +172,7 @@ impl ShardCheck {
         if self.tally.is_whole() {
             return Vec::new();
         }
+
         let known = |promotion: &String| self.tally.promotion(promotion).is_some();
         let too_old: Vec<String> =
             self.open.keys().filter(|promotion| !known(promotion)).cloned().collect();
@@ -202,9 +211,11 @@ async fn check_not_behind(client: &Client) -> Result<(), Failure> {
         let furthest = replicas.iter().map(|other| other.applied_index).max()?;
         Some((own.applied_index, furthest))
     };
+
     let Some((_, furthest)) = applied().await.filter(|(own, furthest)| own < furthest) else {
         return Ok(());
     };
+
     tokio::time::sleep(CATCH_UP_TIMEOUT).await;
     match applied().await {
         Some((own, _)) if own < furthest => Err(Failure::Server(format!(
@@ -239,12 +250,14 @@ async fn counters_of(
         let parameters = [("after", after.clone()), ("limit", Some(PAGE.to_string()))];
         let path = with_query("/v1/promotions", &parameters);
         let page: PromotionsPage<PromotionJson<'_>> = client.get(&path).await?.read()?;
+
         for promotion in page.promotions {
             let id = promotion.promotion_id.to_string();
             if PromotionId::new(&id).is_ok_and(|id| shard_of(&id).0 == shard) {
                 found.insert(id, Some(TalliedCounters::from_view(promotion)));
             }
         }
+
         // A short page is not necessarily the last.
         after = page.next;
         if after.is_none() {

@@ -19,6 +19,7 @@ pub fn write<'a>(file: &File, shards: impl Iterator<Item = &'a Shard>) -> Result
     let mut lines = LineWriter { out: BufWriter::new(file), count: 0 };
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+
     let shards: Vec<&Shard> = shards.collect();
     for view in promotion_views(&shards) {
         lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
@@ -26,6 +27,7 @@ pub fn write<'a>(file: &File, shards: impl Iterator<Item = &'a Shard>) -> Result
     for order in ShardSet::new(shards).all_orders() {
         lines.write(&OrderJson::from(&order))?;
     }
+
     lines.out.flush()?;
     Ok(lines.count)
 }

@@ -206,6 +206,7 @@ impl FlowTally {
         if self.names.contains_key(&promotion) {
             return Err(Contradiction::Twice(promotion));
         }
+
         let number =
             u32::try_from(self.counters.len()).expect("a shard has fewer than 2^32 promotions");
         self.names.insert(promotion, number);
@@ -221,6 +222,7 @@ impl FlowTally {
         if self.orders.contains_key(&order) {
             return Err(Contradiction::GrantedTwice(order));
         }
+
         let mut numbered = Vec::with_capacity(items.len());
         for (promotion, units) in items {
             if let Some(number) = self.number(promotion)? {
@@ -228,11 +230,13 @@ impl FlowTally {
             }
         }
         let items = numbered.into_boxed_slice();
+
         for (number, units) in &items {
             let counters = &mut self.counters[*number as usize];
             counters.remaining -= units;
             counters.granted += units;
         }
+
         self.orders.insert(order, TalliedOrder { items, state: TalliedStage::Held });
         Ok(())
     }
@@ -257,6 +261,7 @@ impl FlowTally {
                 state: found.state.as_str(),
             });
         }
+
         found.state = TalliedStage::Confirmed;
         for (number, units) in &found.items {
             self.counters[*number as usize].confirmed += units;
@@ -273,6 +278,7 @@ impl FlowTally {
             );
             return Ok(());
         };
+
         let before = std::mem::replace(&mut found.state, TalliedStage::Returned);
         if before == TalliedStage::Returned {
             return Err(Contradiction::OutOfOrder {
@@ -281,6 +287,7 @@ impl FlowTally {
                 state: before.as_str(),
             });
         }
+
         for (number, units) in &found.items {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
@@ -303,11 +310,13 @@ impl FlowTally {
                 state: found.state.as_str(),
             });
         }
+
         for (promotion, units) in items {
             let number = self.names.get(promotion);
             let item = found.items.iter_mut().find(|item| Some(&item.0) == number);
             let Some((number, held)) = item else { continue };
             *held -= units;
+
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
@@ -336,6 +345,7 @@ impl FlowTally {
             }
             found => found.map(|found| found.items.into_vec()).unwrap_or_default(),
         };
+
         for (promotion, units) in items {
             let Some(number) = self.number(promotion)? else {
                 continue;
@@ -344,6 +354,7 @@ impl FlowTally {
                 Some((_, held)) => *held += units,
                 None => own.push((number, *units)),
             }
+
             let counters = &mut self.counters[number as usize];
             counters.remaining -= units;
             counters.granted += units;
@@ -351,6 +362,7 @@ impl FlowTally {
                 counters.confirmed += units;
             }
         }
+
         let items = own.into_boxed_slice();
         self.orders.insert(order, TalliedOrder { items, state });
         Ok(())
@@ -367,6 +379,7 @@ impl FlowTally {
                 state: found.state.as_str(),
             });
         }
+
         for (number, units) in &found.items {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
