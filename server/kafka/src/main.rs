@@ -73,8 +73,8 @@ impl Deliveries {
 impl ClientContext for Deliveries {
     fn log(&self, level: RDKafkaLogLevel, _: &str, message: &str) {
         // Suppress the warning that this setting is experimental.
-        let is_known = message.contains("enable.gapless.guarantee");
-        if level as i32 <= RDKafkaLogLevel::Warning as i32 && !is_known {
+        let is_expected = message.contains("enable.gapless.guarantee");
+        if level as i32 <= RDKafkaLogLevel::Warning as i32 && !is_expected {
             eprintln!("kafka: {message}");
         }
     }
@@ -103,8 +103,8 @@ impl ProducerContext for Deliveries {
         match result {
             Ok(message) => {
                 let next = message.offset() + 1;
-                let known = delivered.offsets.entry(message.partition()).or_default();
-                *known = next.max(*known);
+                let offset = delivered.offsets.entry(message.partition()).or_default();
+                *offset = next.max(*offset);
             }
             Err((error, _)) => {
                 let failure = || error.to_string();
@@ -150,8 +150,8 @@ fn run() -> Result<(), String> {
     };
 
     // The first line is the checkpoint. Respond with the position that the topic has reached.
-    let known: State = serde_json::from_str(&first).map_err(|error| error.to_string())?;
-    let (mut state, partitions) = recover_position(&config, &topic, known)?;
+    let checkpoint: State = serde_json::from_str(&first).map_err(|error| error.to_string())?;
+    let (mut state, partitions) = recover_position(&config, &topic, checkpoint)?;
     respond(&state)?;
 
     require_settings(&mut config);
@@ -182,8 +182,7 @@ fn run() -> Result<(), String> {
 /// a restarted sink finds its position in the topic.
 fn exit_with_parent() -> Result<(), String> {
     let parent = getppid();
-    let asked = set_parent_process_death_signal(Some(Signal::KILL));
-    asked.map_err(|error| error.to_string())?;
+    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| error.to_string())?;
     if getppid() == parent { Ok(()) } else { Err("the parent process has exited".to_owned()) }
 }
 
@@ -199,11 +198,12 @@ fn require_settings(config: &mut ClientConfig) {
 
 fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-    let settings = text.lines().map(str::trim);
-    for line in settings.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
         // Do not quote the line in the error: it may contain a password.
-        let pair = line.split_once('=');
-        let (name, value) = pair.ok_or_else(|| format!("{path}: a line is not NAME=VALUE"))?;
+        let (name, value) =
+            line.split_once('=').ok_or_else(|| format!("{path}: a line is not NAME=VALUE"))?;
         config.set(name.trim(), value.trim());
     }
     Ok(())
@@ -212,8 +212,7 @@ fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
 fn respond(state: &State) -> Result<(), String> {
     let text = serde_json::to_string(state).map_err(|error| error.to_string())?;
     let mut out = std::io::stdout().lock();
-    let written = writeln!(out, "{text}").and_then(|()| out.flush());
-    written.map_err(|error| error.to_string())
+    writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|error| error.to_string())
 }
 
 fn send(
@@ -234,7 +233,7 @@ fn send(
     loop {
         record = match producer.send(record) {
             Ok(()) => return Ok(()),
-            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => back,
+            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), unsent)) => unsent,
             Err((error, _)) => return Err(format!("{} cannot be sent: {error}", message.name())),
         };
         producer.context().check()?;

@@ -82,7 +82,8 @@ impl<'a> Outgoing<'a> {
     }
 
     pub fn headers(&self, history: &str, sink: &str) -> OwnedHeaders {
-        let (fields, cursor) = (&self.fields, self.fields.cursor);
+        let fields = &self.fields;
+        let cursor = fields.cursor;
         let (id, lane) = match fields.shard {
             Some(shard) => (format!("{history}-{shard}-{cursor}"), None),
             None => (format!("{history}-{cursor}"), Some(self.lane.to_string())),
@@ -98,13 +99,11 @@ impl<'a> Outgoing<'a> {
             (SINK, sink),
         ];
 
-        let add = |all: OwnedHeaders, (key, value): (&str, &str)| {
-            let value = Some(value);
-            all.insert(Header { key, value })
+        let add = |headers: OwnedHeaders, (key, value): (&str, &str)| {
+            headers.insert(Header { key, value: Some(value) })
         };
         let lane = lane.as_deref().map(|lane| (LANE, lane));
-        let headers = headers.into_iter().chain(lane);
-        headers.fold(OwnedHeaders::new(), add)
+        headers.into_iter().chain(lane).fold(OwnedHeaders::new(), add)
     }
 }
 
@@ -116,7 +115,10 @@ pub fn position_of(headers: &impl Headers, history: &str, sink: &str) -> Option<
         std::str::from_utf8(header.value?).ok()
     };
 
-    let id = text(ID).filter(|_| text(SINK) == Some(sink))?;
+    let id = text(ID)?;
+    if text(SINK) != Some(sink) {
+        return None;
+    }
 
     let rest = id.strip_prefix(history)?.strip_prefix('-')?;
     let (lane, cursor) = match text(LANE) {

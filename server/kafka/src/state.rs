@@ -32,11 +32,11 @@ pub struct State {
     pub offsets: BTreeMap<i32, i64>,
 }
 
-/// Advances the checkpoint `known` to the end of the topic. Also returns the number of partitions.
+/// Advances `checkpoint` to the end of the topic. Also returns the number of partitions.
 pub fn recover_position(
     config: &ClientConfig,
     topic: &str,
-    known: State,
+    checkpoint: State,
 ) -> Result<(State, i32), String> {
     let mut config = config.clone();
     // The consumer needs a group id, although it commits no offsets.
@@ -52,10 +52,15 @@ pub fn recover_position(
     let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
     let cannot = |error: KafkaError| format!("cannot read topic {topic}: {error}");
 
-    let metadata = consumer.fetch_metadata(Some(topic), RESPONSE_TIMEOUT);
-    let metadata = metadata.map_err(cannot)?;
-    let of_topic = metadata.topics().first().map(|found| found.partitions());
-    let partitions: BTreeSet<i32> = of_topic.into_iter().flatten().map(|of| of.id()).collect();
+    let metadata = consumer.fetch_metadata(Some(topic), RESPONSE_TIMEOUT).map_err(cannot)?;
+    let partitions: BTreeSet<i32> = metadata
+        .topics()
+        .first()
+        .map(|topic| topic.partitions())
+        .into_iter()
+        .flatten()
+        .map(|partition| partition.id())
+        .collect();
     let count = i32::try_from(partitions.len()).unwrap_or(i32::MAX);
     if count == 0 {
         return Err(format!("there is no topic {topic}: create it, with 16 partitions or fewer"));
@@ -63,17 +68,17 @@ pub fn recover_position(
 
     // Read each partition from its offset in the checkpoint. A first run starts at the end, and a
     // partition that was added later is read from its start.
-    let mut state = known;
-    let is_first = state.offsets.is_empty();
-    let mut wanted = TopicPartitionList::new();
+    let mut state = checkpoint;
+    let is_first_run = state.offsets.is_empty();
+    let mut assignment = TopicPartitionList::new();
     for partition in &partitions {
         let (first, end) =
             consumer.fetch_watermarks(topic, *partition, RESPONSE_TIMEOUT).map_err(cannot)?;
-        let from = if is_first { end } else { first };
+        let from = if is_first_run { end } else { first };
         let from = *state.offsets.entry(*partition).or_insert(from);
-        wanted.add_partition_offset(topic, *partition, Offset::Offset(from)).map_err(cannot)?;
+        assignment.add_partition_offset(topic, *partition, Offset::Offset(from)).map_err(cannot)?;
     }
-    consumer.assign(&wanted).map_err(cannot)?;
+    consumer.assign(&assignment).map_err(cannot)?;
 
     let mut unread = partitions;
     while !unread.is_empty() {
@@ -81,13 +86,13 @@ pub fn recover_position(
             Some(Ok(message)) => {
                 state.offsets.insert(message.partition(), message.offset() + 1);
 
-                let headers = message.headers();
-                let position =
-                    headers.and_then(|headers| position_of(headers, &state.history, &state.sink));
+                let position = message
+                    .headers()
+                    .and_then(|headers| position_of(headers, &state.history, &state.sink));
                 if let Some((shard, cursor)) = position
-                    && let Some(known) = state.cursors.get_mut(&shard)
+                    && let Some(delivered_cursor) = state.cursors.get_mut(&shard)
                 {
-                    *known = cursor.max(*known);
+                    *delivered_cursor = cursor.max(*delivered_cursor);
                 }
             }
             Some(Err(KafkaError::PartitionEOF(partition))) => drop(unread.remove(&partition)),

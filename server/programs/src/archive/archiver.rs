@@ -141,8 +141,7 @@ impl Archiver {
             let report = if self.metrics.is_base_missing() {
                 Some(json!({"name": name, "base_missing": true}))
             } else {
-                let lag_ms = self.metrics.lag_ms();
-                lag_ms.map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
+                self.metrics.lag_ms().map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
             };
 
             if let Some(report) = report {
@@ -156,20 +155,20 @@ impl Archiver {
 
     async fn resume_and_archive(&self) -> Result<Infallible, Failure> {
         let dir = self.dir.clone();
-        let all = blocking(move || list_series(dir.path())).await?;
+        let all_series = blocking(move || list_series(dir.path())).await?;
 
-        if let [.., _, newest] = &all[..]
+        if let [.., _, newest] = &all_series[..]
             && let Some(first) = newest.bases.first()
         {
             self.metrics.on_gap(first.at);
         }
-        if all.last().is_some_and(|series| series.bases.is_empty()) {
+        if all_series.last().is_some_and(|series| series.bases.is_empty()) {
             self.metrics.on_base_missing();
         }
 
         // Continue the newest series, unless it is damaged.
-        let mut number = all.last().map_or(0, |series| series.dir.number);
-        if let Some(series) = all.into_iter().next_back() {
+        let mut number = all_series.last().map_or(0, |series| series.dir.number);
+        if let Some(series) = all_series.into_iter().next_back() {
             match blocking(move || Tail::of(&series)).await {
                 Ok(tail) => {
                     if self.options.base_now {
@@ -208,7 +207,8 @@ impl Archiver {
 
     /// Adds to a series until it cannot be continued.
     async fn extend(&self, tail: Tail) -> Result<(), Failure> {
-        let (series, index) = (tail.series.clone(), tail.position.index);
+        let series = tail.series.clone();
+        let index = tail.position.index;
         let path = series.path.display();
         print_stderr(format_args!("archiving to {path}, after log entry {index}"));
 
@@ -247,7 +247,8 @@ impl Archiver {
             }
 
             self.metrics.on_log_index(tail.position.index);
-            let (started, started_at) = (Instant::now(), now());
+            let started = Instant::now();
+            let started_at = now();
             let fetched = fetch_segment(&self.client, &tail.series.history, tail.position).await;
             let (segment, bytes) = match fetched {
                 Ok(fetched) => fetched,
@@ -272,7 +273,8 @@ impl Archiver {
                 if let Some(end) = self.store(&tail.series, path, bytes).await? {
                     return Ok(end);
                 }
-                (tail.position, tail.last_change_set) = (segment.end(), last_change_set);
+                tail.position = segment.end();
+                tail.last_change_set = last_change_set;
                 archived.send_replace(tail.position);
                 stored_at = started;
             } else if let Some(current_at) = segment.current_at
@@ -352,7 +354,9 @@ impl Archiver {
                 return Ok(Some(end));
             }
 
-            let (dir, path, bytes) = (self.dir.clone(), path.clone(), bytes.clone());
+            let dir = self.dir.clone();
+            let path = path.clone();
+            let bytes = bytes.clone();
             match blocking(move || dir.write(&path, &bytes)).await {
                 Ok(()) => return Ok(None),
                 Err(failure) => self.tolerate(failure, RETRY_AFTER).await?,
@@ -372,7 +376,7 @@ impl Archiver {
             self.prune().await;
             let _ = timeout(due_in, self.base_wanted.notified()).await;
 
-            let before = *archived.borrow();
+            let archived_before = *archived.borrow();
             let base = self.take_base().await?;
             let position = base.summary.position;
 
@@ -380,13 +384,15 @@ impl Archiver {
                 let reason = format!("the cluster now has the history {}", base.history);
                 return Ok(SeriesEnd(reason));
             }
-            if !before.is_within(position) {
+            if !archived_before.is_within(position) {
                 return Ok(SeriesEnd(DIVERGED.to_owned()));
             }
 
             // Store the backup only once the segments have reached its position.
-            let reached = archived.wait_for(|archived| position.is_within(*archived));
-            reached.await.expect("the sender outlives this function");
+            archived
+                .wait_for(|archived| position.is_within(*archived))
+                .await
+                .expect("the sender outlives this function");
 
             due_in = self.options.base_interval;
             if let Err(failure) = self.store_base(series, base).await {
@@ -416,8 +422,7 @@ impl Archiver {
         let saved = save_backup(&self.client, target, file.path(), |_, _| {}).await?;
 
         let server = self.client.server();
-        let history = saved.history.filter(|history| is_history(history));
-        let history = history.ok_or_else(|| {
+        let history = saved.history.filter(|history| is_history(history)).ok_or_else(|| {
             Failure::Server(format!("{server} is too old to be archived: upgrade it"))
         })?;
 
@@ -441,7 +446,8 @@ impl Archiver {
     }
 
     async fn prune(&self) {
-        let (dir, keep) = (self.dir.clone(), self.options.keep);
+        let dir = self.dir.clone();
+        let keep = self.options.keep;
         match blocking(move || prune(dir.path(), keep)).await {
             Ok(0) => {}
             Ok(files) => print_stderr(format_args!("deleted {files} files older than --keep")),
@@ -477,8 +483,7 @@ impl Archiver {
     }
 
     fn replace_last_failure(&self, message: Option<String>) -> Option<String> {
-        let last = self.last_failure.lock();
-        let mut last = last.unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *last, message)
     }
 }
@@ -505,8 +510,9 @@ fn report_end(number: u64, SeriesEnd(reason): &SeriesEnd) {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
 }
 
 #[cfg(test)]

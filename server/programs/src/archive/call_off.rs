@@ -52,7 +52,8 @@ impl ArchivedCallOff {
     /// Describes the call-off: its time, its cursor and whether it refunded paid orders.
     pub fn describe(&self) -> String {
         let refund = if self.record.refund { "with" } else { "without" };
-        let (at, cursor) = (time_text(self.record.at), cursor_text(self.cursor));
+        let at = time_text(self.record.at);
+        let cursor = cursor_text(self.cursor);
         format!("{at}, {refund} a refund (cursor {cursor})")
     }
 
@@ -103,23 +104,23 @@ pub fn find_call_off(
     promotion_id: &PromotionId,
 ) -> Result<(ArchivedCallOff, ArchiveEnd), Failure> {
     let all = open_archive(archive)?;
-    let series = numbered(&all, number)?.last();
-    let mut series = series.expect("an archive has a series");
+    let mut series = numbered(&all, number)?.last().expect("an archive has a series");
     if number.is_none() && !series.dir.lost_to().is_empty() {
         series = newest_winner(&all)?;
     }
 
-    let (id, number) = (promotion_id, series.dir.number);
-    let (mut found, position) = call_offs_in(series, id)?;
-    if found.len() > 1 {
-        let found: Vec<String> = found.iter().map(ArchivedCallOff::describe).collect();
+    let id = promotion_id;
+    let number = series.dir.number;
+    let (mut call_offs, position) = call_offs_in(series, id)?;
+    if call_offs.len() > 1 {
+        let call_offs: Vec<String> = call_offs.iter().map(ArchivedCallOff::describe).collect();
         return Err(Failure::Usage(format!(
             "promotion {id} was called off more than once: choose with --series {number} --before CURSOR\n  {}",
-            found.join("\n  ")
+            call_offs.join("\n  ")
         )));
     }
 
-    let call_off = found.pop().ok_or_else(|| {
+    let call_off = call_offs.pop().ok_or_else(|| {
         let advice = advice_on_other_series(&all, number, id);
         Failure::Usage(format!(
             "series {number} of the archive has no call-off of promotion {id}. {advice}"
@@ -137,7 +138,9 @@ fn advice_on_other_series(all: &[ArchiveSeries], searched: u64, id: &PromotionId
         let number = series.dir.number;
         let line = |what: String| format!("\n  --series {number}: {what}");
         match call_offs_in(series, id) {
-            Ok((found, _)) => lines.extend(found.iter().map(ArchivedCallOff::describe).map(line)),
+            Ok((call_offs, _)) => {
+                lines.extend(call_offs.iter().map(ArchivedCallOff::describe).map(line));
+            }
             Err(failure) => lines.push(line(format!("cannot be searched: {failure}"))),
         }
     }
@@ -159,8 +162,12 @@ fn call_offs_in(
     promotion_id: &PromotionId,
 ) -> Result<(Vec<ArchivedCallOff>, LogPosition), Failure> {
     let base = series.bases.first().ok_or_else(|| series.no_base())?;
-    let mut search =
-        Search { promotion_id, series: series.dir.number, found: Vec::new(), is_reopened: false };
+    let mut search = Search {
+        promotion_id,
+        series: series.dir.number,
+        call_offs: Vec::new(),
+        is_reopened: false,
+    };
 
     let mut previous = (base.path.as_path(), base.position);
     for file in series.segments_after(base.position) {
@@ -175,20 +182,20 @@ fn call_offs_in(
         previous = (&file.path, file.end);
     }
 
-    Ok((search.found, previous.1))
+    Ok((search.call_offs, previous.1))
 }
 
 struct Search<'a> {
     promotion_id: &'a PromotionId,
     series: u64,
-    found: Vec<ArchivedCallOff>,
+    call_offs: Vec<ArchivedCallOff>,
     /// Whether the promotion has granted an order since its last call-off.
     is_reopened: bool,
 }
 
 impl Search<'_> {
     fn read(&mut self, index: u64, change_set: &[u8]) -> Result<(), DecodeError> {
-        if self.found.is_empty() {
+        if self.call_offs.is_empty() {
             // Up to the first call-off, only one shard needs to be decoded.
             let shard = shard_of(self.promotion_id).shard_index();
             let is_call_off = |record| matches!(record, FlowRecord::PromotionCalledOff(_));
@@ -206,17 +213,17 @@ impl Search<'_> {
     }
 
     fn add(&mut self, cursor: u64, event: ChangeEvent) {
-        let is_own = event.concerns_promotion(self.promotion_id);
-        match (event, self.found.last_mut()) {
+        let is_of_promotion = event.concerns_promotion(self.promotion_id);
+        match (event, self.call_offs.last_mut()) {
             // A long call-off takes several requests, each with its own event. Count it once.
             (ChangeEvent::PromotionCalledOff(record), Some(last))
-                if is_own
+                if is_of_promotion
                     && !record.ends
                     && !self.is_reopened
                     && record.refund == last.record.refund => {}
-            (ChangeEvent::PromotionCalledOff(record), _) if is_own => {
+            (ChangeEvent::PromotionCalledOff(record), _) if is_of_promotion => {
                 self.is_reopened = false;
-                self.found.push(ArchivedCallOff {
+                self.call_offs.push(ArchivedCallOff {
                     series: self.series,
                     cursor,
                     record,
@@ -224,8 +231,8 @@ impl Search<'_> {
                 });
             }
             (event, Some(last)) => {
-                self.is_reopened |= is_own && event.type_name() == "order.granted";
-                last.later.count(&event, is_own);
+                self.is_reopened |= is_of_promotion && event.type_name() == "order.granted";
+                last.later.count(&event, is_of_promotion);
             }
             (_, None) => {}
         }
@@ -239,8 +246,14 @@ impl LaterChanges {
             return;
         };
         let release = match order.kind {
-            OrderEventKind::Granted { .. } => return self.grants += 1,
-            OrderEventKind::Confirmed => return self.payments += 1,
+            OrderEventKind::Granted { .. } => {
+                self.grants += 1;
+                return;
+            }
+            OrderEventKind::Confirmed => {
+                self.payments += 1;
+                return;
+            }
             OrderEventKind::Returned { release, .. } => Some(release),
             OrderEventKind::Changed { release, .. } => release,
             OrderEventKind::Waiting { .. } | OrderEventKind::WaitingChanged { .. } => None,

@@ -113,9 +113,12 @@ impl SeriesDir {
             return Ok(None);
         }
 
-        let marks = self.idle_marks()?.into_iter();
-        let covered = marks.filter(|mark| mark.position.is_within(reached));
-        Ok(covered.map(|mark| mark.at).max())
+        let marks = self.idle_marks()?;
+        Ok(marks
+            .into_iter()
+            .filter(|mark| mark.position.is_within(reached))
+            .map(|mark| mark.at)
+            .max())
     }
 
     /// Whether all base backups are known to be gone.
@@ -125,7 +128,9 @@ impl SeriesDir {
 
     /// Removes the series' directories if they are empty.
     pub(super) fn remove_if_empty(&self) {
-        let (bases, segments) = (self.path.join(BASES), self.path.join(SEGMENTS));
+        let bases = self.path.join(BASES);
+        let segments = self.path.join(SEGMENTS);
+
         // Ignore errors: a series without files is skipped, so its directory may stay.
         for dir in [&segments, &bases] {
             let _ = fs::remove_dir(dir);
@@ -217,9 +222,10 @@ impl SegmentFile {
 impl ArchiveSeries {
     /// Reads and verifies one of the series' segments.
     pub(super) fn read(&self, file: &SegmentFile) -> Result<Segment, Failure> {
-        let bytes = fs::read(&file.path).map_err(BackupError::Io);
-        let segment = bytes.and_then(|bytes| Segment::decode(&bytes));
-        let segment = segment.map_err(|error| unusable(&file.path, &error))?;
+        let segment = fs::read(&file.path)
+            .map_err(BackupError::Io)
+            .and_then(|bytes| Segment::decode(&bytes))
+            .map_err(|error| unusable(&file.path, &error))?;
         if segment.end() == file.end && segment.history == self.dir.history {
             Ok(segment)
         } else {
@@ -256,8 +262,8 @@ pub(super) fn series_dirs(archive: &Path) -> Result<Vec<SeriesDir>, Failure> {
 
 /// All series that have files, oldest first.
 pub(super) fn list_series(archive: &Path) -> Result<Vec<ArchiveSeries>, Failure> {
-    let all = series_dirs(archive)?.into_iter().map(SeriesDir::list);
-    let mut all = all.collect::<Result<Vec<_>, _>>()?;
+    let mut all =
+        series_dirs(archive)?.into_iter().map(SeriesDir::list).collect::<Result<Vec<_>, _>>()?;
     all.retain(|series| !series.bases.is_empty() || !series.segments.is_empty());
     Ok(all)
 }
@@ -282,13 +288,13 @@ fn list<T>(dir: &Path, parse: fn(&str, PathBuf) -> Option<T>) -> Result<Vec<T>, 
         entries => entries.map_err(failure)?,
     };
 
-    let mut found = Vec::new();
+    let mut items = Vec::new();
     for entry in entries {
         let entry = entry.map_err(failure)?;
         let name = entry.file_name();
-        found.extend(name.to_str().and_then(|name| parse(name, entry.path())));
+        items.extend(name.to_str().and_then(|name| parse(name, entry.path())));
     }
-    Ok(found)
+    Ok(items)
 }
 
 fn is_absent(error: &io::Error) -> bool {
@@ -302,18 +308,17 @@ pub(super) fn check_no_gap(
     (previous, reached): (&Path, LogPosition),
     (next, after): (&Path, LogPosition),
 ) -> Result<(), Failure> {
-    let (what, known, last) = if after.index > reached.index {
+    let (what, last_present, last_missing) = if after.index > reached.index {
         ("log entries", reached.index, after.index)
     } else if after.config_version > reached.config_version {
-        let known = reached.config_version;
-        ("configuration versions", known, after.config_version)
+        ("configuration versions", reached.config_version, after.config_version)
     } else {
         return Ok(());
     };
 
     Err(Failure::Check(format!(
-        "gap: {what} {} to {last} are missing between {} and {}",
-        known + 1,
+        "gap: {what} {} to {last_missing} are missing between {} and {}",
+        last_present + 1,
         previous.display(),
         next.display()
     )))

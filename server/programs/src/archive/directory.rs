@@ -32,21 +32,24 @@ impl ArchiveDir {
         let incomplete = path.join(INCOMPLETE);
         create_dir(&incomplete).map_err(|error| cannot("create", &incomplete, &error))?;
 
-        let name = incomplete.join("lock");
-        let mut options = OpenOptions::new();
-        let lock = options.write(true).create(true).truncate(false).open(&name);
-        let lock = lock.map_err(|error| cannot("open", &name, &error))?;
+        let lock_path = incomplete.join("lock");
+        let lock = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&lock_path)
+            .map_err(|error| cannot("open", &lock_path, &error))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Failure::Usage(format!(
                 "another `qiang archive` is writing to {}: stop it, or use another directory",
                 path.display()
             )),
-            TryLockError::Error(error) => cannot("lock", &name, &error),
+            TryLockError::Error(error) => cannot("lock", &lock_path, &error),
         })?;
 
-        let left =
+        let entries =
             fs::read_dir(&incomplete).map_err(|error| cannot("list", &incomplete, &error))?;
-        for file in left.flatten().map(|entry| entry.path()) {
+        for file in entries.flatten().map(|entry| entry.path()) {
             if file.extension().is_some_and(|ending| ending == "part") {
                 remove(&file)?;
             }
@@ -64,23 +67,23 @@ impl ArchiveDir {
 
     /// Creates an unfinished file.
     pub(super) fn create(&self) -> Result<AtomicFile, Failure> {
-        let file = AtomicFile::create(&self.path.join(INCOMPLETE).join("file"));
         // Report a server error, which is retried. A usage error would stop the archiver.
-        file.map_err(|failure| Failure::Server(failure.to_string()))
+        AtomicFile::create(&self.path.join(INCOMPLETE).join("file"))
+            .map_err(|failure| Failure::Server(failure.to_string()))
     }
 
     /// Writes the finished file `target`. It may be retried after a failure.
     pub(super) fn write(&self, target: &Path, bytes: &[u8]) -> Result<(), Failure> {
         // An earlier attempt may have published the file and failed afterwards.
-        if fs::read(target).is_ok_and(|found| found == bytes) {
+        if fs::read(target).is_ok_and(|content| content == bytes) {
             let dir = target.parent().expect("a file of a series has a directory");
-            let synced = File::open(dir).and_then(|dir| dir.sync_all());
-            return synced.map_err(|error| cannot("write", target, &error));
+            return File::open(dir)
+                .and_then(|dir| dir.sync_all())
+                .map_err(|error| cannot("write", target, &error));
         }
 
         let file = self.create()?;
-        let written = file.file().write_all(bytes);
-        written.map_err(|error| cannot("write", target, &error))?;
+        file.file().write_all(bytes).map_err(|error| cannot("write", target, &error))?;
         publish(file, target)
     }
 }
@@ -111,11 +114,11 @@ fn create_dir(dir: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
+    let parent =
+        dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     create_dir(parent)?;
-    let mut builder = DirBuilder::new();
-    builder.mode(DIR_MODE).recursive(true).create(dir)?;
+
+    DirBuilder::new().mode(DIR_MODE).recursive(true).create(dir)?;
     File::open(parent)?.sync_all()
 }
 

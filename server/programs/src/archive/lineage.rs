@@ -35,7 +35,7 @@ pub(super) fn abandoned_before<'a>(
 
 /// Whether `series` has sales, and none of the `later` series continues them.
 pub(super) fn is_abandoned(series: &ArchiveSeries, later: &[ArchiveSeries]) -> bool {
-    if later.iter().any(|it| it.dir.history == series.dir.history) {
+    if later.iter().any(|other| other.dir.history == series.dir.history) {
         return false;
     }
     end_of_sales(series).is_some_and(|end| {

@@ -28,19 +28,19 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
         return Ok(0);
     };
 
-    let kept = (0..series).find(|older| is_abandoned(&all[*older], &all[older + 1..]));
-    if let Some(kept) = kept {
+    let abandoned = (0..series).find(|older| is_abandoned(&all[*older], &all[older + 1..]));
+    if let Some(abandoned) = abandoned {
         print_warning(format_args!(
             "{} is kept beyond --keep, because the cluster began again without its promotions: \
              delete it when you no longer need its orders",
-            all[kept].dir.path.display()
+            all[abandoned].dir.path.display()
         ));
     }
 
     // While the newest series is of a generation that has lost, a restore needs the winner's.
-    let winners = all.last().map(|it| it.dir.lost_to()).unwrap_or_default();
+    let winners = all.last().map(|newest| newest.dir.lost_to()).unwrap_or_default();
     let has_won = |older: &usize| winners.contains(&all[*older].dir.history);
-    let first_kept = kept.into_iter().chain((0..series).rfind(has_won)).min();
+    let first_kept = abandoned.into_iter().chain((0..series).rfind(has_won)).min();
 
     let files = obsolete_files(&all, first_kept.unwrap_or(series), series, base);
     if !files.is_empty() {
@@ -61,11 +61,9 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
 
 /// Deletes the idle marks before the oldest base backup that `series` keeps.
 fn remove_idle_marks(series: &ArchiveSeries, anchor_at: UnixMs) -> Result<(), Failure> {
-    let newest = series.bases.last();
-    let kept_from = newest.map_or(anchor_at, |newest| newest.at.min(anchor_at));
+    let kept_from = series.bases.last().map_or(anchor_at, |newest| newest.at.min(anchor_at));
     let marks = series.dir.idle_marks()?;
-    let mut obsolete = marks.iter().filter(|mark| mark.at < kept_from);
-    obsolete.try_for_each(|mark| remove(&mark.path))
+    marks.iter().filter(|mark| mark.at < kept_from).try_for_each(|mark| remove(&mark.path))
 }
 
 /// Finds the anchor. Returns the index of its series in `all`, and its index in that series.
@@ -100,8 +98,8 @@ fn obsolete_files(
             continue;
         }
 
-        let rest = older.segments_after(newest.position).iter().rev();
-        files.extend(rest.map(|file| file.path.as_path()));
+        let later_segments = older.segments_after(newest.position).iter().rev();
+        files.extend(later_segments.map(|file| file.path.as_path()));
         files.push(&newest.path);
     }
 

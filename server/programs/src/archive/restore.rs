@@ -51,7 +51,8 @@ pub fn restore(
     if number.is_none()
         && let Some(earlier) = abandoned_before(&all, series)?
     {
-        let (newer, earlier) = (series.dir.number, earlier.dir.number);
+        let newer = series.dir.number;
+        let earlier = earlier.dir.number;
         return Err(Failure::Usage(format!(
             "the cluster of series {newer} began without the promotions of series {earlier}, as \
              after the loss of all disks. Choose --series {earlier} for the orders from before, or \
@@ -61,9 +62,9 @@ pub fn restore(
     }
 
     let state = roll_forward(series, base, target, on_segment)?;
-    let point = state.finish(options, now());
+    let point = state.finish(options, now()).map_err(|error| failure_of(&error))?;
     Ok(RestoreReport {
-        point: point.map_err(|error| failure_of(&error))?,
+        point,
         series: series.dir.number,
         history: series.dir.history.clone(),
         all_series: (all.len() > 1).then(|| describe(all.iter())),
@@ -80,12 +81,12 @@ pub(super) fn numbered(
     let Some(number) = number else {
         return Ok(all);
     };
-    let mut by_number = all.chunk_by(|one, next| one.dir.number == next.dir.number);
-    let found = by_number.find(|series| series[0].dir.number == number);
-    found.ok_or_else(|| {
-        let all = describe(all.iter());
-        Failure::Usage(format!("the archive has no series {number}{all}"))
-    })
+    all.chunk_by(|one, next| one.dir.number == next.dir.number)
+        .find(|series| series[0].dir.number == number)
+        .ok_or_else(|| {
+            let all = describe(all.iter());
+            Failure::Usage(format!("the archive has no series {number}{all}"))
+        })
 }
 
 /// Chooses the series that contains `target`, and its newest base backup at or before `target`.
@@ -105,20 +106,20 @@ fn choose(
         }
     };
 
-    let mut found: Vec<(&ArchiveSeries, &BaseFile)> = Vec::new();
+    let mut candidates: Vec<(&ArchiveSeries, &BaseFile)> = Vec::new();
     for series in all {
         let base = series.bases.iter().rfind(|base| is_usable(series, base));
-        found.extend(base.map(|base| (series, base)));
+        candidates.extend(base.map(|base| (series, base)));
     }
 
-    match (target, all.last(), &found[..]) {
+    match (target, all.last(), &candidates[..]) {
         // Falling back to an earlier series would silently restore an outdated state.
         (RestoreTarget::End, Some(newest), _) if newest.bases.is_empty() => Err(newest.no_base()),
         (RestoreTarget::Cursor(_) | RestoreTarget::Before(_), _, [_, _, ..]) => {
             Err(Failure::Usage(format!(
                 "several series have this cursor, and it means a different change in each: choose one \
              with --series{}",
-                describe(found.iter().map(|(series, _)| *series))
+                describe(candidates.iter().map(|(series, _)| *series))
             )))
         }
         (_, _, [.., newest]) => Ok(*newest),
@@ -153,11 +154,15 @@ fn skip_losers<'a>(
 
     for _ in all {
         let winners = chosen.0.dir.lost_to();
-        let mut of_winners = all.iter().filter(|it| winners.contains(&it.dir.history)).rev();
         let with_base = |series: &'a ArchiveSeries| {
             Some((series, series.bases.iter().rfind(|base| base.at <= until)?))
         };
-        match of_winners.find_map(with_base) {
+        let newest_of_winner = all
+            .iter()
+            .filter(|series| winners.contains(&series.dir.history))
+            .rev()
+            .find_map(with_base);
+        match newest_of_winner {
             Some(winner) => chosen = winner,
             // Before the winner existed, the loser was the cluster.
             None if winners.is_empty() || target != RestoreTarget::End => return Ok(chosen),
@@ -178,7 +183,8 @@ fn describe<'a>(all: impl Iterator<Item = &'a ArchiveSeries>) -> String {
     let describe = |series: &ArchiveSeries| {
         let oldest = series.bases.first()?;
         let winner = series.dir.lost_to().pop();
-        let lost = winner.map_or_else(String::new, |it| format!("; it has lost to history {it}"));
+        let lost =
+            winner.map_or_else(String::new, |winner| format!("; it has lost to history {winner}"));
         Some(format!(
             "\n  series {} (history {}) starts at {}, and has the cursors {} to {}{lost}",
             series.dir.number,
@@ -198,8 +204,8 @@ fn roll_forward(
     mut on_segment: impl FnMut(usize, usize),
 ) -> Result<RollForward, Failure> {
     base.verify()?;
-    let state = RollForward::load(&base.path, target);
-    let mut state = state.map_err(|error| unusable(&base.path, &error))?;
+    let mut state =
+        RollForward::load(&base.path, target).map_err(|error| unusable(&base.path, &error))?;
 
     let mut previous = (base.path.as_path(), base.position);
     let mut complete_until = base.at;
@@ -236,8 +242,8 @@ fn roll_forward(
     // The log has ended before the target. A later base backup shows why: either segments are
     // missing, or nothing has happened since.
     if let Some(newest) = series.bases.last() {
-        let reached = check_no_gap(previous, (&newest.path, newest.position));
-        reached.map_err(|problem| with_advice(problem, previous.1.index))?;
+        check_no_gap(previous, (&newest.path, newest.position))
+            .map_err(|problem| with_advice(problem, previous.1.index))?;
         complete_until = complete_until.max(newest.at);
     }
     if let Some(until) = series.dir.idle_until(previous.1)? {

@@ -32,7 +32,8 @@ impl Tail {
         };
 
         let segments = series.segments_after(oldest.position);
-        let (mut last_change_set, mut complete_until) = (None, newest.at);
+        let mut last_change_set = None;
+        let mut complete_until = newest.at;
         for file in segments.iter().rev() {
             let segment = series.read(file)?;
             let damaged = |error| unusable(&file.path, &error);

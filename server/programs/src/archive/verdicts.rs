@@ -18,10 +18,13 @@ const LOST_TO: &str = "lost-to-";
 impl SeriesDir {
     /// The history ids of the generations to which this series' generation has lost.
     pub(super) fn lost_to(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        let winners = names.filter_map(|name| name.strip_prefix(LOST_TO).map(str::to_owned));
-        winners.collect()
+        fs::read_dir(&self.path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .filter_map(|name| name.strip_prefix(LOST_TO).map(str::to_owned))
+            .collect()
     }
 
     pub(super) fn lost_to_path(&self, winner: &str) -> PathBuf {
@@ -31,14 +34,14 @@ impl SeriesDir {
 
 /// Records the verdicts that a node reports, and removes the record of those that were reversed.
 pub(super) fn record_verdicts(archive: &ArchiveDir, view: &ClusterView) -> Result<(), Failure> {
-    let Some(own) = &view.generation else {
+    let Some(local_generation) = &view.generation else {
         return Ok(());
     };
 
     for other in &view.other_generations {
         let (winner, loser) = match other.standing {
-            StandingView::Won => (&other.generation.history, &own.history),
-            StandingView::Lost => (&own.history, &other.generation.history),
+            StandingView::Won => (&other.generation.history, &local_generation.history),
+            StandingView::Lost => (&local_generation.history, &other.generation.history),
             StandingView::Winning | StandingView::Undecided => continue,
         };
         if winner == loser || !is_history(winner) || !is_history(loser) {

@@ -37,7 +37,8 @@ pub fn verify(
 ) -> Result<Vec<SeriesReport>, Failure> {
     let all = open_archive(archive)?;
     let files = |series: &ArchiveSeries| series.bases.len() + series.segments.len();
-    let (mut done, total) = (0, all.iter().map(files).sum());
+    let total = all.iter().map(files).sum();
+    let mut done = 0;
 
     let mut reports: Vec<SeriesReport> = Vec::new();
     for series in &all {
@@ -47,15 +48,19 @@ pub fn verify(
         });
 
         let expected = reports.last().map(|previous| previous.number + 1);
-        if let Some(expected) = expected.filter(|expected| *expected != report.number) {
+        if let Some(expected) = expected
+            && expected != report.number
+        {
             let path = series.dir.path.display();
-            let problem = format!(
-                "gap: {path} should be preceded by series {}",
-                report.number.saturating_sub(1)
-            );
-            let twice = format!("{path}: another series has the same number");
-            let is_later = report.number > expected;
-            report.problems.push(if is_later { problem } else { twice });
+            let problem = if report.number > expected {
+                format!(
+                    "gap: {path} should be preceded by series {}",
+                    report.number.saturating_sub(1)
+                )
+            } else {
+                format!("{path}: another series has the same number")
+            };
+            report.problems.push(problem);
         }
 
         reports.push(report);
@@ -126,8 +131,7 @@ impl SeriesCheck<'_> {
             if let Err(problem) = checked {
                 self.problems.push(problem);
                 self.last_change_set = None;
-                let unlinked = &mut self.unlinked;
-                unlinked.retain(|(base, _)| base.position.index >= file.end.index);
+                self.unlinked.retain(|(base, _)| base.position.index >= file.end.index);
             }
 
             previous = (&file.path, file.end);
@@ -135,8 +139,8 @@ impl SeriesCheck<'_> {
         }
 
         if let Some(newest) = series.bases.last() {
-            let reached = check_no_gap(previous, (&newest.path, newest.position));
-            self.problems.extend(reached.err());
+            let gap_check = check_no_gap(previous, (&newest.path, newest.position));
+            self.problems.extend(gap_check.err());
         }
 
         match series.dir.idle_until(previous.1) {
@@ -152,16 +156,17 @@ impl SeriesCheck<'_> {
         let until = segment.complete_until().map_err(damaged)?;
         self.complete_until = self.complete_until.max(until);
 
-        let last_change_set = segment.check_chain(after, self.last_change_set);
-        self.last_change_set = last_change_set.map_err(damaged)?;
+        self.last_change_set = segment.check_chain(after, self.last_change_set).map_err(damaged)?;
 
         let is_followed = |(base, _): &mut (&BaseFile, BaseSummary)| {
             segment.change_sets_after(base.position.index).next().is_some()
         };
         for (base, summary) in self.unlinked.extract_if(.., is_followed) {
-            let linked = segment.check_chain(base.position.index, Some(summary.last_change_set));
-            if linked.is_err() {
-                let (base, path) = (base.path.display(), path.display());
+            let chain_check =
+                segment.check_chain(base.position.index, Some(summary.last_change_set));
+            if chain_check.is_err() {
+                let base = base.path.display();
+                let path = path.display();
                 let problem = format!("{base}: it is from another log than {path}");
                 self.problems.push(Failure::Check(problem));
             }

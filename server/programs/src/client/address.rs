@@ -17,8 +17,8 @@ impl FromStr for ServerAddress {
     fn from_str(text: &str) -> Result<Self, String> {
         // A list may have a space after each comma.
         let text = text.trim();
-        let secured = text.strip_prefix("https://");
-        let bare = secured.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
+        let after_https = text.strip_prefix("https://");
+        let bare = after_https.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
         let bare = bare.strip_suffix('/').unwrap_or(bare);
 
         let authority: hyper::http::uri::Authority =
@@ -27,7 +27,7 @@ impl FromStr for ServerAddress {
             return Err(format!("{text:?} has no port: give host:port, such as 127.0.0.1:7400"));
         }
 
-        Ok(Self { authority: bare.to_owned(), uses_tls: secured.is_some() })
+        Ok(Self { authority: bare.to_owned(), uses_tls: after_https.is_some() })
     }
 }
 

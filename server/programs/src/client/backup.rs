@@ -35,11 +35,11 @@ pub async fn save_backup(
     name: &Path,
     mut on_progress: impl FnMut(usize, usize) + Send + 'static,
 ) -> Result<SavedBackup, Failure> {
-    let download = client.download(Method::POST, "/v1/cluster/snapshot", BEGIN_TIMEOUT);
-    let download = download.await?;
-    let (server, history) = (download.server.clone(), download.history.clone());
+    let download = client.download(Method::POST, "/v1/cluster/snapshot", BEGIN_TIMEOUT).await?;
+    let server = download.server.clone();
+    let history = download.history.clone();
 
-    let written = download.read_with(move |input| {
+    let writing = download.read_with(move |input| {
         let mut copy = TeeReader { input, file: BufWriter::new(file), bytes: 0 };
         let mut done = 0;
         let header = verify(&mut copy, |_, groups| {
@@ -50,7 +50,7 @@ pub async fn save_backup(
         Ok::<_, BackupError>((header, copy.bytes))
     });
 
-    let (header, bytes) = written.await?.map_err(|error| match error {
+    let (header, bytes) = writing.await?.map_err(|error| match error {
         BackupError::Io(error) => {
             Failure::Server(format!("cannot write {}: {error}", name.display()))
         }
@@ -103,9 +103,9 @@ struct TeeReader<'a> {
 
 impl Read for TeeReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let given = self.input.read(buffer)?;
+        let length = self.input.read(buffer)?;
         self.file.write_all(&buffer[..given])?;
-        self.bytes += given as u64;
-        Ok(given)
+        self.bytes += length as u64;
+        Ok(length)
     }
 }

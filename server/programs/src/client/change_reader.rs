@@ -88,7 +88,8 @@ impl ChangePage {
             start..start + value.get().len()
         };
 
-        let (next, end) = (json.next.0, json.end.0);
+        let next = json.next.0;
+        let end = json.end.0;
         if next < after {
             return Err(format!("its cursor {next} is before {after}"));
         }
@@ -168,6 +169,6 @@ async fn read_page(
     wait: Duration,
 ) -> Result<ChangePage, Failure> {
     let response = client.get_waiting(path, wait).await?;
-    let page = ChangePage::parse(after, response.text()?.to_owned());
-    page.map_err(|why| unreadable(client.server(), "a page of changes", why))
+    ChangePage::parse(after, response.text()?.to_owned())
+        .map_err(|why| unreadable(client.server(), "a page of changes", why))
 }

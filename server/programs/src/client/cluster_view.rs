@@ -29,19 +29,19 @@ impl Client {
 /// A warning if the responding node is not a cluster member. The members reject that node's
 /// requests, so it reports them as unreachable even if they are healthy.
 pub fn outsider_warning(view: &ClusterView) -> Option<String> {
-    let own = view.node(view.told_by)?;
-    let why = match (own.state.as_str(), &own.duty) {
+    let responder = view.node(view.told_by)?;
+    let why = match (responder.state.as_str(), &responder.duty) {
         ("fenced" | "removed", _) => "is out of the cluster".to_owned(),
         ("joining", None) => format!(
             "waits to be added to the cluster with `qiang raft add-node {} --address {} --dc {}`",
-            own.id,
-            printable(&own.peer_address),
-            printable(&own.dc)
+            responder.id,
+            printable(&responder.peer_address),
+            printable(&responder.dc)
         ),
         _ => return None,
     };
 
-    let or_recover = if own.state == "fenced" {
+    let or_recover = if responder.state == "fenced" {
         ". Recover here only if a recovery was interrupted, or they are lost too"
     } else {
         ""
@@ -49,20 +49,23 @@ pub fn outsider_warning(view: &ClusterView) -> Option<String> {
 
     Some(format!(
         "node {} {why}, and cannot report on the other nodes: query one of them with --server{or_recover}",
-        own.id
+        responder.id
     ))
 }
 
 /// Fails if a node has committed entries that the leader lacks. This checks the replicas rather
 /// than the `diverged` field, because nodes of older versions do not send that field.
 pub fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
-    let replicas = view.groups().flat_map(|group| &group.replicas);
-    let found = replicas.filter_map(|replica| divergence_in(replica.stopped.as_deref()?));
-    let found: BTreeSet<String> = found.map(printable).collect();
-    if found.is_empty() {
+    let divergences: BTreeSet<String> = view
+        .groups()
+        .flat_map(|group| &group.replicas)
+        .filter_map(|replica| divergence_in(replica.stopped.as_deref()?))
+        .map(printable)
+        .collect();
+    if divergences.is_empty() {
         return Ok(());
     }
 
-    let lines = Vec::from_iter(found).join("\n");
+    let lines = Vec::from_iter(divergences).join("\n");
     Err(Failure::Check(format!("the logs have diverged:\n{lines}")))
 }

@@ -67,8 +67,8 @@ impl Connections {
             result => return result,
         };
 
-        let repeated = pool(&self.connector, READ_IDLE_MAX).request(request);
-        match repeated.await {
+        let retry = pool(&self.connector, READ_IDLE_MAX).request(request);
+        match retry.await {
             // A connect error would claim that nothing was sent.
             Err(error) if error.is_connect() => Err(first_error),
             result => result,

@@ -45,9 +45,9 @@ impl Download {
         consume: impl FnOnce(&mut dyn Read) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let (blocks, incoming) = mpsc::channel(BLOCKS_MAX);
-        let block = Bytes::new();
-        let consumer = move || consume(&mut BodyReader { incoming, block });
-        let consumed = tokio::task::spawn_blocking(consumer);
+        let consumer = tokio::task::spawn_blocking(move || {
+            consume(&mut BodyReader { incoming, block: Bytes::new() })
+        });
 
         let nodes = self.nodes.clone();
         let node = nodes.named(&self.server).expect("one of the nodes sent it");
@@ -56,7 +56,7 @@ impl Download {
             failure = nodes.lost(node) => Err(failure),
         };
 
-        let consumed = consumed.await;
+        let consumed = consumer.await;
         forwarded?;
         consumed.map_err(|error| Failure::Server(format!("reading the response failed: {error}")))
     }
@@ -65,7 +65,8 @@ impl Download {
     async fn forward(&mut self, blocks: mpsc::Sender<Bytes>) -> Result<(), Failure> {
         loop {
             let Ok(frame) = timeout(READ_TIMEOUT, self.body.frame()).await else {
-                let (server, seconds) = (&self.server, READ_TIMEOUT.as_secs());
+                let server = &self.server;
+                let seconds = READ_TIMEOUT.as_secs();
                 return Err(Failure::Server(format!("{server} sent nothing for {seconds} s")));
             };
 
@@ -97,8 +98,8 @@ impl Read for BodyReader {
             self.block = block;
         }
 
-        let given = buffer.len().min(self.block.len());
-        buffer[..given].copy_from_slice(&self.block.split_to(given));
-        Ok(given)
+        let length = buffer.len().min(self.block.len());
+        buffer[..given].copy_from_slice(&self.block.split_to(length));
+        Ok(length)
     }
 }

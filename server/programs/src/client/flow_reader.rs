@@ -124,7 +124,8 @@ impl HttpFlowReader {
     }
 
     async fn read(&self, wait: Duration) -> Result<FlowPage, Failure> {
-        let (client, filter) = (&self.client, &self.filter);
+        let client = &self.client;
+        let filter = &self.filter;
         let parameters = [
             ("shard", Some(self.shard.to_string())),
             ("after", self.after.map(|cursor| cursor.to_string())),
@@ -139,8 +140,11 @@ impl HttpFlowReader {
         let response = self.get(&path, wait).await?;
         let text = response.text()?.to_owned();
 
-        let last = text.lines().rfind(|line| !line.is_empty());
-        let last: Option<FeedLineJson> = last.map(|line| client.read_line(line)).transpose()?;
+        let last: Option<FeedLineJson> = text
+            .lines()
+            .rfind(|line| !line.is_empty())
+            .map(|line| client.read_line(line))
+            .transpose()?;
         if let (Some(last), Some(after)) = (&last, self.after)
             && last.cursor.0 <= after
         {

@@ -31,8 +31,10 @@ pub fn health_of(view: &ClusterView, earlier: &ClusterView) -> ClusterHealth {
 fn is_ready(node: &NodeView, view: &ClusterView, earlier: &ClusterView) -> bool {
     // The state of a drained node does not show whether it has caught up.
     let has_caught_up = |(now, before): (&GroupView, &GroupView)| {
-        let own = now.replicas.iter().find(|it| it.node == node.id);
-        own.is_some_and(|own| own.applied_index >= before.committed_index)
+        now.replicas
+            .iter()
+            .find(|replica| replica.node == node.id)
+            .is_some_and(|replica| replica.applied_index >= before.committed_index)
     };
     node.state == "ready"
         || node.is_only_drained() && view.groups().zip(earlier.groups()).all(has_caught_up)

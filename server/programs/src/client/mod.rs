@@ -80,8 +80,8 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Received<T> {
 impl ClientResponse {
     /// The body as one of the types in [`qiang_api::reply`].
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        let parsed = serde_json::from_slice(&self.body);
-        parsed.map_err(|error| unreadable(&self.server, "a response", error))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| unreadable(&self.server, "a response", error))
     }
 
     /// The body as untyped JSON, to pass on or to edit.
@@ -90,8 +90,8 @@ impl ClientResponse {
     }
 
     pub fn text(&self) -> Result<&str, Failure> {
-        let text = std::str::from_utf8(&self.body);
-        text.map_err(|error| unreadable(&self.server, "a response", error))
+        std::str::from_utf8(&self.body)
+            .map_err(|error| unreadable(&self.server, "a response", error))
     }
 }
 
@@ -117,8 +117,9 @@ impl Client {
         };
         let transport = Transport::new(tls, token.map(Token::read).transpose()?);
 
-        let nodes = NodeList::new(transport, servers).map(Arc::new);
-        let nodes = nodes.ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
+        let nodes = NodeList::new(transport, servers)
+            .map(Arc::new)
+            .ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
         Ok(Self { nodes })
     }
 
@@ -145,8 +146,10 @@ impl Client {
 
     /// One client for each node.
     pub fn each_node(&self) -> Vec<Self> {
-        let lists = (0..self.nodes.count()).filter_map(|node| self.nodes.only(node));
-        lists.map(Arc::new).map(|nodes| Self { nodes }).collect()
+        (0..self.nodes.count())
+            .filter_map(|node| self.nodes.only(node))
+            .map(|nodes| Self { nodes: Arc::new(nodes) })
+            .collect()
     }
 
     /// A client of all nodes except the one in use. `None` if there is no other node.

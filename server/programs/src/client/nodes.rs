@@ -44,7 +44,7 @@ struct KnownNode {
     address: ServerAddress,
     name: String,
     /// The last health check, and when it ended.
-    checked: Mutex<Option<(Instant, Health)>>,
+    last_check: Mutex<Option<(Instant, Health)>>,
 }
 
 /// One or more nodes. A node is identified by its position in the list.
@@ -64,7 +64,7 @@ impl NodeList {
                 list.push(KnownNode {
                     address: address.clone(),
                     name: address.to_string(),
-                    checked: Mutex::default(),
+                    last_check: Mutex::default(),
                 });
             }
         }
@@ -74,9 +74,9 @@ impl NodeList {
 
     /// All nodes except one. `None` if there is no other.
     pub(super) fn without(&self, node: usize) -> Option<Self> {
-        let others = self.others(node);
-        let others = others.map(|other| self.list[other].address.clone());
-        Self::new(self.transport.clone(), &others.collect::<Vec<_>>())
+        let addresses: Vec<_> =
+            self.others(node).map(|other| self.list[other].address.clone()).collect();
+        Self::new(self.transport.clone(), &addresses)
     }
 
     /// One node alone. `None` if there is no such node.
@@ -136,32 +136,30 @@ impl NodeList {
         let check = |node: usize| async move { (self.health(node).await, node) };
         let mut checks = FuturesUnordered::new();
         checks.extend(candidates.next().map(check));
-        let mut found = Vec::new();
-        found.extend(timeout(HEAD_START, checks.next()).await.ok().flatten());
+        let mut results = Vec::new();
+        results.extend(timeout(HEAD_START, checks.next()).await.ok().flatten());
         checks.extend(candidates.map(check));
-        while !matches!(found.last(), Some((Health::Ready, _))) {
+        while !matches!(results.last(), Some((Health::Ready, _))) {
             let Some(next) = checks.next().await else {
                 break;
             };
-            found.push(next);
+            results.push(next);
         }
 
-        found.sort_by_key(|(health, node)| (health.clone(), *node != current, *node));
-        if let Some((Health::Ready | Health::NotReady, node)) = found.first() {
+        results.sort_by_key(|(health, node)| (health.clone(), *node != current, *node));
+        if let Some((Health::Ready | Health::NotReady, node)) = results.first() {
             self.switch(current, *node);
             return Ok(*node);
         }
 
         let reason = |(health, node): &(Health, usize)| self.describe(*node, health);
-        let reasons: Vec<String> = found.iter().map(reason).collect();
-        let reasons = reasons.join("; ");
+        let reasons = results.iter().map(reason).collect::<Vec<_>>().join("; ");
         Err(Failure::Connect(format!("no node responds: {reasons}")))
     }
 
     /// Makes `to` the node in use, unless a concurrent request has already switched.
     fn switch(&self, from: usize, to: usize) {
-        let relaxed = Ordering::Relaxed;
-        let swapped = self.current.compare_exchange(from, to, relaxed, relaxed);
+        let swapped = self.current.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);
         if from != to && swapped.is_ok() {
             let (from, to) = (self.name(from), self.name(to));
             print_warning(format_args!("{from} is not available; using {to}"));
@@ -198,8 +196,8 @@ impl NodeList {
     }
 
     async fn health(&self, node: usize) -> Health {
-        let mut checked = self.list[node].checked.lock().await;
-        if let Some((at, health)) = &*checked
+        let mut last_check = self.list[node].last_check.lock().await;
+        if let Some((at, health)) = &*last_check
             && at.elapsed() < CHECK_INTERVAL
         {
             return health.clone();
@@ -211,12 +209,13 @@ impl NodeList {
             Ok(Ok(_)) => Health::NotReady,
             Ok(Err(failure)) => Health::Down(failure.to_string().replace(CONNECT_ADVICE, "")),
             Err(_) => {
-                let (name, seconds) = (self.name(node), CHECK_TIMEOUT.as_secs());
+                let name = self.name(node);
+                let seconds = CHECK_TIMEOUT.as_secs();
                 Health::Down(format!("{name} did not respond within {seconds} s"))
             }
         };
 
-        *checked = Some((Instant::now(), health.clone()));
+        *last_check = Some((Instant::now(), health.clone()));
         health
     }
 }

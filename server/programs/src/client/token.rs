@@ -28,8 +28,7 @@ impl Token {
 
     /// The value of `Authorization`.
     pub(super) fn header(&self) -> HeaderValue {
-        let header = self.header.lock();
-        header.unwrap_or_else(PoisonError::into_inner).clone()
+        self.header.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Reads the token again. Returns the new header, unless it is the `rejected` one.
@@ -42,8 +41,7 @@ impl Token {
 
 /// Builds the `Authorization` header from a token, or from the first token in a file.
 fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
-    let tokens = token.read();
-    let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
+    let tokens = token.read().map_err(|error| Failure::Usage(error.to_string()))?;
     let token = tokens.first().map_or("", |token| token.trim());
 
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| {

@@ -104,8 +104,7 @@ impl Transport {
         call: &ClientRequest<'_>,
     ) -> Result<NodeReply, Failure> {
         let within = RESPONSE_TIMEOUT + call.wait;
-        let exchanged = timeout(within, self.exchange(server, call)).await;
-        exchanged.unwrap_or_else(|_| {
+        timeout(within, self.exchange(server, call)).await.unwrap_or_else(|_| {
             let seconds = within.as_secs();
             Err(Failure::Server(format!("{server} did not respond within {seconds} s")))
         })
@@ -116,7 +115,7 @@ impl Transport {
         server: &ServerAddress,
         call: &ClientRequest<'_>,
     ) -> Result<NodeReply, Failure> {
-        let sent = self.token.as_deref().map(Token::header);
+        let sent_header = self.token.as_deref().map(Token::header);
         let send = |request| async move {
             if call.is_read() {
                 self.connections.read(request).await
@@ -125,14 +124,14 @@ impl Transport {
             }
         };
 
-        let mut response = send(Self::request(server, call, sent.as_ref())?).await;
+        let mut response = send(Self::request(server, call, sent_header.as_ref())?).await;
 
         // The token file may have been rotated. If so, send the request again with the new token.
-        if response.as_ref().is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
-            && let Some((token, sent)) = self.token.as_ref().zip(sent)
-            && let Some(next) = token.replace(&sent)
+        if response.as_ref().is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
+            && let Some((token, sent_header)) = self.token.as_ref().zip(sent_header)
+            && let Some(new_header) = token.replace(&sent_header)
         {
-            response = send(Self::request(server, call, Some(&next))?).await;
+            response = send(Self::request(server, call, Some(&new_header))?).await;
         }
         let response = response.map_err(|error| send_failure(server, &error))?;
 
@@ -149,8 +148,11 @@ impl Transport {
         if call.is_streamed && reply.status.is_success() {
             reply.stream = Some(response.into_body());
         } else {
-            let body = response.into_body().collect().await;
-            let body = body.map_err(|error| interrupted(&reply.server, &error))?;
+            let body = response
+                .into_body()
+                .collect()
+                .await
+                .map_err(|error| interrupted(&reply.server, &error))?;
             reply.body = body.to_bytes();
         }
         Ok(reply)

@@ -47,8 +47,7 @@ impl Trust<'_> {
 
 /// The configuration for a client that never uses TLS.
 pub(crate) fn no_roots() -> ClientConfig {
-    let trusted = builder().with_root_certificates(RootCertStore::empty());
-    trusted.with_no_client_auth()
+    builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
 }
 
 /// A configuration that trusts the CA certificates in a PEM file, or else the system's trust store.
@@ -56,11 +55,10 @@ pub(crate) fn no_roots() -> ClientConfig {
 /// # Errors
 /// There are no certificates, or they cannot be read.
 pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
-    let trusted = match file {
+    let config = match file {
         Some(file) => {
-            let trusted = peer::authorities(file);
-            let trusted = trusted.map_err(|error| Failure::Usage(error.to_string()))?;
-            builder().with_root_certificates(trusted)
+            let roots = peer::authorities(file).map_err(|error| Failure::Usage(error.to_string()))?;
+            builder().with_root_certificates(roots)
         }
         None => builder().with_native_roots().map_err(|error| {
             Failure::Usage(format!(
@@ -68,7 +66,7 @@ pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
             ))
         })?,
     };
-    Ok(trusted.with_no_client_auth())
+    Ok(config.with_no_client_auth())
 }
 
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
@@ -81,8 +79,8 @@ fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
-        if let Some(refused) = error.downcast_ref() {
-            return Some(describe(refused));
+        if let Some(tls_error) = error.downcast_ref() {
+            return Some(describe(tls_error));
         }
 
         let io = error.downcast_ref::<io::Error>();
@@ -92,20 +90,20 @@ pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String>
 
         // `io::Error::source` skips the wrapped error, so use `get_ref`.
         cause = match io.and_then(io::Error::get_ref) {
-            Some(held) => Some(held),
+            Some(inner) => Some(inner),
             None => error.source(),
         };
     }
     None
 }
 
-fn describe(refused: &rustls::Error) -> String {
-    match refused {
+fn describe(tls_error: &rustls::Error) -> String {
+    match tls_error {
         rustls::Error::InvalidCertificate(_) => format!(
-            "{refused}; give the certificate of the CA that signed it with --ca or QIANG_CA"
+            "{tls_error}; give the certificate of the CA that signed it with --ca or QIANG_CA"
         ),
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_TLS.to_owned(),
-        _ => refused.to_string(),
+        _ => tls_error.to_string(),
     }
 }
 

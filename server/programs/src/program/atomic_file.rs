@@ -22,8 +22,7 @@ impl AtomicFile {
     /// Creates the temporary file for `target`. Fails if `target` already exists.
     pub fn begin(target: &Path) -> Result<Self, Failure> {
         if target.exists() {
-            let shown = target.display();
-            return Err(Failure::Usage(format!("{shown} exists already")));
+            return Err(Failure::Usage(format!("{} exists already", target.display())));
         }
         Self::create(target)
     }
@@ -39,10 +38,10 @@ impl AtomicFile {
         name.push(format!(".{:08x}.part", rand::random::<u32>()));
         let path = PathBuf::from(name);
 
-        let opened = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path);
-        let file = opened.map_err(|error| {
-            Failure::Usage(format!("cannot create {}: {error}", path.display()))
-        })?;
+        let file =
+            OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path).map_err(
+                |error| Failure::Usage(format!("cannot create {}: {error}", path.display())),
+            )?;
         Ok(AtomicFile { path, file })
     }
 

@@ -86,8 +86,10 @@ impl Failure {
     pub fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |field: &str| problem[field].as_str().map(printable);
-        let reason = ["detail", "title", "message"].into_iter().find_map(text);
-        let reason = reason.unwrap_or_else(|| "the server gave no reason".to_owned());
+        let reason = ["detail", "title", "message"]
+            .into_iter()
+            .find_map(text)
+            .unwrap_or_else(|| "the server gave no reason".to_owned());
         let Some(code) = code_from_node(&problem).map(printable) else {
             return Failure::Server(format!("{reason} (status {status}, not from a qiang node)"));
         };
@@ -117,7 +119,7 @@ impl Failure {
 /// The `code` of a node's error response. `None` for a gateway's, even if it has a `code` field.
 pub(crate) fn code_from_node(problem: &Value) -> Option<&str> {
     let is_from_node = problem["type"].as_str()?.starts_with(TYPE_PREFIX);
-    problem["code"].as_str().filter(|_| is_from_node)
+    if is_from_node { problem["code"].as_str() } else { None }
 }
 
 /// A message suffix that names the orders which caused a refusal.
@@ -128,15 +130,16 @@ fn orders_in(problem: &Value) -> Option<String> {
     }
 
     if let Some(cents) = problem["total_cents"].as_u64() {
-        let (id, currency) = (cell(&problem["promotion_id"]), cell(&problem["currency"]));
+        let id = cell(&problem["promotion_id"]);
+        let currency = cell(&problem["currency"]);
         return Some(format!("; the right total is {id}:{cents}:{currency}"));
     }
 
     let order = &problem["order"];
     let item =
         |item: &Value| format!("{}:{}", cell(&item["promotion_id"]), cell(&item["quantity"]));
-    let items: Vec<String> = order["items"].as_array()?.iter().map(item).collect();
-    let (pin, items) = (cell(&order["pin"]), items.join(" "));
+    let items = order["items"].as_array()?.iter().map(item).collect::<Vec<_>>().join(" ");
+    let pin = cell(&order["pin"]);
 
     // A returned order still lists the items that it last held.
     Some(if order["state"] == "returned" {

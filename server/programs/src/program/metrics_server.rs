@@ -26,8 +26,8 @@ pub(crate) async fn serve_metrics(
     page: impl Fn() -> String + Send + Sync + 'static,
 ) -> Result<(), Failure> {
     let page = Arc::new(page);
-    let listener = TcpListener::bind(address).await;
-    let listener = listener
+    let listener = TcpListener::bind(address)
+        .await
         .map_err(|error| Failure::Usage(format!("cannot serve metrics at {address}: {error}")))?;
 
     tokio::spawn(async move {
@@ -58,7 +58,6 @@ fn respond(path: &str, page: &impl Fn() -> String) -> Response<Full<Bytes>> {
     if !is_known {
         *response.status_mut() = StatusCode::NOT_FOUND;
     }
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
     response
 }

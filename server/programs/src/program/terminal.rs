@@ -37,9 +37,13 @@ pub fn cell(value: &Value) -> String {
 
 /// Formats an object's fields on one line, as space-separated `name=value` pairs.
 pub fn pairs(object: &Value) -> String {
-    let fields = object.as_object().into_iter().flatten();
-    let fields = fields.map(|(name, value)| format!("{}={}", printable(name), cell(value)));
-    fields.collect::<Vec<_>>().join(" ")
+    object
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, value)| format!("{}={}", printable(name), cell(value)))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Replaces every control character. Titles and ids are untrusted input and could contain terminal

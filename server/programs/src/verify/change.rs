@@ -203,7 +203,7 @@ impl CounterChange {
             "promotion_forgotten" => CounterChange::PromotionForgotten { promotion: promotion()? },
             "revenue_counted" => CounterChange::RevenueCounted {
                 promotion: promotion()?,
-                revenue: (flow.revenue.ok_or_else(|| missing("revenue"))?).into_iter().collect(),
+                revenue: flow.revenue.ok_or_else(|| missing("revenue"))?.into_iter().collect(),
             },
             _ => CounterChange::Nothing,
         })
@@ -278,10 +278,13 @@ impl CounterChange {
     fn from_replaced(replaced: &OrderReplaced) -> Self {
         let order = replaced.after.order_id.to_string();
         let moved = |sign: i64| {
-            let units = replaced.units().map(|(promotion_id, before, after)| {
-                (promotion_id.to_string(), sign * (i64::from(after) - i64::from(before)))
-            });
-            units.filter(|(_, units)| *units > 0).collect()
+            replaced
+                .units()
+                .map(|(promotion_id, before, after)| {
+                    (promotion_id.to_string(), sign * (i64::from(after) - i64::from(before)))
+                })
+                .filter(|(_, units)| *units > 0)
+                .collect()
         };
 
         if replaced.is_grant() {

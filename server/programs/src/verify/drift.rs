@@ -29,7 +29,7 @@ pub fn drift(
     counted: Option<&TalliedCounters>,
     flows: Option<&TalliedCounters>,
 ) -> Vec<Drift> {
-    let one = |counter: &str, value: &dyn Fn(&TalliedCounters) -> i64| {
+    let compare = |counter: &str, value: &dyn Fn(&TalliedCounters) -> i64| {
         let (counted, flows) = (counted.map(value), flows.map(value));
         (counted != flows).then(|| Drift {
             promotion: promotion.to_owned(),
@@ -40,13 +40,15 @@ pub fn drift(
         })
     };
 
-    let units = (NAMES.into_iter().enumerate())
-        .filter_map(|(position, name)| one(name, &|counters| counters.values()[position]));
+    let units = NAMES
+        .into_iter()
+        .enumerate()
+        .filter_map(|(position, name)| compare(name, &|counters| counters.values()[position]));
 
-    let both = counted.into_iter().chain(flows);
-    let sums: BTreeSet<&str> = both.flat_map(|counters| counters.revenue.names()).collect();
+    let sums: BTreeSet<&str> =
+        counted.into_iter().chain(flows).flat_map(|counters| counters.revenue.names()).collect();
     let money =
-        (sums.into_iter()).filter_map(|name| one(name, &|counters| counters.revenue.get(name)));
+        sums.into_iter().filter_map(|name| compare(name, &|counters| counters.revenue.get(name)));
     units.chain(money).collect()
 }
 

@@ -30,7 +30,9 @@ const RUNNING: &str = "stop its node first, or query the running node with `qian
 
 /// Converts a read error to a local failure (exit code 5) that names the directory, file and key.
 pub fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
-    let (mut message, dir) = (error.to_string(), dir.display().to_string());
+    let mut message = error.to_string();
+    let dir = dir.display().to_string();
+
     if matches!(error, OfflineError::Open(OpenError::InUse { .. })) {
         message = format!("data directory {dir} is in use by another process: {RUNNING}");
     }
@@ -65,8 +67,8 @@ fn warn_of_uncertain_entries(offline: &Offline) {
 /// Opens the intact parts of a directory, and prints any damage that it finds. The returned flag is
 /// true if damage was found.
 pub fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
-    let opened = qiang_raft::offline::open_damaged(dir);
-    let (offline, damage) = opened.map_err(|error| unreadable(dir, &error))?;
+    let (offline, damage) =
+        qiang_raft::offline::open_damaged(dir).map_err(|error| unreadable(dir, &error))?;
     for damage in &damage {
         print_stderr(format_args!("{damage}"));
     }
@@ -82,10 +84,10 @@ pub fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), Failure
         return Ok(());
     }
 
-    let helps =
+    let advice =
         if offline.has_snapshot().map_err(fail)? { REBUILD } else { "no snapshot is left either" };
     let dir = dir.display();
-    Err(Failure::Server(format!("no flow is left in {dir}, and nothing was written: {helps}")))
+    Err(Failure::Server(format!("no flow is left in {dir}, and nothing was written: {advice}")))
 }
 
 /// Compares three results for each log: the engine's replay of the flows alone, the engine's replay
@@ -110,19 +112,21 @@ fn verify_part(
 ) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let is_whole = offline.is_whole(&part).map_err(fail)?;
-    let begin = || {
+    let new_tally = || {
         if is_whole { FlowTally::default() } else { FlowTally::partial() }
     };
-    let mut tallies: Vec<FlowTally> = offline.shards().map(|_| begin()).collect();
+    let mut tallies: Vec<FlowTally> = offline.shards().map(|_| new_tally()).collect();
 
     let mut contradiction = None;
-    let replayed = offline.replay(part, ReplaySource::BestAvailable, |shard, record| {
-        if contradiction.is_none() {
-            let applied = tallies[usize::from(shard.0)].apply(CounterChange::from_record(record));
-            contradiction = applied.err().map(|error| (shard, error));
-        }
-    });
-    let replayed = replayed.map_err(fail)?;
+    let replayed = offline
+        .replay(part, ReplaySource::BestAvailable, |shard, record| {
+            if contradiction.is_none() {
+                let applied =
+                    tallies[usize::from(shard.0)].apply(CounterChange::from_record(record));
+                contradiction = applied.err().map(|error| (shard, error));
+            }
+        })
+        .map_err(fail)?;
 
     if let Some((shard, error)) = contradiction {
         return Err(Failure::Check(format!(
@@ -138,28 +142,29 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     let number = shard.id.0;
     let counted = shard.counted.as_ref().unwrap_or(&shard.state);
 
-    let mut found = ShardReport { shard: number, flows: tally.flows(), ..ShardReport::default() };
+    let mut report = ShardReport { shard: number, flows: tally.flows(), ..ShardReport::default() };
     for promotion in counted.promotions() {
         let id = promotion.id.as_str();
         let counters = TalliedCounters::from_engine(promotion);
         match tally.promotion(id) {
-            None if !tally.is_whole() => found.too_old.push(id.to_owned()),
+            None if !tally.is_whole() => report.too_old.push(id.to_owned()),
             flows => {
-                found.compared += 1;
-                found.drift.extend(drift(number, id, Some(&counters), flows));
+                report.compared += 1;
+                report.drift.extend(drift(number, id, Some(&counters), flows));
             }
         }
     }
 
-    let known: HashSet<&str> = counted.promotions().map(|one| one.id.as_str()).collect();
-    for (id, flows) in tally.promotions().filter(|(id, _)| !known.contains(id)) {
-        found.drift.extend(drift(number, id, None, Some(flows)));
+    let counted_ids: HashSet<&str> =
+        counted.promotions().map(|promotion| promotion.id.as_str()).collect();
+    for (id, flows) in tally.promotions().filter(|(id, _)| !counted_ids.contains(id)) {
+        report.drift.extend(drift(number, id, None, Some(flows)));
     }
 
-    if found.drift.is_empty() {
-        found.drift = drift_between(shard);
+    if report.drift.is_empty() {
+        report.drift = drift_between(shard);
     }
-    found
+    report
 }
 
 /// Compares two replays of a shard: one starts from the newest snapshot, and the other uses only
@@ -169,15 +174,23 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
         return Vec::new();
     };
 
-    let of =
+    let counters_in =
         |state: &Shard, id: &PromotionId| state.promotion(id).map(TalliedCounters::from_engine);
-    let all = counted.promotions().chain(shard.state.promotions());
-    let mut ids: Vec<_> = all.map(|promotion| &promotion.id).collect();
+    let mut ids: Vec<_> = counted
+        .promotions()
+        .chain(shard.state.promotions())
+        .map(|promotion| &promotion.id)
+        .collect();
     ids.sort_unstable();
     ids.dedup();
 
     let drift_of = |id: &PromotionId| {
-        drift(shard.id.0, id.as_str(), of(counted, id).as_ref(), of(&shard.state, id).as_ref())
+        drift(
+            shard.id.0,
+            id.as_str(),
+            counters_in(counted, id).as_ref(),
+            counters_in(&shard.state, id).as_ref(),
+        )
     };
     ids.into_iter().flat_map(drift_of).collect()
 }
@@ -205,13 +218,13 @@ pub fn rebuild_part(
             }
             Ok(replayed) => missing = replayed.missing,
             // Occurs only in the old format, with several shard logs.
-            Err(OfflineError::Missing(one)) if snapshot_index.is_some() => missing.push(one),
+            Err(OfflineError::Missing(gap)) if snapshot_index.is_some() => missing.push(gap),
             Err(error) => return Err(error),
         }
     }
 
     let replayed = offline.replay(part, ReplaySource::Snapshot, |_, _| {})?;
-    missing.retain(|one| !replayed.missing.contains(one) && one.last.is_some());
+    missing.retain(|gap| !replayed.missing.contains(gap) && gap.last.is_some());
     missing.extend(replayed.missing);
     Ok(Replayed { missing, ..replayed })
 }

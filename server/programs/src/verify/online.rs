@@ -137,8 +137,7 @@ impl ShardCheck {
                 self.open.remove(promotion);
             }
 
-            let applied = change.and_then(|change| self.tally.apply(change));
-            applied.map_err(|error| {
+            change.and_then(|change| self.tally.apply(change)).map_err(|error| {
                 Failure::Check(format!("the flows of shard {shard} contradict themselves: {error}"))
             })?;
 
@@ -152,8 +151,7 @@ impl ShardCheck {
     /// Applies all flows that are committed by now.
     async fn read_committed(&mut self, client: &Client) -> Result<(), Failure> {
         let ends = client.committed_indexes().await?;
-        let end = ends.get(usize::from(self.reader.shard()));
-        let end = end.copied().unwrap_or(u64::MAX);
+        let end = ends.get(usize::from(self.reader.shard())).copied().unwrap_or(u64::MAX);
         while !self.read(Duration::ZERO).await?.covers(end) {}
         Ok(())
     }
@@ -173,9 +171,9 @@ impl ShardCheck {
             return Vec::new();
         }
 
-        let known = |promotion: &String| self.tally.promotion(promotion).is_some();
+        let is_tallied = |promotion: &String| self.tally.promotion(promotion).is_some();
         let too_old: Vec<String> =
-            self.open.keys().filter(|promotion| !known(promotion)).cloned().collect();
+            self.open.keys().filter(|promotion| !is_tallied(promotion)).cloned().collect();
         for promotion in &too_old {
             self.open.remove(promotion);
         }
@@ -204,22 +202,24 @@ impl ShardCheck {
 /// Fails if the queried node lags behind the others. Counters come from the leader and flows from
 /// the queried node, so lag would look like drift.
 async fn check_not_behind(client: &Client) -> Result<(), Failure> {
-    let applied = async || {
+    let applied_indexes = async || {
         let view = client.cluster(false).await.ok()?;
         let replicas = &view.shards.first()?.replicas;
-        let own = replicas.iter().find(|own| own.node == view.told_by)?;
+        let responder = replicas.iter().find(|replica| replica.node == view.told_by)?;
         let furthest = replicas.iter().map(|other| other.applied_index).max()?;
-        Some((own.applied_index, furthest))
+        Some((responder.applied_index, furthest))
     };
 
-    let Some((_, furthest)) = applied().await.filter(|(own, furthest)| own < furthest) else {
+    let Some((_, furthest)) =
+        applied_indexes().await.filter(|(applied, furthest)| applied < furthest)
+    else {
         return Ok(());
     };
 
     tokio::time::sleep(CATCH_UP_TIMEOUT).await;
-    match applied().await {
-        Some((own, _)) if own < furthest => Err(Failure::Server(format!(
-            "the queried node has the log only up to entry {own} of {furthest}, so its flows cannot be compared: query another node"
+    match applied_indexes().await {
+        Some((applied, _)) if applied < furthest => Err(Failure::Server(format!(
+            "the queried node has the log only up to entry {applied} of {furthest}, so its flows cannot be compared: query another node"
         ))),
         _ => Ok(()),
     }
@@ -244,7 +244,7 @@ async fn counters_of(
     client: &Client,
     shard: u16,
 ) -> Result<BTreeMap<String, Option<TalliedCounters>>, Failure> {
-    let mut found = BTreeMap::new();
+    let mut counters = BTreeMap::new();
     let mut after: Option<String> = None;
     loop {
         let parameters = [("after", after.clone()), ("limit", Some(PAGE.to_string()))];
@@ -254,14 +254,14 @@ async fn counters_of(
         for promotion in page.promotions {
             let id = promotion.promotion_id.to_string();
             if PromotionId::new(&id).is_ok_and(|id| shard_of(&id).0 == shard) {
-                found.insert(id, Some(TalliedCounters::from_view(promotion)));
+                counters.insert(id, Some(TalliedCounters::from_view(promotion)));
             }
         }
 
         // A short page is not necessarily the last.
         after = page.next;
         if after.is_none() {
-            return Ok(found);
+            return Ok(counters);
         }
     }
 }

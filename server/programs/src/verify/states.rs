@@ -17,8 +17,9 @@ use crate::program::Failure;
 /// Returns the number of lines.
 pub fn write<'a>(file: &File, shards: impl Iterator<Item = &'a Shard>) -> Result<u64, Failure> {
     let mut lines = LineWriter { out: BufWriter::new(file), count: 0 };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
 
     let shards: Vec<&Shard> = shards.collect();
     for view in promotion_views(&shards) {
@@ -38,8 +39,8 @@ struct LineWriter<'a> {
 }
 
 impl LineWriter<'_> {
-    fn write(&mut self, shape: &impl Serialize) -> io::Result<()> {
-        serde_json::to_writer(&mut self.out, shape)?;
+    fn write(&mut self, line: &impl Serialize) -> io::Result<()> {
+        serde_json::to_writer(&mut self.out, line)?;
         self.count += 1;
         self.out.write_all(b"\n")
     }

@@ -243,7 +243,7 @@ impl FlowTally {
 
     fn grant_again(&mut self, order: String, items: &[(String, i64)]) -> Result<(), Contradiction> {
         match self.orders.remove(&order) {
-            Some(found) if found.state != TalliedStage::Returned => {
+            Some(tallied_order) if tallied_order.state != TalliedStage::Returned => {
                 Err(Contradiction::GrantedTwice(order))
             }
             _ => self.grant(order, items),
@@ -251,26 +251,26 @@ impl FlowTally {
     }
 
     fn confirm(&mut self, order: String) -> Result<(), Contradiction> {
-        let Some(found) = self.orders.get_mut(&order) else {
+        let Some(tallied_order) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state != TalliedStage::Held {
+        if tallied_order.state != TalliedStage::Held {
             return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "confirmed",
-                state: found.state.as_str(),
+                state: tallied_order.state.as_str(),
             });
         }
 
-        found.state = TalliedStage::Confirmed;
-        for (number, units) in &found.items {
+        tallied_order.state = TalliedStage::Confirmed;
+        for (number, units) in &tallied_order.items {
             self.counters[*number as usize].confirmed += units;
         }
         Ok(())
     }
 
     fn give_back(&mut self, order: String) -> Result<(), Contradiction> {
-        let Some(found) = self.orders.get_mut(&order) else {
+        let Some(tallied_order) = self.orders.get_mut(&order) else {
             // A cancellation that arrived before its grab. It moves no units, and blocks the grab.
             self.orders.insert(
                 order,
@@ -279,7 +279,7 @@ impl FlowTally {
             return Ok(());
         };
 
-        let before = std::mem::replace(&mut found.state, TalliedStage::Returned);
+        let before = std::mem::replace(&mut tallied_order.state, TalliedStage::Returned);
         if before == TalliedStage::Returned {
             return Err(Contradiction::OutOfOrder {
                 order,
@@ -288,7 +288,7 @@ impl FlowTally {
             });
         }
 
-        for (number, units) in &found.items {
+        for (number, units) in &tallied_order.items {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
@@ -300,27 +300,27 @@ impl FlowTally {
     }
 
     fn reduce(&mut self, order: String, items: &[(String, i64)]) -> Result<(), Contradiction> {
-        let Some(found) = self.orders.get_mut(&order) else {
+        let Some(tallied_order) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
-        if found.state == TalliedStage::Returned {
+        if tallied_order.state == TalliedStage::Returned {
             return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "changed",
-                state: found.state.as_str(),
+                state: tallied_order.state.as_str(),
             });
         }
 
         for (promotion, units) in items {
             let number = self.names.get(promotion);
-            let item = found.items.iter_mut().find(|item| Some(&item.0) == number);
+            let item = tallied_order.items.iter_mut().find(|item| Some(&item.0) == number);
             let Some((number, held)) = item else { continue };
             *held -= units;
 
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.returned += units;
-            if found.state == TalliedStage::Confirmed {
+            if tallied_order.state == TalliedStage::Confirmed {
                 counters.confirmed -= units;
             }
         }
@@ -335,24 +335,26 @@ impl FlowTally {
         is_paid: bool,
     ) -> Result<(), Contradiction> {
         let state = if is_paid { TalliedStage::Confirmed } else { TalliedStage::Held };
-        let mut own = match self.orders.remove(&order) {
-            Some(found) if found.state != state => {
+        let mut order_items = match self.orders.remove(&order) {
+            Some(tallied_order) if tallied_order.state != state => {
                 return Err(Contradiction::OutOfOrder {
                     order,
                     verb: "exchanged",
-                    state: found.state.as_str(),
+                    state: tallied_order.state.as_str(),
                 });
             }
-            found => found.map(|found| found.items.into_vec()).unwrap_or_default(),
+            tallied_order => tallied_order
+                .map(|tallied_order| tallied_order.items.into_vec())
+                .unwrap_or_default(),
         };
 
         for (promotion, units) in items {
             let Some(number) = self.number(promotion)? else {
                 continue;
             };
-            match own.iter_mut().find(|item| item.0 == number) {
+            match order_items.iter_mut().find(|item| item.0 == number) {
                 Some((_, held)) => *held += units,
-                None => own.push((number, *units)),
+                None => order_items.push((number, *units)),
             }
 
             let counters = &mut self.counters[number as usize];
@@ -363,24 +365,24 @@ impl FlowTally {
             }
         }
 
-        let items = own.into_boxed_slice();
+        let items = order_items.into_boxed_slice();
         self.orders.insert(order, TalliedOrder { items, state });
         Ok(())
     }
 
     fn undo(&mut self, order: String) -> Result<(), Contradiction> {
-        let Some(found) = self.orders.remove(&order) else {
+        let Some(tallied_order) = self.orders.remove(&order) else {
             return self.absent(order);
         };
-        if found.state != TalliedStage::Held {
+        if tallied_order.state != TalliedStage::Held {
             return Err(Contradiction::OutOfOrder {
                 order,
                 verb: "undone",
-                state: found.state.as_str(),
+                state: tallied_order.state.as_str(),
             });
         }
 
-        for (number, units) in &found.items {
+        for (number, units) in &tallied_order.items {
             let counters = &mut self.counters[*number as usize];
             counters.remaining += units;
             counters.granted -= units;
