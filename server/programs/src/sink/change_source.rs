@@ -60,6 +60,7 @@ impl SinkSource {
             let source = FlowSource::begin(client, cursors, &wanted, progress, &Handle::current());
             return SinkSource::Flows(source);
         }
+
         let filter = ChangeFilter {
             types: options.types.clone(),
             promotion_id: wanted.promotion_id,
@@ -83,12 +84,14 @@ impl SinkSource {
             SinkSource::Changes(source) => return source.next().await,
             SinkSource::Flows(source) => source,
         };
+
         let mut flows = source.next().await?;
         while flows.len() < flows_min
             && let Some(page) = source.try_next()
         {
             flows.extend(page?);
         }
+
         let cursors = flows.iter().map(|flow| (flow.shard, flow.cursor)).collect();
         Ok(SinkPage { flows, cursors })
     }
@@ -110,6 +113,7 @@ impl ChangeSource {
         for lane in self.cursors.keys().filter(|_| self.has_caught_up) {
             self.progress.on_all_read(*lane);
         }
+
         let page = self.reader.follow(LONG_POLL_WAIT).await?;
         let mut flows = Vec::with_capacity(page.changes().len());
         for change in page.changes() {
@@ -119,13 +123,16 @@ impl ChangeSource {
                 flows.push(flow);
             }
         }
+
         for cursor in self.cursors.values_mut() {
             *cursor = page.next.max(*cursor);
         }
+
         self.progress.on_read(&flows);
         if flows.is_empty() {
             self.progress.on_advanced();
         }
+
         self.has_caught_up = page.is_last();
         let cursors = self.cursors.clone();
         Ok(SinkPage { flows, cursors })
@@ -137,6 +144,7 @@ pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
     let head: FeedLineJson = serde_json::from_str(change).map_err(|why| {
         Failure::Server(format!("the node sent a change that cannot be read: {why}"))
     })?;
+
     let key = head.order_id.or(head.promotion_id).unwrap_or_default();
     let lane = murmur_hash_64a(key.as_bytes(), LANE_SEED) % u64::from(SHARDS);
     Ok(SinkFlow {

@@ -72,6 +72,7 @@ fn flow_type_named(name: &str) -> Result<&str, String> {
     if name.is_empty() || FLOW_TYPES.contains(&name) {
         return Ok(name);
     }
+
     let advice = if change_types_named(name).is_ok() {
         "; a webhook or Kafka sink delivers it with --feed changes"
     } else {

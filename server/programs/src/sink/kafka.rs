@@ -66,8 +66,12 @@ pub(super) async fn run(
     progress: Arc<SinkProgress>,
 ) -> Result<(), Failure> {
     let (_program, pipes) = Producer::start(&options)?;
+
     let (mut file, known) =
         StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
+
+    // The producer advances the checkpoint to the end of the topic. Its response lacks the feed and
+    // the promotion.
     let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
     let (mut pipes, mut state) = pipes.exchange(written).await?;
     (state.feed, state.promotion) = (known.feed, known.promotion);
@@ -75,13 +79,17 @@ pub(super) async fn run(
 
     let cursors = state.cursors.clone();
     let mut source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
+
     loop {
         let mut page = source.next(BATCH_FLOWS).await?;
+
         let taken;
         (pipes, taken) = pipes.exchange(lines(&page.flows, &options)).await?;
+
         state.offsets = taken.offsets;
         state.cursors.append(&mut page.cursors);
         file.write(&state)?;
+
         for run in page.flows.chunk_by(|one, next| one.shard == next.shard) {
             progress.on_delivered(run[0].index, &run[run.len() - 1], run.len() as u64);
         }
@@ -111,6 +119,7 @@ impl Producer {
         let mut command = Command::new(beside.unwrap_or_else(|| PROGRAM.into()));
         command.args([&options.topic, &options.brokers]);
         command.args(&options.settings);
+
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.map_err(|error| {
             let why = match error.kind() {
@@ -121,6 +130,7 @@ impl Producer {
                 "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/guides/kafka.md says how to build it"
             ))
         })?;
+
         let to = child.stdin.take().expect("the stream is piped");
         let from = child.stdout.take().expect("the stream is piped");
         let from = BufReader::new(from);
@@ -140,6 +150,7 @@ impl Pipes {
     async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let round_trip = move || {
             let mut response = String::new();
+
             // A newline ends the request. If the request contains flows, each already ends with a
             // newline. The extra newline then creates an empty line, which makes the producer
             // flush.
@@ -149,6 +160,7 @@ impl Pipes {
             self.from.read_line(&mut response)?;
             Ok::<_, std::io::Error>((self, serde_json::from_str(&response)?))
         };
+
         let round_trip = spawn_blocking(round_trip).await;
         let response = round_trip.map_err(|error| Failure::Server(error.to_string()))?;
         // The producer has already printed the reason on stderr.

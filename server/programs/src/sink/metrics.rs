@@ -16,6 +16,7 @@ fn page(progress: &SinkProgress) -> String {
     let (left, seconds) = (lag.flows, lag.seconds);
     let stalled = progress.stalled_since().elapsed().as_secs_f64();
     let dead_letters = progress.dead_letters();
+
     format!(
         "# HELP qiang_sink_flows Flows delivered since the start.\n\
          # TYPE qiang_sink_flows counter\n\

@@ -139,6 +139,7 @@ async fn begin(
     // node then rejects the outdated id, so the sink never uses cursors from another history.
     let history = client.history().await?;
     let ends = client.committed_indexes().await?;
+
     let cursor = |(shard, end): (u16, u64)| match begin {
         StartPosition::Start => Ok((shard, 0)),
         StartPosition::At(cursor) => Ok((shard, Cursor(cursor).end_of_previous_entry().0)),
@@ -154,6 +155,7 @@ async fn begin(
 /// Runs the webhook or Kafka sink.
 pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
+
     let (name, feed, flows) = match &mut to {
         Destination::Webhook(options)
             if options.concurrency.is_some() && options.feed == Feed::Flows =>
@@ -173,8 +175,10 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
         }
     };
     flows.types = feed.types_named(&flows.types)?;
+
     let progress = start_progress(&name, flows, client).await?;
     tokio::spawn(poll_log_end(client.clone(), progress.clone()));
+
     let (client, of_sent) = (client.clone(), progress.clone());
     let sent = async {
         match to {
@@ -186,6 +190,7 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
         outcome = sent => outcome,
         () = stop.received() => Ok(()),
     };
+
     progress.end();
     if let Some(advice) = outcome.as_ref().err().and_then(restart_advice) {
         print_warning(advice);
@@ -214,6 +219,7 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
     let types = Feed::Flows.types_named(&options.flows.types)?;
     let mut signals = StopSignals::listen()?;
     let progress = start_progress(&options.address.to_string(), &options.flows, client).await?;
+
     let (stop, stopped) = watch::channel(false);
     let promotion = options.flows.promotion();
     let writer_options = sql::WriterOptions {
@@ -224,11 +230,14 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
         types,
         promotion,
     };
+
     let (address, login) = (options.address, options.login);
     let writer = SqlWriter::new(address, login, client, writer_options, &progress, stopped);
+
     let (done, mut ended) = oneshot::channel();
     // The database drivers block, so the writer needs its own thread.
     std::thread::spawn(move || done.send(writer.run()));
+
     let outcome = tokio::select! {
         outcome = &mut ended => outcome,
         () = signals.received() => {
@@ -240,11 +249,13 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
             }
         }
     };
+
     progress.end();
     let flows = progress.flows();
     if flows > 0 {
         print_stderr(format_args!("{flows} flows were delivered"));
     }
+
     outcome.unwrap_or_else(|_| {
         Err(Failure::Server("the sink's writer thread panicked: this is a bug".to_owned()))
     })
@@ -258,6 +269,7 @@ pub fn backup_of(address: &DatabaseUrl, login: &DatabaseLogin) -> Result<NamedTe
          the audit trail is not restored, because the tables do not hold it",
         found.promotions, found.orders
     ));
+
     let file = NamedTempFile::new()?;
     write_backup(found, file.as_file())?;
     Ok(file)
@@ -268,6 +280,7 @@ fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure
     for warning in found.warnings {
         print_warning(format_args!("warning: {warning}"));
     }
+
     let (version, out) = (env!("CARGO_PKG_VERSION"), BufWriter::new(file));
     Ok(backup::write_state(
         &mut found.state,
@@ -295,6 +308,7 @@ async fn start_progress(
     if let Some(address) = options.metrics {
         metrics::serve(address, progress.clone()).await?;
     }
+
     let name = name.chars().take(SINK_NAME_CHARS_MAX).collect();
     tokio::spawn(report_progress(name, client.clone(), progress.clone()));
     Ok(progress)
@@ -303,12 +317,14 @@ async fn start_progress(
 /// Periodically reports progress to a node, so that `qiang check` can show a stalled or slow sink.
 async fn report_progress(name: String, client: Client, progress: Arc<SinkProgress>) {
     let started_at = Instant::now();
+
     loop {
         let advanced_at = Some(progress.stalled_since()).filter(|at| *at > started_at);
         let stalled_ms = advanced_at.and_then(|at| u64::try_from(at.elapsed().as_millis()).ok());
         // The lag is unknown until the sink has read something.
         let lag = advanced_at.map(|_| Duration::from_secs_f64(progress.lag().seconds));
         let lag_ms = lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
+
         // An older node refuses `lag_ms`, or lacks the route. The feed reader logs other failures.
         for report in [
             json!({"name": name, "stalled_ms": stalled_ms, "lag_ms": lag_ms}),
@@ -319,6 +335,7 @@ async fn report_progress(name: String, client: Client, progress: Arc<SinkProgres
                 break;
             }
         }
+
         sleep(REPORT_INTERVAL).await;
     }
 }

@@ -134,6 +134,7 @@ impl SinkProgress {
     pub(super) fn on_held_back(&self, change: &SinkFlow) {
         let mut state = self.state();
         state.backlog.flows += 1;
+
         let lane = &mut state.shards[usize::from(change.shard)];
         lane.queued.remove(1, change.at.parse().ok());
         lane.stalled_since = (lane.queued.flows > 0).then(Instant::now);
@@ -165,6 +166,7 @@ impl SinkProgress {
         let mut state = self.state();
         state.log_ends_at = state.log_ends_at.max(last.index);
         state.advanced_at = Instant::now();
+
         let shard = &mut state.shards[usize::from(last.shard)];
         shard.began_at.get_or_insert(first);
         shard.index = last.index;
@@ -198,8 +200,10 @@ impl SinkProgress {
         let state = self.state();
         let now = Timestamp::now();
         let age = |at: Option<Timestamp>| at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
+
         let mut lag =
             Lag { flows: state.backlog.flows, seconds: age(state.backlog.since).max(0.0) };
+
         for shard in &state.shards {
             let (mut flows, mut since) = (shard.queued.flows, shard.queued.since);
             if shard.is_behind {
@@ -208,9 +212,11 @@ impl SinkProgress {
                 flows = flows.max(left * shard.flows / entries);
                 since = since.or(shard.at);
             }
+
             lag.flows += flows;
             lag.seconds = lag.seconds.max(age(since));
         }
+
         lag
     }
 
@@ -223,11 +229,13 @@ impl SinkProgress {
             bar.set_message(format!("{:.1} s behind", lag.seconds));
             return;
         }
+
         let mut state = self.state();
         let since = state.line_at.elapsed();
         if since < LOG_INTERVAL {
             return;
         }
+
         let rate = (flows - state.flows_at_line) as f64 / since.as_secs_f64();
         (state.line_at, state.flows_at_line) = (Instant::now(), flows);
         print_stderr(format_args!(

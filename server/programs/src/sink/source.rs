@@ -43,12 +43,14 @@ impl FlowSource {
     ) -> Self {
         let (to, pages) = mpsc::channel(PAGES_AHEAD);
         let mut readers = JoinSet::new();
+
         for (shard, after) in cursors {
             let reader = HttpFlowReader::new(client, shard, Some(after));
             let reader = reader.filtered(wanted.clone()).with_limit(PAGE_FLOWS);
             let task = read_shard(client.clone(), reader, to.clone(), progress.clone());
             readers.spawn_on(task, runtime);
         }
+
         FlowSource { pages, _readers: readers }
     }
 
@@ -80,10 +82,12 @@ async fn read_shard(
             Err(failure) => return drop(to.send(Err(failure)).await),
         };
         reader = advanced;
+
         if flows.is_empty() {
             progress.on_all_read(reader.shard());
             continue;
         }
+
         progress.on_read(&flows);
         if to.send(Ok(flows)).await.is_err() {
             return;

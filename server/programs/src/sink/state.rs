@@ -52,10 +52,12 @@ impl StateFile {
         flows: &FlowOptions,
     ) -> Result<(Self, SinkState), Failure> {
         let mut file = StateFile { path: path.to_owned(), written: None, _lock: lock(path)? };
+
         let state_error = |why: &dyn std::fmt::Display| {
             let path = path.display();
             Failure::Usage(format!("{path} is not a valid sink checkpoint: {why}"))
         };
+
         let (promotion, shard) = flows.promotion().unzip();
         let mut state: SinkState = match fs::read_to_string(path) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| state_error(&error))?,
@@ -74,6 +76,7 @@ impl StateFile {
             }
             Err(error) => return Err(state_error(&error)),
         };
+
         if state.feed != feed {
             let (path, feed) = (path.display(), state.feed.name());
             return Err(Failure::Usage(format!(
@@ -90,6 +93,7 @@ impl StateFile {
                 "{path} is the checkpoint of a sink for {about}, or another file"
             )));
         }
+
         if let Some(shard) = shard.filter(|_| feed == Feed::Flows) {
             state.cursors.retain(|of, _| *of == shard);
         }
@@ -101,6 +105,7 @@ impl StateFile {
         if self.written.as_ref() == Some(state) {
             return Ok(());
         }
+
         let atomic_file = AtomicFile::create(&self.path)?;
         let text = serde_json::to_string(state);
         let text = text.map_err(|error| Failure::Server(error.to_string()))?;
@@ -108,6 +113,7 @@ impl StateFile {
         written.map_err(|error| {
             Failure::Server(format!("cannot write {}: {error}", self.path.display()))
         })?;
+
         atomic_file.replace(&self.path)?;
         self.written = Some(state.clone());
         Ok(())
@@ -130,6 +136,7 @@ fn lock(state: &Path) -> Result<File, Failure> {
     let mut path = state.as_os_str().to_owned();
     path.push(".lock");
     let path = PathBuf::from(path);
+
     let wrong = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
     let file = File::create(&path).map_err(|error| wrong(&error.to_string()))?;
     file.try_lock().map_err(|_| wrong("another sink has locked it"))?;

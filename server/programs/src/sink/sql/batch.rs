@@ -61,6 +61,7 @@ impl<'a> BatchBuilder<'a> {
             at: None,
         };
         let feed_move = start(0, std::mem::replace(&mut position.cursor, next));
+
         let mut moves: BTreeMap<u16, CursorMove> = BTreeMap::new();
         let (mut changes, mut count) = (Changes::default(), 0);
         let last_at = flows.last().map(|flow| flow.at.clone());
@@ -70,22 +71,27 @@ impl<'a> BatchBuilder<'a> {
                 changes.apply_erasure(&mut flow);
                 continue;
             }
+
             let cursor = position.shards.entry(flow.shard).or_default();
             if flow.cursor <= *cursor || flow.cursor > next {
                 continue;
             }
+
             let moved = moves.entry(flow.shard);
             let moved = moved.or_insert_with(|| start(flow.shard, *cursor));
             (moved.flow_cursor, moved.at) = (flow.cursor, Some(time(&flow.at)));
             (*cursor, count) = (flow.cursor, count + 1);
+
             let is_kept = self.types.is_empty() || self.types.contains(&flow.type_name);
             changes.apply(flow, is_kept, &mut self.stocks);
         }
+
         // `unpaid` clears payments that were recorded in a history that the cluster has lost. Such
         // payments can exist only while the tables are waiting for a snapshot copy.
         if position.pending.is_none() {
             changes.unpaid.clear();
         }
+
         SqlBatch {
             moves: [
                 (&self.statements.move_feed_cursor, params([feed_move])),
@@ -108,6 +114,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
     let begun = new.iter().map(|row| KeyRow::of(&row.order_id, row.began_at()));
     let purged = changes.purged.iter().map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
+
     let (mut granted, mut exchanged, mut given_back) = (Vec::new(), Vec::new(), Vec::new());
     for lines in changes.lines.into_values() {
         for line in lines.granted {
@@ -121,6 +128,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
     }
     let refunded = params(given_back.iter().flat_map(LineRow::by_refunded_currency));
     let (new_promotions, promotions) = (changes.new_promotions, changes.promotions);
+
     vec![
         (&statements.add_flows, params(changes.flows)),
         (&statements.purge_orders, params(purged)),
@@ -152,9 +160,11 @@ impl SqlBatch<'_> {
                 return Err(SessionEnd::Overtaken);
             }
         }
+
         for (statement, rows) in self.steps {
             database.run(statement, rows)?;
         }
+
         let rekeyed = with_stored_keys(self.rekeyed, database, schema)?;
         database.run(&self.statements.put_lines, params(rekeyed))?;
         Ok(self.buyers.write(database, schema, self.statements)?)
@@ -171,6 +181,7 @@ fn with_stored_keys(
     let stored: Vec<LineRow> = schema.select_by(database, "order_id", order_ids)?;
     let keys_of = |line: LineRow| Some(((line.order_id, line.promotion_id), line.key_hashes?));
     let stored: BTreeMap<_, _> = stored.into_iter().filter_map(keys_of).collect();
+
     for line in &mut lines {
         let known = stored.get(&(line.order_id.clone(), line.promotion_id.clone()));
         line.key_hashes = merged_keys(known.into_iter().chain(&line.key_hashes));

@@ -70,6 +70,7 @@ pub(super) fn take_orders(
         );
         complete(database, schema, statements)?;
     }
+
     let keys: Vec<String> = keys.iter().map(u64::to_string).collect();
     let condition = format!("WHERE buyer_key IN ({})", keys.join(", "));
     let entries: Vec<BuyerRow> = schema.select(database, &condition)?;
@@ -94,6 +95,7 @@ fn complete(
             add(database, statements, entries.collect())
         },
     )?;
+
     for shard in 0..SHARDS {
         let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
         while let Some(after) = page.last().map(|last| last.flow_cursor) {
@@ -103,5 +105,6 @@ fn complete(
             page = schema.flows_after(database, shard, after, PAGE_ROWS)?;
         }
     }
+
     mark_complete(database)
 }

@@ -43,6 +43,7 @@ impl Changes {
         self.apply_amounts(&flow, stocks);
         self.apply_order(&flow, &at, stocks);
         self.apply_erasure(&mut flow);
+
         if flow.kind == FlowKind::Forgotten {
             for order_id in &flow.order_ids {
                 match self.orders.get_mut(order_id) {
@@ -51,6 +52,7 @@ impl Changes {
                 }
             }
         }
+
         if is_kept {
             self.flows.push(FlowRow::from(flow));
         }
@@ -60,6 +62,7 @@ impl Changes {
         let Some(order_id) = &flow.order_id else {
             return;
         };
+
         let mut row = OrderRow {
             order_id: order_id.clone(),
             log_index: flow.index,
@@ -67,6 +70,7 @@ impl Changes {
             reuse: flow.reuse.clone(),
             ..OrderRow::default()
         };
+
         let from = flow.from.as_deref();
         let state = match flow.kind {
             FlowKind::Granted | FlowKind::Waiting => {
@@ -149,11 +153,13 @@ impl Changes {
             | FlowKind::Checkpoint
             | FlowKind::Unknown => return,
         };
+
         if !flow.refunds.is_empty() || !flow.missing.is_empty() {
             let lines = self.lines.entry(order_id.clone()).or_default();
             lines.refund(order_id, flow, at);
             lines.mark_missing(order_id, flow, at);
         }
+
         state.clone_into(&mut row.state);
         if row.began_at().is_some() {
             self.begin_order(row, flow, at, stocks);
@@ -162,6 +168,7 @@ impl Changes {
         } else {
             self.orders.insert(order_id.clone(), row);
         }
+
         if let Some(lines) = self.lines.get_mut(order_id) {
             lines.count_pooled(stocks);
         }
@@ -173,6 +180,7 @@ impl Changes {
         // The id may have been reused. Discard what is still queued for the earlier order.
         lines.given_back.clear();
         lines.granted.retain(|line| !is_former(&line.granted_at, at));
+
         if row.cancelled_in_advance_of.is_none() {
             lines.place(&row.order_id, flow, at, stocks);
         }
@@ -183,6 +191,7 @@ impl Changes {
         let Some(id) = flow.promotion_id.as_ref().filter(|_| flow.order_id.is_none()) else {
             return self.apply_units(flow, stocks);
         };
+
         let called_off_at = flow.after_end.then(|| at.to_owned());
         let row = match flow.kind {
             FlowKind::PromotionCreated => return self.create(id, flow, at, stocks),
@@ -226,6 +235,7 @@ impl Changes {
             | FlowKind::Checkpoint
             | FlowKind::Unknown => return,
         };
+
         self.add(id, flow, row, stocks);
     }
 
@@ -234,6 +244,7 @@ impl Changes {
         if known.is_some_and(|known| flow.cursor <= known.counted_from) {
             return;
         }
+
         let (units, terms) = (flow.quantity, PromotionRow::of_line(&flow.line));
         let row = PromotionRow {
             promotion_id: promotion_id.to_owned(),
@@ -247,6 +258,7 @@ impl Changes {
             created_terms: serde_json::from_str(&flow.line).ok().and_then(created_terms),
             ..terms.with_revenue(revenue_in(flow).as_ref())
         };
+
         // The id may have been reused. Discard what is still queued for the earlier promotion.
         self.promotions.remove(promotion_id);
         stocks.insert(promotion_id.to_owned(), PromotionStock::from(&row));
@@ -264,6 +276,7 @@ impl Changes {
             }
             self.add(&item.promotion_id, flow, row, stocks);
         }
+
         for item in &flow.items {
             let units = i64::from(item.quantity);
             let mut row = delta();
@@ -299,6 +312,7 @@ impl Changes {
                 | FlowKind::Checkpoint
                 | FlowKind::Unknown => return,
             }
+
             self.add(&item.promotion_id, flow, row, stocks);
         }
     }
@@ -323,10 +337,12 @@ impl Changes {
         let Some(stock) = stock.filter(|stock| stock.counted_from < flow.cursor) else {
             return;
         };
+
         stock.merge(&row);
         if row.promotion_purged_at.is_some() {
             stocks.remove(id);
         }
+
         let new = self.new_promotions.get_mut(id);
         if let Some(known) = new.or_else(|| self.promotions.get_mut(id)) {
             known.merge(row);

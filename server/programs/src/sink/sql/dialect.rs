@@ -119,6 +119,7 @@ impl Dialect {
         for byte in text.bytes() {
             let _ = write!(hex, "{byte:02x}");
         }
+
         match self {
             Self::MySql => format!("_utf8mb4 X'{hex}'"),
             Self::Postgres => format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"),
@@ -164,6 +165,7 @@ impl Dialect {
         let index = |columns: &&str| (table.index_name(columns), (*columns).to_owned());
         let indexes = table.indexes.iter().map(index);
         let begin = format!("CREATE TABLE IF NOT EXISTS {name} (\n{lines}");
+
         match self {
             Self::MySql => {
                 let indexes = indexes.map(|(name, of)| format!(",\n  INDEX {name} ({of})"));
@@ -190,6 +192,7 @@ impl Dialect {
                 Self::Postgres => format!("unnest((SELECT ${number})) AS {name}"),
             }
         };
+
         let columns: Vec<String> = table.columns.iter().zip(1..).map(column).collect();
         let columns = columns.join(", ");
         match self {
@@ -224,6 +227,7 @@ impl Dialect {
     fn upsert(self, table: &SqlTable, columns: &[(&str, String)]) -> Statement {
         let set = columns.iter().map(|(column, value)| format!("{column} = {value}"));
         let set = set.collect::<Vec<_>>().join(", ");
+
         let end = match self {
             Self::MySql => format!(" ON DUPLICATE KEY UPDATE {set}"),
             // Without a `WHERE` clause, `ON CONFLICT` could be parsed as a join condition.
@@ -252,6 +256,7 @@ impl Dialect {
         });
         let set: Vec<String> = set.collect();
         let set = set.join(", ");
+
         Statement::of_array(
             of,
             match self {
@@ -279,6 +284,7 @@ impl Dialect {
             Self::MySql => format!("INTERVAL {FORMER_AFTER_S} SECOND"),
             Self::Postgres => format!("INTERVAL '{FORMER_AFTER_S} seconds'"),
         };
+
         let is_former = format!(
             "order_lines.order_id = given.id AND order_lines.granted_at < given.at - {before}"
         );
@@ -291,6 +297,7 @@ impl Dialect {
         let set_of_orders = |column, value: &str| {
             self.update("orders", &KEYS, is_order, &[(column, value.to_owned())])
         };
+
         Statements {
             move_feed_cursor: self.update(
                 "sink_state",
@@ -420,10 +427,12 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         let value = format!("promotions.{column} + given.{column}");
         (column, value)
     };
+
     let known = |column: &'static str| {
         let value = format!("COALESCE(given.{column}, promotions.{column})");
         (column, value)
     };
+
     // New terms mean that the promotion is open, even if it had ended. In that case, overwrite the
     // column even with NULL. Otherwise NULL keeps the stored value.
     let known_unless_open = |column: &'static str| {
@@ -433,6 +442,7 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         );
         (column, value)
     };
+
     // Terms are replaced as a whole, so a missing price becomes NULL.
     let of_terms = |column: &'static str| {
         let value = format!(
@@ -440,6 +450,7 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         );
         (column, value)
     };
+
     vec![
         added("added"),
         added("remaining"),

@@ -40,6 +40,7 @@ impl Changes {
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
         let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
         self.buyers.named.extend(named);
+
         match flow.kind {
             FlowKind::OrdersErased => {
                 for id in &flow.order_ids {
@@ -98,6 +99,7 @@ impl Changes {
             queued.granted_pin.take_if(|_| row.erases_granted_pin);
             queued.ip.take_if(|_| row.erases_ip);
         }
+
         if let Some(earlier) = self.erased.get(&row.id) {
             row.erases_pin |= earlier.erases_pin;
             row.erases_granted_pin |= earlier.erases_granted_pin;
@@ -128,6 +130,7 @@ impl BatchBuyers {
         let erased = self.erased.iter();
         let erased: BTreeMap<u64, u64> =
             erased.filter_map(|(hash, index)| Some((key_of(hash)?, *index))).collect();
+
         let (mut before, mut after) = (Vec::new(), Vec::new());
         for (entry, index) in self.named.drain(..) {
             match erased.get(&entry.buyer_key) {
@@ -135,21 +138,26 @@ impl BatchBuyers {
                 _ => after.push(entry),
             }
         }
+
         if !erased.is_empty() {
             let keys: Vec<u64> = erased.into_keys().collect();
             before.extend(buyer_index::take_orders(database, schema, statements, &keys)?);
         }
+
         for order_ids in before.chunks(PAGE_ROWS) {
             let ids = || order_ids.iter().map(String::as_str);
             let orders: Vec<OrderRow> = schema.select_by_key(database, ids())?;
             let erasures = orders.iter().filter_map(|row| self.erasure_of(row));
             database.run(&statements.erase_orders, params(erasures))?;
+
             let erasures = orders.iter().filter_map(|row| self.key_erasure_of(row));
             database.run(&statements.erase_keys, params(erasures))?;
+
             let flows: Vec<FlowRow> = schema.select_by(database, "order_id", ids())?;
             let flows = flows.into_iter().filter_map(|row| self.overwritten(row));
             database.run(&statements.put_flows, params(flows))?;
         }
+
         buyer_index::add(database, statements, after)
     }
 

@@ -67,6 +67,7 @@ pub(super) async fn read_pages(
     // If `until` is set, do not long-poll. The last entries before `until` may have no flows, and a
     // long poll would then wait for a flow that is not needed.
     let wait = until.map_or(LONG_POLL_WAIT, |_| Duration::ZERO);
+
     loop {
         let page = match reader.follow(wait).await {
             Ok(page) if page.next == page.after => {
@@ -77,6 +78,7 @@ pub(super) async fn read_pages(
                 .map(|flows| EntryFlows { flows, next: page.next }),
             Err(failure) => Err(failure),
         };
+
         let goes_on = |page: &EntryFlows| until.is_none_or(|until| page.next < until);
         let goes_on = page.as_ref().is_ok_and(goes_on);
         if to.send(page).await.is_err() || !goes_on {
@@ -93,16 +95,20 @@ pub(super) async fn poll_backlog(
 ) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let Some(start) = written.borrow().clone() else {
             progress.on_backlog(0, None);
             continue;
         };
+
         let mut reader = start.reader(&client).with_limit(BACKLOG_SAMPLE_FLOWS);
         let Ok(page) = reader.next(Duration::ZERO).await else {
             continue;
         };
+
+        // Extrapolate the sample's flows per log entry to the end of the feed.
         let entries_until =
             |cursor| Cursor(cursor).index().saturating_sub(Cursor(page.after).index());
         let (read, all) = (entries_until(page.next), entries_until(page.end));
@@ -110,6 +116,7 @@ pub(super) async fn poll_backlog(
         if flows == 0 && page.is_last() {
             progress.on_advanced();
         }
+
         let oldest = page.flows().next().and_then(|line| SinkFlow::read(line).ok());
         progress.on_backlog(flows, oldest.as_ref().map(|flow| flow.at.as_str()));
     }

@@ -42,6 +42,7 @@ impl LineChanges {
             let requested = flow.requested_quantity.map(|units| vec![Some(units); whole.len()]);
             self.granted_quantities = requested.unwrap_or_default();
         }
+
         let is_waiting = flow.kind == FlowKind::Waiting;
         for item in &flow.items {
             let stock = stocks.get(&*item.promotion_id);
@@ -61,6 +62,7 @@ impl LineChanges {
                 ..LineRow::default()
             });
         }
+
         self.complete();
     }
 
@@ -75,6 +77,7 @@ impl LineChanges {
                 .map(|line| (line.promotion_id.to_string(), line.granted_quantity.map(i64::from)));
             (self.item_order, self.granted_quantities) = lines.unzip();
         }
+
         let granted_at = time(flow.granted_at.as_deref().unwrap_or(&flow.at));
         for line in &flow.lines {
             let mut row = LineRow::of(order_id, &granted_at, line, &flow.key_hashes, &flow.refunds);
@@ -87,6 +90,7 @@ impl LineChanges {
             }
             self.put(row);
         }
+
         self.complete();
     }
 
@@ -139,6 +143,7 @@ impl LineChanges {
         if let Some(position) = self.granted.iter().position(is_of_item) {
             return (&mut self.granted[position], false);
         }
+
         let position = self.given_back.iter().position(is_of_item).unwrap_or_else(|| {
             self.given_back.push(LineRow {
                 order_id: order_id.to_owned(),

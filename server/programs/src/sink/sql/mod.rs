@@ -85,6 +85,7 @@ impl FromStr for DatabaseUrl {
                 );
             }
         };
+
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
         let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
         if user.contains(':') {
@@ -92,6 +93,7 @@ impl FromStr for DatabaseUrl {
                 "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file"
             ));
         }
+
         let scheme = if dialect == Dialect::MySql { "mysql" } else { "postgres" };
         Ok(DatabaseUrl { url: format!("{scheme}://{rest}"), dialect })
     }
@@ -101,6 +103,7 @@ impl fmt::Display for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (address, parameters) = self.url.split_once('?').unwrap_or((&self.url, ""));
         f.write_str(address)?;
+
         let mut separator = '?';
         for parameter in parameters.split_terminator('&') {
             match parameter.split_once('=') {
@@ -159,6 +162,7 @@ impl DatabaseUrl {
             Dialect::Postgres => postgres::Postgres::connect(&self.url, password, timeout)
                 .map(|database| Box::new(database) as _),
         };
+
         connected.map_err(|mut error| {
             error.message = format!("cannot connect to {self}: {}", error.message);
             error
@@ -186,6 +190,7 @@ fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(path) = file else {
         return Ok(std::env::var(PASSWORD).ok());
     };
+
     let text = secret_file::read(path).map_err(|error| {
         Failure::Usage(format!("cannot read the password from {}: {error}", path.display()))
     })?;

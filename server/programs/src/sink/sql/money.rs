@@ -70,6 +70,7 @@ impl LineRow {
             refunded_cents: refund.refunded_cents,
         });
         let own: Vec<LineRefund> = own.collect();
+
         let currency = self.unit_currency.as_ref();
         let in_currency = own.iter().find(|refund| Some(&refund.currency) == currency);
         self.refunded_cents = in_currency.map(|refund| refund.refunded_cents);
@@ -96,6 +97,7 @@ impl LineRow {
                 cents: refund.refunded_cents.into(),
             })
         };
+
         let mut refunds = self.parsed_refunds()?;
         refunds.retain(|refund| refund.refunded_cents > 0);
         refunds.into_iter().map(amount).collect()

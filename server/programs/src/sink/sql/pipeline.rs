@@ -49,10 +49,12 @@ impl SqlSession<'_> {
     ) -> Result<(), SessionEnd> {
         let writer = self.writer;
         let start = writer.report_position(position);
+
         let (to, mut pages) = mpsc::channel(PAGES_AHEAD);
         let mut reader = JoinSet::new();
         let read = read_pages(writer.client.clone(), start, until, to);
         reader.spawn_on(read, &writer.runtime);
+
         let stocks = self.stocks()?;
         let mut batch_writer = BatchWriter {
             writer,
@@ -67,16 +69,19 @@ impl SqlSession<'_> {
             position,
             stocks,
         };
+
         // The channel has no buffer, so only one batch is built ahead while the current one is
         // written.
         let (to, batches) = sync_channel(0);
         let (is_writing, mut has_ended) = oneshot::channel::<()>();
         let until = until.unwrap_or(u64::MAX);
+
         thread::scope(|scope| {
             let writing = scope.spawn(move || {
                 let _until_it_ends = is_writing;
                 batch_writer.write_all(&batches)
             });
+
             let mut build_all = || {
                 while builder.position.cursor < until {
                     let page = gather(writer, &mut pages, &mut has_ended)?;
@@ -87,6 +92,7 @@ impl SqlSession<'_> {
             };
             let built = build_all();
             drop(to);
+
             // If the writing thread failed, its error is the root cause, so it takes precedence.
             let written = writing.join();
             written.unwrap_or_else(|panic| resume_unwind(panic)).and(built)
@@ -125,9 +131,11 @@ fn gather(
             page = pages.recv() => Some(page),
         }
     });
+
     let first = first.ok_or(SessionEnd::Stopped)?;
     let stopped = || Failure::Server("the reader of the change feed has stopped".to_owned());
     let mut all = first.ok_or_else(stopped)??;
+
     while all.flows.len() < BATCH_FLOWS
         && let Ok(page) = pages.try_recv()
     {
@@ -135,6 +143,7 @@ fn gather(
         all.flows.extend(page.flows);
         all.next = page.next;
     }
+
     Ok(all)
 }
 
@@ -156,6 +165,7 @@ impl BatchWriter<'_> {
         loop {
             let next = batches.recv_timeout(IDLE_INTERVAL);
             self.write_config()?;
+
             match next {
                 Ok(batch) => self.write(batch)?,
                 Err(RecvTimeoutError::Timeout) if used_at.elapsed() < KEEPALIVE_INTERVAL => {
@@ -170,6 +180,7 @@ impl BatchWriter<'_> {
 
     fn write(&mut self, mut batch: SqlBatch<'_>) -> Result<(), SessionEnd> {
         let (cursor, flows, last_at) = (batch.cursor, batch.flows, batch.last_at.take());
+
         if let Some(uncommitted) = &mut self.uncommitted {
             if *uncommitted >= CATCH_UP_FLOWS {
                 self.database.execute("COMMIT")?;
@@ -183,6 +194,7 @@ impl BatchWriter<'_> {
             batch.write(self.database, self.schema)?;
             self.database.execute("COMMIT")?;
         }
+
         self.writer.written.send_modify(|written| {
             if let Some(start) = written {
                 start.cursor = cursor;

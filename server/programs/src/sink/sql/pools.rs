@@ -18,6 +18,7 @@ pub(super) fn count_pooled(lines: &mut [LineRow], stocks: &Stocks) {
     if lines.len() < 2 {
         return;
     }
+
     let mut pooled: HashMap<&str, i64> = HashMap::new();
     for line in &*lines {
         let stock = stocks.get(&line.promotion_id);
@@ -25,6 +26,7 @@ pub(super) fn count_pooled(lines: &mut [LineRow], stocks: &Stocks) {
             *pooled.entry(pool).or_default() += line.quantity;
         }
     }
+
     for line in lines {
         line.pooled_quantity = pooled.remove(&*line.promotion_id).unwrap_or_default();
     }
@@ -37,6 +39,7 @@ impl SqlSession<'_> {
         if promotions.stocks.values().all(|it| it.pools.is_empty()) {
             return Ok(());
         }
+
         let (schema, writer) = (&self.schema, self.writer);
         schema.scan(
             &mut *self.database,
@@ -46,6 +49,7 @@ impl SqlSession<'_> {
                 if *writer.stop.borrow() {
                     return Err(SessionEnd::Stopped);
                 }
+
                 let orders = with_lines(database, schema, orders)?;
                 let corrected = (orders.iter()).flat_map(|rows| promotions.corrected(&rows.lines));
                 database.run(&writer.statements.set_pooled_quantities, params(corrected))?;
@@ -86,10 +90,12 @@ impl AllPromotions {
             let created_at = self.created_at.get(&line.promotion_id);
             created_at.is_some_and(|at| at.as_ref() > Some(&line.granted_at))
         };
+
         // The row of a later promotion does not say which pools the earlier one had.
         if lines.iter().any(is_id_reused) {
             return Vec::new();
         }
+
         let mut counted = lines.to_vec();
         count_pooled(&mut counted, &self.stocks);
         counted.retain(|line| !lines.contains(line));

@@ -70,6 +70,7 @@ impl TablePosition {
         let Some(first) = cursors.first() else {
             return Ok(None);
         };
+
         let mut position = TablePosition {
             history: first.history.clone(),
             cursor: 0,
@@ -83,6 +84,7 @@ impl TablePosition {
         if !schema.has(&SINK_STATE) {
             return Ok(Some(position));
         }
+
         // An older sink (commit b78fc2d) updates `cursors` but not `sink_state`, so compare the
         // two. It may have run after a rollback, or taken over as a standby during an upgrade.
         for state in schema.select::<StateRow>(database, "")? {
@@ -91,11 +93,13 @@ impl TablePosition {
             if state.history != position.history {
                 continue;
             }
+
             position.cursor = state.feed_cursor;
             position.has_money = state.revenue_cursor == Some(position.last_cursor());
             position.is_current = position.has_money
                 && state.stock_cursor == state.revenue_cursor
                 && state.checkout_cursor == state.revenue_cursor;
+
             match state.pending_copy.as_deref() {
                 None if position.last_cursor() == state.feed_cursor => position.pending = None,
                 Some(name) if name == CopyScope::KnownOrders.name() => {
@@ -104,6 +108,7 @@ impl TablePosition {
                 _ => {}
             }
         }
+
         Ok(Some(position))
     }
 

@@ -40,6 +40,7 @@ impl SqlSession<'_> {
             pending: Some(CopyScope::AllOrders),
             ..stored.clone()
         };
+
         // `shared` is the last log entry known to be in both the tables and the cluster. Only flows
         // that the cluster still stores can be compared, so only those count.
         let mut shared = 0;
@@ -49,25 +50,30 @@ impl SqlSession<'_> {
                 *cursor = oldest.max(*cursor);
                 continue;
             }
+
             *cursor = self.last_common_flow(*shard, oldest, *cursor)?;
             if *cursor > oldest {
                 shared = shared.max(Cursor(*cursor).index());
             }
         }
+
         let last = common.last_index();
         let catch_up = self.prepare(common)?;
         if is_same_history {
             shared = Cursor(catch_up.snapshot.cursor).index();
         }
+
         let is_unrelated = !is_same_history && self.is_unrelated(&catch_up.snapshot.promotions)?;
         let is_ahead = |cursor: &u64| Cursor(*cursor).index() > shared;
         if is_unrelated || stored.shards.values().any(is_ahead) {
             self.back_up_tables(stored, lost)?;
         }
+
         let flows = self.save_lost_flows(&catch_up.position, lost)?;
         self.begin_at(&catch_up.position, true)?;
         self.rewind(&catch_up.position, last)?;
         let (position, repairs) = self.catch_up(catch_up)?;
+
         print_stderr(format_args!(
             "the tables follow history {} from log entry {last} on: {repairs}; {flows} flows were put into {}",
             position.history,
@@ -103,6 +109,7 @@ impl SqlSession<'_> {
         let (shard, before) = (flow.shard, flow.flow_cursor - 1);
         let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
         let response = self.request(self.writer.client.get(&path))?;
+
         // Compare only the identifying fields, because the same flow can have different JSON. Its
         // buyer may be erased in only one history, and a later version may have added fields.
         Ok(SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
@@ -139,6 +146,7 @@ impl SqlSession<'_> {
         };
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
         let mut file = BufWriter::new(file.map_err(wrong)?);
+
         let mut flows = 0;
         for (shard, cursor) in &common.shards {
             let mut page = self.flows_after(*shard, *cursor, PAGE_ROWS)?;
@@ -150,6 +158,7 @@ impl SqlSession<'_> {
                 page = self.flows_after(*shard, last.flow_cursor, PAGE_ROWS)?;
             }
         }
+
         file.flush().map_err(wrong)?;
         file.get_ref().sync_all().map_err(wrong)?;
         Ok(flows)
@@ -163,10 +172,12 @@ impl SqlSession<'_> {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");
             self.database.execute(&format!("DELETE FROM flows WHERE {of_shard}"))?;
         }
+
         let end = Cursor::end_of_entry(last).0;
         self.database.execute(&format!(
             "DELETE FROM promotions WHERE counted_from > {end} AND promotion_purged_at IS NULL"
         ))?;
+
         let mark = format!("UPDATE orders SET log_index = {LOST_INDEX} WHERE log_index > {last}");
         Ok(self.database.execute(&mark)?)
     }

@@ -63,12 +63,14 @@ impl SqlSession<'_> {
         scope: CopyScope,
     ) -> Result<Repairs, SessionEnd> {
         self.repair_promotions(&mut snapshot)?;
+
         let stocks = self.stocks()?;
         let (mut repairs, mut live) = (Repairs::default(), LiveIds::new());
         while let Some(page) = self.next_page(|| snapshot.next_order())? {
             live.extend(page.iter().map(|rows| rows.order.order_id.as_str().into()));
             self.repair_orders(page, scope, &stocks, &mut repairs)?;
         }
+
         self.retire_orders(&live, &snapshot.at, &mut repairs)?;
         self.repair_pooled_of_purged()?;
         Ok(repairs)
@@ -82,6 +84,7 @@ impl SqlSession<'_> {
         if *self.writer.stop.borrow() {
             return Err(SessionEnd::Stopped);
         }
+
         let page = std::iter::from_fn(|| next().transpose()).take(PAGE_ROWS);
         let page: Vec<T> = page.collect::<Result<_, _>>()?;
         Ok((!page.is_empty()).then_some(page))
@@ -89,6 +92,7 @@ impl SqlSession<'_> {
 
     fn repair_promotions(&mut self, snapshot: &mut DownloadedSnapshot) -> Result<(), SessionEnd> {
         let (statements, only) = (&self.writer.statements, &self.writer.options.promotion);
+
         let mut live = LiveIds::new();
         let mut promotions = std::mem::take(&mut snapshot.promotions).into_iter();
         while let Some(mut page) = self.next_page(|| Ok(promotions.next()))? {
@@ -96,6 +100,7 @@ impl SqlSession<'_> {
             page.retain(|row| only.as_ref().is_none_or(|(id, _)| *id == row.promotion_id));
             self.database.run(&statements.put_promotions, params(page))?;
         }
+
         self.schema.scan(
             &mut *self.database,
             "promotion_purged_at IS NULL",
@@ -119,11 +124,13 @@ impl SqlSession<'_> {
         repairs: &mut Repairs,
     ) -> Result<(), DatabaseError> {
         let (database, statements) = (&mut *self.database, &self.writer.statements);
+
         let ids = page.iter().map(|rows| rows.order.order_id.as_str());
         let stored: Vec<OrderRow> = self.schema.select_by_key(database, ids)?;
         let stored = with_lines(database, &self.schema, stored)?;
         let stored = stored.iter().map(|rows| (rows.order.order_id.as_str(), rows));
         let stored: HashMap<&str, &OrderRows> = stored.collect();
+
         let (mut replaced, mut orders, mut lines) = (Vec::new(), Vec::new(), Vec::new());
         let only = self.writer.options.promotion.as_ref();
         for mut live in page.into_iter().filter_map(|live| restrict(live, only)) {
@@ -140,9 +147,11 @@ impl SqlSession<'_> {
                     replaced.push(KeyRow::of(&live.order.order_id, None));
                 }
             }
+
             orders.push(live.order);
             lines.extend(live.lines);
         }
+
         database.run(&statements.remove_lines, params(replaced))?;
         database.run(&statements.put_orders, params(orders))?;
         database.run(&statements.put_lines, params(lines)).map(drop)
@@ -173,6 +182,7 @@ impl SqlSession<'_> {
                         purged.push(key);
                     }
                 }
+
                 repairs.removed += lost.len();
                 database.run(&statements.remove_lines, params(lost.clone()))?;
                 database.run(&statements.remove_orders, params(lost))?;
@@ -193,6 +203,7 @@ pub(super) fn with_lines(
     for line in schema.select_by_key::<LineRow>(database, ids)? {
         by_order.entry(line.order_id.clone()).or_default().push(line);
     }
+
     let rows = orders.into_iter().map(|order| {
         let mut lines = by_order.remove(&order.order_id).unwrap_or_default();
         lines.sort_by_key(|line| line.item_index);
@@ -207,6 +218,7 @@ fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRo
     let Some((id, shard)) = only else {
         return Some(rows);
     };
+
     rows.lines.retain(|line| line.is_on(*shard));
     let is_cancelled = rows.order.cancelled_in_advance_of.as_ref() == Some(id);
     (is_cancelled || rows.lines.iter().any(|line| line.promotion_id == *id)).then_some(rows)
@@ -218,6 +230,7 @@ fn keep_history(live: &mut OrderRow, stored: &OrderRow) {
     if !is_same_order || live.cancelled_in_advance_of.is_some() && stored.pin.is_some() {
         return;
     }
+
     if live.draw_entry.is_some() {
         live.joined_at = live.joined_at.take().or_else(|| stored.joined_at.clone());
         live.list_ticket = live.list_ticket.or(stored.list_ticket);

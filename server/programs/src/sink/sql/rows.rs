@@ -180,6 +180,7 @@ impl PromotionRow {
             }
             _ => return Self::default(),
         }
+
         // Each column is read separately, so that one unreadable field cannot empty the others.
         let text = |name: &str| terms[name].as_str();
         let price = Price::deserialize(&terms["price"]).ok();
@@ -209,11 +210,13 @@ impl PromotionRow {
         self.granted += new.granted;
         self.returned += new.returned;
         self.version = self.version.zip(new.version).map(|(old, new)| old + new);
+
         self.promotion_purged_at = new.promotion_purged_at.or(self.promotion_purged_at.take());
         self.stopped = new.stopped.or(self.stopped);
         self.called_off_at = new.called_off_at.or(self.called_off_at.take());
         self.revenue = new.revenue.or(self.revenue.take());
         self.revenue_incomplete = new.revenue_incomplete.or(self.revenue_incomplete);
+
         if new.terms.is_none() {
             self.closed = new.closed.or(self.closed.take());
             self.closed_at = new.closed_at.or(self.closed_at.take());

@@ -27,6 +27,7 @@ impl SqlSession<'_> {
         // The time distinguishes a promotion from a later promotion with the same id.
         let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
         let known: HashSet<_> = cluster.iter().map(identity).collect();
+
         let (mut promotions, mut paid, mut has_common) = (0, 0, false);
         self.schema.scan(
             &mut *self.database,
@@ -40,10 +41,12 @@ impl SqlSession<'_> {
                 Ok::<_, DatabaseError>(())
             },
         )?;
+
         let is_unrelated = !has_common && promotions > 0;
         if !is_unrelated || self.writer.options.force {
             return Ok(is_unrelated);
         }
+
         let server = self.writer.client.server();
         Err(SessionEnd::Failed(Failure::Refused(format!(
             "the cluster at {server} has none of the tables' promotions, so --reconcile would \
@@ -62,6 +65,7 @@ impl SqlSession<'_> {
         let mut path = lost.as_os_str().to_owned();
         path.push(format!(".{history}-{}.backup", stored.last_index()));
         let path = PathBuf::from(path);
+
         let shown = path.display();
         match self.write_backup_once(&path) {
             Ok(()) => print_stderr(format_args!(
@@ -89,6 +93,7 @@ impl SqlSession<'_> {
         if path.exists() {
             return Ok(());
         }
+
         let (writer, file) = (self.writer, AtomicFile::create(path)?);
         let found = rebuild::read(&writer.address, &writer.login, rand::random(), now())?;
         write_backup(found, file.file())?;

@@ -43,10 +43,12 @@ impl SqlSchema {
                 tables.push(table);
             }
         }
+
         for table in tables {
             if !lacks(database, table, &table.names(), ErrorCause::NoColumn)? {
                 continue;
             }
+
             for column in table.columns {
                 match probe(database, table, column.name) {
                     Err(error)
@@ -58,6 +60,7 @@ impl SqlSchema {
                 }
             }
         }
+
         Ok(SqlSchema { dialect, missing, missing_tables })
     }
 
@@ -78,6 +81,7 @@ impl SqlSchema {
         for table in &self.missing_tables {
             statements.extend(self.dialect.create(table));
         }
+
         for (done, statement) in statements.iter().enumerate() {
             database.execute(statement).map_err(|mut error| {
                 if error.cause == ErrorCause::Access {
@@ -90,9 +94,11 @@ impl SqlSchema {
                 error
             })?;
         }
+
         if !statements.is_empty() {
             print_stderr("the tables of an earlier version were migrated");
         }
+
         self.missing.clear();
         self.missing_tables.clear();
         Ok(())
@@ -114,6 +120,7 @@ impl SqlSchema {
                 _ => self.dialect.read(column),
             }
         };
+
         let columns: Vec<String> = R::TABLE.columns.iter().map(read).collect();
         let rows = database.read(&format!("SELECT {} FROM {table} {rest}", columns.join(", ")))?;
         rows.into_iter().map(R::read).collect()
@@ -172,6 +179,7 @@ impl SqlSchema {
             let Some(last) = rows.last() else {
                 return Ok(());
             };
+
             after = format!(" AND {key} > {}", self.dialect.literal(key_of(last)));
             each(database, rows)?;
         }

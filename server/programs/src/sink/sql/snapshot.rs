@@ -44,6 +44,7 @@ impl DownloadedSnapshot {
         let parameters = [("history", Some(history.to_owned()))];
         let path = with_query("/v1/changes/snapshot", &parameters);
         let download = client.download(Method::GET, &path, BEGIN_TIMEOUT).await?;
+
         let saved = download.read_with(|body| {
             let mut file = tempfile::tempfile()?;
             io::copy(body, &mut file)?;
@@ -56,6 +57,7 @@ impl DownloadedSnapshot {
                 folder.display()
             ))
         })?;
+
         let mut lines = BufReader::new(file).lines();
         let head: SnapshotHeadJson = next(&mut lines)?.ok_or_else(|| unreadable(&"it is empty"))?;
         let promotion = |_| {
@@ -63,6 +65,7 @@ impl DownloadedSnapshot {
             row.ok_or_else(|| unreadable(&"a promotion is missing"))
         };
         let promotions: Result<_, _> = (0..head.promotions).map(promotion).collect();
+
         Ok(DownloadedSnapshot {
             cursor: head.cursor.0,
             at: time_column(head.at),
@@ -94,6 +97,7 @@ fn promotion_row(
     let (view, money) = (&line.view, &line.view.revenue);
     let revenue = revenue_of(&money.revenue, Some(money.revenue_incomplete));
     let revenue = revenue.filter(|_| line.revenue_counted);
+
     PromotionRow {
         promotion_id: view.promotion_id.to_string(),
         shard: view.shard,
@@ -142,6 +146,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
         revision: line.revision,
         reuse: line.reuse.map(|reuse| reuse.as_str().to_owned()),
     };
+
     let stored = if line.lines.is_empty() { line.items } else { line.lines };
     let mut lines = Vec::with_capacity(stored.len());
     for (item_index, item) in (0..).zip(stored) {
@@ -154,5 +159,6 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
             }),
         }
     }
+
     OrderRows { order, lines }
 }

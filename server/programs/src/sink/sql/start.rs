@@ -43,6 +43,7 @@ impl SqlSession<'_> {
                 (Cursor(cursor).end_of_previous_entry().0.min(end), CopyScope::KnownOrders)
             }
         };
+
         let mut position = TablePosition {
             history,
             cursor,
@@ -53,6 +54,8 @@ impl SqlSession<'_> {
             config: None,
             only_promotion_id: self.writer.only_promotion_id(),
         };
+
+        // If the feed still has its first flow and the sink starts there, no snapshot is needed.
         if cursor <= Cursor::end_of_entry(0).0 && self.oldest(None)? == 0 {
             position.cursor = Cursor::end_of_entry(0).0;
             position.pending = None;
@@ -62,6 +65,7 @@ impl SqlSession<'_> {
             self.database.execute("COMMIT")?;
             return Ok(position);
         }
+
         let mut catch_up = self.prepare(position)?;
         if begin == StartPosition::Now {
             // Start at the snapshot's cursor, so that only waiting orders are copied from it.
@@ -69,6 +73,7 @@ impl SqlSession<'_> {
             position.cursor = cursor;
             position.shards.values_mut().for_each(|of| *of = cursor);
         }
+
         self.begin_at(&catch_up.position, true)?;
         Ok(self.catch_up(catch_up)?.0)
     }
@@ -101,6 +106,7 @@ impl SqlSession<'_> {
             Some(shard) => format!("/v1/flows?shard={shard}&after=1&limit=1"),
             None => "/v1/changes?view=flows&after=1&limit=1".to_owned(),
         };
+
         let client = &self.writer.client;
         self.request(async {
             let Some(refusal) = client.refusal(&path).await? else {
@@ -114,6 +120,7 @@ impl SqlSession<'_> {
     /// Finds the log entry of the first flow that is missing from the tables. Downloads a snapshot.
     pub(super) fn prepare(&mut self, mut position: TablePosition) -> Result<CatchUp, SessionEnd> {
         let (client, only) = (&self.writer.client, &self.writer.options.promotion);
+
         // Do not simply start at the lowest shard cursor. It may belong to an idle shard, and
         // retention may have deleted the entries after it.
         let (_, mut start) = self.request(feed_end(client))?;
@@ -127,7 +134,9 @@ impl SqlSession<'_> {
                 start = start.min(next.cursor.end_of_previous_entry().0);
             }
         }
+
         position.cursor = start.max(position.cursor);
+
         position.config = Some(self.request(read_config(client))?);
         let history = &position.history;
         let snapshot = self.request(DownloadedSnapshot::download(client, history))?;
@@ -143,6 +152,7 @@ impl SqlSession<'_> {
     ) -> Result<(), SessionEnd> {
         let (database, statements) = (&mut *self.database, &self.writer.statements);
         database.execute("BEGIN")?;
+
         // Behind a pooler, the sink holds no lock. So check that the position is unchanged.
         if self.schema.dialect == Dialect::Postgres {
             database.execute("LOCK TABLE sink_state IN EXCLUSIVE MODE")?;
@@ -150,6 +160,7 @@ impl SqlSession<'_> {
         if TablePosition::read(database, &self.schema)? != self.began_at {
             return Err(SessionEnd::Overtaken);
         }
+
         position.write_state(database, statements)?;
         if moves_shards {
             position.write_shards(database, statements)?;
@@ -164,8 +175,10 @@ impl SqlSession<'_> {
         CatchUp { snapshot, mut position }: CatchUp,
     ) -> Result<(TablePosition, Repairs), SessionEnd> {
         self.copy_flows(&mut position, Some(snapshot.cursor))?;
+
         let scope = position.pending.take().unwrap_or(CopyScope::AllOrders);
         let repairs = self.repair(snapshot, scope)?;
+
         position.write_state(&mut *self.database, &self.writer.statements)?;
         self.database.execute("COMMIT")?;
         Ok((position, repairs))

@@ -125,8 +125,10 @@ impl SqlWriter {
     ) -> Self {
         let (written, position) = watch::channel(None);
         tokio::spawn(poll_backlog(client.clone(), position, progress.clone()));
+
         let (newest_config, config) = watch::channel(None);
         tokio::spawn(poll_config(client.clone(), newest_config));
+
         SqlWriter {
             statements: address.dialect.statements(),
             address,
@@ -145,12 +147,14 @@ impl SqlWriter {
     pub(in crate::sink) fn run(self) -> Result<(), Failure> {
         let mut pause = RETRY_AFTER;
         let mut done = Milestones::default();
+
         loop {
             let before = self.progress.flows();
             let end = self.session(&mut done);
             if self.progress.flows() > before {
                 pause = RETRY_AFTER;
             }
+
             match end {
                 Ok(()) | Err(SessionEnd::Stopped) => return Ok(()),
                 Err(SessionEnd::Failed(failure)) => {
@@ -185,6 +189,7 @@ impl SqlWriter {
                     print_warning(format_args!("{error}; trying again"));
                 }
             }
+
             if self.is_stopped_within(pause) {
                 return Ok(());
             }
@@ -204,6 +209,7 @@ impl SqlWriter {
         let dialect = self.address.dialect;
         let mut database = self.address.connect(&self.login)?;
         self.lock(&mut *database)?;
+
         if self.options.create_tables {
             for statement in create_statements(dialect) {
                 database.execute(&statement)?;
@@ -213,9 +219,11 @@ impl SqlWriter {
         let stored = TablePosition::read(&mut *database, &schema)?;
         schema.migrate(&mut *database)?;
         done.has_checked_tables = true;
+
         let mut session = SqlSession { writer: self, database, schema, began_at: stored.clone() };
         let stored =
             stored.map(|stored| stored.for_filter(self.only_promotion_id()).for_this_version());
+
         let lost = self.options.reconcile.as_ref();
         let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
             (None, _) => session.initialise()?,
@@ -224,6 +232,7 @@ impl SqlWriter {
             (Some(stored), None) => stored,
         };
         done.has_reconciled = true;
+
         session.copy_flows(&mut position, None)
     }
 
@@ -235,6 +244,7 @@ impl SqlWriter {
             if database.try_lock()? {
                 return Ok(());
             }
+
             if !std::mem::replace(&mut is_reported, true) {
                 print_warning("another sink writes to these tables: waiting until it ends");
             }
@@ -288,6 +298,7 @@ impl SqlSession<'_> {
                     _ = stop.wait_for(|stop| *stop) => Err(SessionEnd::Stopped),
                 }
             });
+
             match outcome? {
                 None => self.database.execute("SELECT 1")?,
                 Some(Err(failure @ (Failure::Connect(_) | Failure::Server(_)))) => {

@@ -55,10 +55,12 @@ impl HeldBack {
     pub(super) async fn push(&self, change: SinkFlow) {
         let permit = self.capacity.acquire().await;
         permit.expect("the semaphore is never closed").forget();
+
         let subject = subject_of(&change);
         let mut queues = self.queues();
         let queue = queues.entry(subject.clone()).or_default();
         queue.push_back(change);
+
         if queue.len() == 1 {
             // The receiver is gone only when the sink stops.
             let _ = self.new_subjects.send(subject);
@@ -75,6 +77,7 @@ impl HeldBack {
         let queue = queues.get_mut(subject)?;
         queue.pop_front();
         self.capacity.add_permits(1);
+
         let next = queue.front().cloned();
         if next.is_none() {
             queues.remove(subject);

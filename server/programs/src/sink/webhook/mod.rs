@@ -141,6 +141,7 @@ pub(super) async fn run(
     let keys = keys(options.secret_file.as_ref())?;
     let (mut file, mut state) =
         StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
+
     let (new_subjects, mut held_subjects) = mpsc::unbounded_channel();
     let concurrency = options.concurrency.map(usize::from);
     let hook = Arc::new(Webhook {
@@ -164,6 +165,7 @@ pub(super) async fn run(
         in_flight: Semaphore::new(concurrency.unwrap_or(Semaphore::MAX_PERMITS)),
         progress: progress.clone(),
     });
+
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
     let mut shares: BTreeMap<u16, Cursors> = BTreeMap::new();
     for (lane, cursor) in state.cursors.clone() {
@@ -173,11 +175,13 @@ pub(super) async fn run(
         };
         shares.entry(sender).or_default().insert(lane, cursor);
     }
+
     let mut senders = JoinSet::new();
     for cursors in shares.into_values() {
         let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
         senders.spawn(hook.clone().send_all(source));
     }
+
     let mut writes = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
@@ -188,10 +192,12 @@ pub(super) async fn run(
             }
             _ = writes.tick() => None,
         };
+
         state.cursors.clone_from(&hook.cursors());
         hook.held_back.rewind(&mut state.cursors);
         file.write(&state)?;
         hook.held_back.report(&progress);
+
         if let Some(ended) = ended {
             return ended.unwrap_or_else(|error| Err(Failure::Server(error.to_string())));
         }
@@ -206,12 +212,14 @@ fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
         })?,
         None => std::env::var(SECRET_VARIABLE).unwrap_or_default(),
     };
+
     let secrets = text.split_whitespace();
     let key = |secret: &str| {
         let bytes = BASE64_STANDARD.decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret));
         let bytes = bytes.ok().filter(|bytes| bytes.len() >= 24);
         bytes.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
     };
+
     let keys: Option<Vec<hmac::Key>> = secrets.map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
         Failure::Usage(format!(
@@ -250,6 +258,7 @@ impl Webhook {
             for next in 0..page.flows.len() {
                 let flows = &mut page.flows[next..];
                 let is_wanted = self.types.is_empty() || self.types.contains(&flows[0].type_name);
+
                 let outcome = if !is_wanted {
                     Outcome::Done
                 } else if self.held_back.blocks(&flows[0]) {
@@ -257,6 +266,7 @@ impl Webhook {
                 } else {
                     self.send(flows, self.may_hold_back).await?
                 };
+
                 let flow = &flows[0];
                 match outcome {
                     Outcome::Done => self.progress.on_delivered(flow.index, flow, 1),
@@ -265,8 +275,10 @@ impl Webhook {
                         self.progress.on_held_back(flow);
                     }
                 }
+
                 self.cursors().insert(flow.shard, flow.cursor);
             }
+
             self.cursors().append(&mut page.cursors);
         }
     }
@@ -287,11 +299,13 @@ impl Webhook {
     /// file. With `may_hold_back`, a rejection also ends the retries.
     async fn send(&self, flows: &mut [SinkFlow], may_hold_back: bool) -> Result<Outcome, Failure> {
         self.refresher.refresh_if_stale(flows).await;
+
         let (started_at, url) = (Instant::now(), &self.url);
         let mut backoff = RETRY_AFTER;
         while let Some(failed) = self.attempt(&flows[0]).await? {
             let why = failed.why;
             let time_left = self.give_up_after.saturating_sub(started_at.elapsed());
+
             if backoff >= time_left {
                 self.refresher.refresh(flows).await;
                 let flow = &flows[0];
@@ -302,6 +316,7 @@ impl Webhook {
                 self.progress.on_dead_letter();
                 return self.write_dead_letter(flow).map(|()| Outcome::Done);
             }
+
             if may_hold_back && failed.is_rejection {
                 let subject = subject_of(&flows[0]);
                 print_warning(format_args!(
@@ -309,6 +324,7 @@ impl Webhook {
                 ));
                 return Ok(Outcome::HoldBack);
             }
+
             // Cap the receiver's `Retry-After` at the deadline, so that one last attempt is made.
             let requested = failed.retry_after.min(time_left);
             let pause = backoff.max(requested);
@@ -317,6 +333,7 @@ impl Webhook {
                 let what = self.describe(&flows[0]);
                 print_warning(format_args!("{url}: {why}; trying again in {seconds}s: {what}"));
             }
+
             // Add jitter, so that the senders do not retry at the same time.
             sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
             backoff = (backoff * 2).min(RETRY_AFTER_MAX);
@@ -338,6 +355,7 @@ impl Webhook {
     async fn attempt(&self, flow: &SinkFlow) -> Result<Option<FailedAttempt>, Failure> {
         let _permit = self.in_flight.acquire().await;
         let response = timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await;
+
         Ok(Some(match response {
             Ok(Ok(response)) if response.status().is_success() => return Ok(None),
             // The standard defines 410 as a request to stop sending.
@@ -362,6 +380,7 @@ impl Webhook {
         };
         let timestamp = Timestamp::now().as_second();
         let signature = signature(&self.keys, &id, timestamp, &flow.line);
+
         let request = Request::builder()
             .method(Method::POST)
             .uri(&self.url)

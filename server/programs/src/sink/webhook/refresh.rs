@@ -48,6 +48,7 @@ impl Refresher {
             let now = Some(Instant::now());
             return flows.iter_mut().for_each(|flow| flow.read_at = now);
         };
+
         for fresh in page {
             if let Ok(at) = flows.binary_search_by_key(&fresh.cursor, |flow| flow.cursor) {
                 flows[at] = fresh;
@@ -63,6 +64,7 @@ impl Refresher {
             let page = reader.next(Duration::ZERO).await?;
             return SinkFlow::received(client, page.lines());
         }
+
         let filter = ChangeFilter {
             types: self.types.clone(),
             promotion_id: wanted.promotion_id.clone(),

@@ -161,6 +161,7 @@ pub(super) trait Database: Send {
                 Param::Text(text) => text.len(),
                 _ => size_of::<i64>(),
             };
+
             bytes += row.iter().map(size).sum::<usize>();
             part.push(row);
             if bytes >= STATEMENT_BYTES {
@@ -168,6 +169,7 @@ pub(super) trait Database: Send {
                 bytes = 0;
             }
         }
+
         if !part.is_empty() {
             changed += self.execute_with(statement, part)?;
         }

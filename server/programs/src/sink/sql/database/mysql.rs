@@ -48,12 +48,14 @@ impl MySql {
                 "the address names no database",
             ));
         }
+
         // Check the CA file here, because the driver's error would not name it.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
             let trusted = trust::with_roots(Some(authority));
             trusted
                 .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
+
         // By default, the driver switches from a loopback address to the Unix socket that the
         // server reports. If the address is a tunnel, that socket may belong to another server.
         let prefer_socket = url.contains("prefer_socket=") && opts.get_prefer_socket();
@@ -66,6 +68,7 @@ impl MySql {
             .stmt_cache_size(STATEMENTS_MAX)
             .init(SESSION_SETUP.to_vec());
         let connection = Conn::new(opts).map_err(|error| classify(&error, timeout))?;
+
         let mut database = Self { connection, timeout };
         database.set_sql_mode()?;
         database.set_isolation_level()?;
@@ -81,6 +84,7 @@ impl MySql {
             .flat_map(|modes| modes.split(','))
             .filter(|mode| mode.starts_with("STRICT_") || *mode == "NO_ENGINE_SUBSTITUTION")
             .collect();
+
         // The comma keeps the string non-empty. `EMPTY_STRING_IS_NULL` would turn '' into null.
         self.execute(&format!("SET SESSION sql_mode = '{},'", kept.join(",")))
     }
@@ -127,6 +131,7 @@ impl Database for MySql {
             }
             StatementText::OfValues { begin, end } => (begin, end),
         };
+
         let row = format!("({})", vec!["?"; statement.columns.len()].join(","));
         let (mut rows, mut changed) = (rows.into_iter(), 0);
         while rows.len() > 0 {
@@ -134,9 +139,11 @@ impl Database for MySql {
             let now = 1 << rows.len().min(ROWS_MAX).ilog2();
             let mut parameters = Vec::with_capacity(now * statement.columns.len());
             parameters.extend(rows.by_ref().take(now).flatten().map(value));
+
             let text = format!("{begin} {}{end}", vec![row.as_str(); now].join(","));
             changed += self.execute_prepared(&text, parameters)?;
         }
+
         Ok(changed)
     }
 
@@ -147,6 +154,7 @@ impl Database for MySql {
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
         let rows: Result<Vec<mysql::Row>, _> = self.connection.query(statement);
         let rows = rows.map_err(|error| classify(&error, self.timeout))?;
+
         let text = |value: Value| match value {
             Value::NULL => None,
             Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
@@ -183,11 +191,13 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
     if is_timeout(error) {
         return DatabaseError::timed_out(timeout);
     }
+
     let mysql::Error::MySqlError(refused) = error else {
         let cause = match error {
             mysql::Error::UrlError(_) => ErrorCause::DatabaseUrl,
             _ => ErrorCause::Connection,
         };
+
         let message = match error {
             mysql::Error::DriverError(error) => error.to_string(),
             mysql::Error::IoError(error) => error.to_string(),
@@ -196,6 +206,7 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
         };
         return DatabaseError::new(cause, message);
     };
+
     let (code, message) = (refused.code, &refused.message);
     DatabaseError::new(cause_of(code, message), format!("{message} ({code})"))
 }
@@ -243,6 +254,7 @@ fn in_json(columns: &[SqlColumn], rows: &[RowParams]) -> String {
             if *value == Param::Null {
                 continue;
             }
+
             out.push(b'"');
             out.extend_from_slice(column.name.as_bytes());
             out.extend_from_slice(b"\":");
@@ -255,9 +267,11 @@ fn in_json(columns: &[SqlColumn], rows: &[RowParams]) -> String {
             written.expect("writing to memory cannot fail");
             out.push(b',');
         }
+
         out.pop_if(|last| *last == b',');
         out.extend_from_slice(b"},");
     }
+
     out.pop_if(|last| *last == b',');
     out.push(b']');
     String::from_utf8(out).expect("JSON is UTF-8")

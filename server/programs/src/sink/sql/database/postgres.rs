@@ -48,17 +48,20 @@ impl Postgres {
         let (url, policy) = TlsPolicy::split_from(url).map_err(invalid)?;
         let tls = MakeTls::new(&policy.check).map_err(invalid)?;
         policy.warn_once();
+
         let mut config: Config = url.parse().map_err(|error| classify(&error))?;
         config.connect_timeout(CONNECT_TIMEOUT);
         config.application_name("qiang sink");
         if let Some(password) = password {
             config.password(password);
         }
+
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
         let connect = connect_with_fallback(config, &policy, tls);
         let client = call(&runtime, timeout, connect)?;
+
         let mut database = Self { client, runtime, timeout };
         database.warn_once_about_encoding()?;
         Ok(database)
@@ -67,6 +70,7 @@ impl Postgres {
     /// Warns if the encoding is not UTF-8. Writes then fail for characters that it cannot store.
     fn warn_once_about_encoding(&mut self) -> Result<(), DatabaseError> {
         static WARNED: Once = Once::new();
+
         let rows = self.read("SHOW server_encoding")?;
         let encoding = rows.into_iter().flatten().flatten().next();
         if let Some(encoding) = encoding.filter(|encoding| encoding != "UTF8") {
@@ -116,9 +120,11 @@ async fn connect_in(
     tls: MakeTls,
 ) -> Result<Client, tokio_postgres::Error> {
     config.ssl_mode(mode);
+
     let mut direct = config.clone();
     let options = config.get_options().unwrap_or_default();
     direct.options(format!("{options} {DIRECT_OPTION}").trim_start());
+
     let rejections = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
     let (client, connection) = match direct.connect(tls.clone()).await {
         Err(error) if error.code().is_some_and(|code| rejections.contains(code)) => {
@@ -126,6 +132,7 @@ async fn connect_in(
         }
         connected => connected?,
     };
+
     tokio::spawn(connection);
     Ok(client)
 }
@@ -144,9 +151,11 @@ impl Database for Postgres {
         let StatementText::OfArray(text) = &statement.text else {
             unreachable!("PostgreSQL takes rows as arrays: see Dialect::add");
         };
+
         let arrays = column_arrays(statement.columns, &rows)?;
         let params: Vec<(&(dyn ToSql + Sync), Type)> =
             arrays.iter().map(|(array, array_type)| (&**array as _, array_type.clone())).collect();
+
         let run = self.client.execute_typed(text, &params);
         call(&self.runtime, self.timeout, run)
     }
@@ -169,6 +178,7 @@ impl Database for Postgres {
         if !self.is_true("SELECT current_setting('qiang.direct', true)")? {
             return Ok(true);
         }
+
         self.execute(KEEPALIVES)?;
         self.is_true(
             "SELECT pg_try_advisory_lock(hashtext('qiang sink'), hashtext(current_schema()))::int",
@@ -184,6 +194,7 @@ fn classify(error: &tokio_postgres::Error) -> DatabaseError {
         while let Some(deeper) = cause.source() {
             cause = deeper;
         }
+
         let cause_of = if error.to_string().contains("configuration")
             || error.to_string().contains("connection string")
         {
@@ -193,6 +204,7 @@ fn classify(error: &tokio_postgres::Error) -> DatabaseError {
         };
         return DatabaseError::new(cause_of, cause.to_string());
     };
+
     let (code, message) = (refused.code().code(), refused.message());
     DatabaseError::new(cause_of(code), format!("{message} ({code})"))
 }

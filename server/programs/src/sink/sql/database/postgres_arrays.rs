@@ -32,11 +32,13 @@ pub(super) fn column_arrays<'a>(
             ColumnType::Number => array_of(values, Type::INT8_ARRAY, number::<i64>),
             ColumnType::Flag => array_of(values, Type::BOOL_ARRAY, flag),
         };
+
         array.map_err(|value| {
             let message = format!("cannot store {value:?} in the column {}", column.name);
             DatabaseError::new(ErrorCause::Other, message)
         })
     };
+
     columns.iter().enumerate().map(array).collect()
 }
 

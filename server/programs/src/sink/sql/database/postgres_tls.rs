@@ -55,6 +55,7 @@ impl TlsPolicy {
                 _ => rest.push(parameter),
             }
         }
+
         let is_named = authority.is_some();
         let file = authority.filter(|file| file != "system").map(PathBuf::from);
         let unverified = match (mode, &file) {
@@ -62,6 +63,7 @@ impl TlsPolicy {
             ("require", None) if !is_named => Some("the database's certificate"),
             _ => None,
         };
+
         let policy = |mode, fallback, check| TlsPolicy { mode, fallback, check, unverified };
         let required = |check| policy(SslMode::Require, None, check);
         let unchecked = |mode, fallback| policy(mode, fallback, CertificateCheck::Nothing);
@@ -85,6 +87,7 @@ impl TlsPolicy {
                 ));
             }
         };
+
         Ok((format!("{address}?{}", rest.join("&")), policy))
     }
 
@@ -117,6 +120,7 @@ impl MakeTls {
             config.dangerous().set_certificate_verifier(Arc::new(verifier));
             Ok::<_, String>(config)
         };
+
         let config = match check {
             CertificateCheck::Nothing => any_name(None)?,
             CertificateCheck::Authority(file) => any_name(Some(file))?,

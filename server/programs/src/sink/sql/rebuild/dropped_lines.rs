@@ -13,7 +13,9 @@ pub(super) fn remove(lines: &mut Vec<LineRow>, promotions: &PromotionRows) {
     if !lines.iter().any(is_emptied) {
         return;
     }
+
     lines.retain(|line| !is_emptied(line) || promotions.contains_key(&line.promotion_id));
+
     let ids: Vec<String> = lines.iter().map(|line| line.promotion_id.clone()).collect();
     // Ignore invalid terms here. They are reported when the promotion is converted.
     let has_pools = |row: &PromotionRow| {

@@ -44,6 +44,7 @@ impl EarlierFacts {
     ) -> Result<Self, Failure> {
         let by_id = orders.iter_mut().map(|rows| (rows.order.order_id.clone(), rows));
         let mut by_id: HashMap<String, &mut OrderRows> = by_id.collect();
+
         let (mut facts, mut stocks) = (Self::default(), Stocks::new());
         for shard in 0..SHARDS {
             let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
@@ -56,6 +57,7 @@ impl EarlierFacts {
                     facts.has_fair_sales |= is_of_fair_sale(&flow);
                     changes.apply(flow, false, &mut stocks);
                 }
+
                 facts.learn(changes, &mut by_id);
                 page = schema.flows_after(database, shard, last, PAGE_ROWS)?;
             }
@@ -68,6 +70,7 @@ impl EarlierFacts {
         for (id, delta) in changes.promotions {
             self.promotions.entry(id).and_modify(|row| row.merge(delta));
         }
+
         let purged = changes.orders.values();
         let purged = purged.filter_map(|row| Some((&row.order_id, row.order_purged_at.as_ref()?)));
         for (id, at) in purged.chain(&changes.purged) {
@@ -78,6 +81,7 @@ impl EarlierFacts {
                 order.order_purged_at = Some(at.clone());
             }
         }
+
         for (id, begun) in changes.orders {
             if let Some(rows) = orders.get_mut(&id) {
                 self.learn_start(rows, begun, changes.lines.remove(&id).unwrap_or_default());
@@ -93,20 +97,24 @@ impl EarlierFacts {
             rows.lines.clear();
             return;
         }
+
         let granted_at = begun.granted_at.as_deref().zip(order.granted_at.as_deref());
         if granted_at.is_none_or(|(then, now)| is_former(then, now)) {
             return;
         }
         order.granted_pin = begun.granted_pin;
+
         let item_order = self.item_orders.entry(order.order_id.clone()).or_default();
         if !lines.item_order.is_empty() {
             *item_order = lines.item_order;
         }
+
         for granted in lines.granted {
             let mut stored = rows.lines.iter_mut();
             let Some(line) = stored.find(|line| line.promotion_id == granted.promotion_id) else {
                 continue;
             };
+
             // After an exchange, only the first shard's flow has the granted quantity.
             line.granted_quantity = granted.granted_quantity.or(line.granted_quantity);
             if granted.remaining_after.is_some() && line.remaining_after.is_none() {
@@ -136,6 +144,7 @@ impl EarlierFacts {
                     .to_owned(),
             );
         }
+
         for (id, known) in self.promotions {
             let row = promotions.get_mut(&id);
             if let Some(row) = row.filter(|row| row.created_at == known.created_at) {
@@ -143,11 +152,14 @@ impl EarlierFacts {
                 row.created_terms = known.created_terms;
             }
         }
+
         orders.retain(|rows| !is_purged(rows, promotions, now));
+
         let (mut unpaid_parts, mut paid_parts, mut repriced) = (Vec::new(), Vec::new(), Vec::new());
         orders.retain_mut(|OrderRows { order, lines }| {
             let granted_at = order.granted_at.as_deref().unwrap_or_default();
             lines.retain(|line| !is_former(&line.granted_at, granted_at));
+
             if let Some(all) = self.item_orders.get(&order.order_id) {
                 // An exchange may have added lines after those of the grant.
                 lines.sort_by_key(|line| item_index(all, &line.promotion_id).or(line.item_index));
@@ -161,11 +173,13 @@ impl EarlierFacts {
                     _ => paid_parts.push(order.order_id.clone()),
                 }
             }
+
             if use_current_prices(lines, promotions) {
                 repriced.push(order.order_id.clone());
             }
             true
         });
+
         let what = "left out, because the tables have no payment and only some of the items";
         warn_about(&unpaid_parts, what, warnings);
         let what = "rebuilt in part, because the tables have only some of the items";
@@ -210,6 +224,7 @@ fn is_purged(
     let ms = |time: Option<&str>| unix_ms("", "", time).ok();
     let retention_ms = ClusterConfig::default().order_retention_ms;
     let is_old = ms(order.returned_at.as_deref()).is_some_and(|at| at.plus_ms(retention_ms) < now);
+
     // A promotion that is newer than the order reuses the id of a purged promotion. It counts as
     // newer if it is later in the log, and was created at least `RETENTION_MS_MIN` after the order.
     let is_of_purged_promotion = |line: &LineRow| {
@@ -219,6 +234,7 @@ fn is_purged(
                 && earliest <= ms(promotion.created_at.as_deref())
         })
     };
+
     order.order_purged_at.is_some()
         || is_old
         || order.state != "held" && lines.iter().any(is_of_purged_promotion)

@@ -36,6 +36,7 @@ pub(super) fn extras_of(
         checkout: checkout_of(&rows.order)?,
         ..OrderExtras::default()
     };
+
     for (line, item) in rows.lines.iter().zip(lines) {
         let promotion_id = &item.promotion_id;
         let promotion = state.shard(shard_of(promotion_id).shard_index()).promotion(promotion_id);
@@ -43,6 +44,7 @@ pub(super) fn extras_of(
         extras.pools.extend(
             pools.map(|pool| PoolLink { member: promotion_id.clone(), pool: pool.clone() }),
         );
+
         // An older sink stores both values of a changed key.
         let keys = merged_keys(&line.key_hashes);
         for key in keys.iter().flat_map(|keys| keys.split(' ')) {
@@ -55,6 +57,7 @@ pub(super) fn extras_of(
                 added_by: None,
             });
         }
+
         let additions = serde_json::from_str(line.additions.as_deref().unwrap_or("[]"));
         let additions: Vec<AdditionJson<'_>> = additions.map_err(|error| invalid(id, error))?;
         for added in additions {
@@ -68,6 +71,7 @@ pub(super) fn extras_of(
                 at: added.at.0,
             });
         }
+
         if line.counts_as_unpaid == Some(true) {
             extras.abandoned.push(promotion_id.clone());
         }
@@ -81,6 +85,7 @@ pub(super) fn extras_of(
             extras.missing.push(promotion_id.clone());
         }
     }
+
     let has_line = |link: &PoolLink| lines.iter().any(|item| item.promotion_id == link.pool);
     if !extras.pools.iter().all(has_line) {
         return Err(invalid(id, "it lacks the line of a pool"));

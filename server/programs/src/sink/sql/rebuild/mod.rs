@@ -62,6 +62,7 @@ pub(in crate::sink) fn read(
     for statement in address.dialect.begin_snapshot() {
         database.execute(statement)?;
     }
+
     let position = TablePosition::read(database, &schema)?.ok_or_else(|| {
         Failure::Usage("the tables are empty: no sink has written to this database".to_owned())
     })?;
@@ -71,8 +72,10 @@ pub(in crate::sink) fn read(
              so they lack the other promotions and parts of carts"
         )));
     }
+
     let mut promotions = read_promotions(database, &schema)?;
     let mut orders = read_orders(database, &schema)?;
+
     let mut warnings = Vec::new();
     if position.pending.is_some() {
         let facts = EarlierFacts::read(database, &schema, &mut orders)?;
@@ -82,12 +85,14 @@ pub(in crate::sink) fn read(
         forget_revisions(database, &mut orders, &mut warnings)?;
     }
     database.execute("COMMIT")?;
+
     if position.pending.is_some() || !position.has_money {
         // The stored revenue may be incomplete. Clear it, so that the new cluster recounts it.
         for row in promotions.values_mut() {
             row.revenue = None;
         }
     }
+
     let config = position.config.as_deref().and_then(|text| config_of(text, now));
     if config.is_none() {
         warnings.push(
@@ -96,10 +101,12 @@ pub(in crate::sink) fn read(
                 .to_owned(),
         );
     }
+
     for rows in &mut orders {
         dropped_lines::remove(&mut rows.lines, &promotions);
     }
     leave_out_incomplete(&mut orders, &promotions, &mut warnings);
+
     let mut state = Replica::new(usize::from(SHARDS), seed);
     let units = UnitsInOrders::of(&orders);
     for row in promotions.values() {
@@ -108,12 +115,14 @@ pub(in crate::sink) fn read(
         let created = shard.apply(&FlowRecord::PromotionCreated { promotion });
         created.map_err(|error| invalid(&row.promotion_id, error))?;
     }
+
     // Among orders with the same deadline, the earlier grant expires first.
     orders.sort_by_key(|rows| rows.order.log_index);
     let order_count = orders.len();
     for rows in orders {
         orders::restore(&mut state, &rows)?;
     }
+
     Ok(RebuiltState {
         state,
         index: position.last_index().max(1),
@@ -176,6 +185,7 @@ fn forget_revisions(
             order_ids.push(order.order_id.clone());
         }
     }
+
     let what = "cannot be held again or paid late, because an older sink wrote the tables";
     warn_about(&order_ids, what, warnings);
     Ok(())
@@ -195,6 +205,7 @@ fn leave_out_incomplete(
             None => lines.iter().all(|line| is_known(&line.promotion_id)),
         }
     };
+
     let left_out = orders.extract_if(.., |rows| !is_complete(rows));
     let left_out: Vec<String> = left_out.map(|rows| rows.order.order_id).collect();
     let what = "left out, because the tables lack the grant or one of the promotions";

@@ -18,10 +18,12 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
     let (row, id) = (&rows.order, &rows.order.order_id);
     let lines = lines_of(rows)?;
     let extras = extras_of(rows, &lines, state)?.boxed();
+
     let order_id = id.parse().map_err(|error| invalid(id, error))?;
     let granted_at = unix_ms(id, "granted_at", row.began_at())?;
     let mut order = Order::new(order_id, state_of(row)?, granted_at, lines, extras);
     order.refund = refund_of(rows)?.boxed();
+
     if row.cancelled_in_advance_of.is_none() {
         let buyer =
             buyer_of(row).ok_or_else(|| invalid(id, "its pin, ip or channel is invalid"))?;
@@ -31,10 +33,12 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
         let granted_pin = granted_pin.or_else(|| row.ip.is_none().then(Pin::erased));
         order.granted_pin = granted_pin.filter(|pin| *pin != buyer.pin);
         order.buyer = Some(buyer);
+
         if row.granted_at.is_some() {
             order.pay_by = unix_ms(id, "pay_by", row.pay_by.as_deref())?;
         }
     }
+
     state.insert_order(order).map_err(|error| invalid(id, error))
 }
 
@@ -50,12 +54,14 @@ fn lines_of(OrderRows { order: row, lines }: &OrderRows) -> Result<OrderLines, F
             price: None,
         })
     };
+
     if let Some(promotion_id) = &row.cancelled_in_advance_of {
         return Ok([empty_line(promotion_id)?].into());
     }
     if lines.is_empty() {
         return Err(invalid(id, "it has no lines"));
     }
+
     let mut order_lines = OrderLines::new();
     for line in lines {
         let remaining = line.remaining_after.and_then(|units| units.try_into().ok());
@@ -75,6 +81,7 @@ fn refund_of(OrderRows { order: row, lines }: &OrderRows) -> Result<Refund, Fail
     if row.state == "returned" && row.confirmed_at.is_some() {
         refund.confirmed_at = Some(unix_ms(id, "confirmed_at", row.confirmed_at.as_deref())?);
     }
+
     for line in lines {
         let amounts = line.refunded_amounts();
         refund.extend(amounts.ok_or_else(|| invalid(id, "its refunds are invalid"))?);

@@ -56,6 +56,7 @@ pub(super) fn promotion(
     if channels.iter().eq(current.terms.channels.iter()) {
         current.terms.channels = channels.clone();
     }
+
     let created_at = unix_ms(id, "created_at", row.created_at.as_deref())?;
     let reason = row.closed.as_deref().map(|reason| match reason {
         "deleted" => CloseReason::Deleted,
@@ -63,6 +64,7 @@ pub(super) fn promotion(
     });
     // The sink at commit b78fc2d left `closed_at` null if the promotion closed before it started.
     let closed_at = unix_ms(id, "closed_at", row.closed_at.as_deref()).unwrap_or(created_at);
+
     let in_orders = units.0.get(id).copied().unwrap_or_default();
     Ok(Promotion {
         id: current.promotion_id,
@@ -89,17 +91,21 @@ pub(super) fn promotion(
 fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure> {
     let terms: Option<Map<String, Value>> = terms.and_then(|text| serde_json::from_str(text).ok());
     let mut terms = terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
+
     let draw = terms.remove("draw");
     let has_default_channels = terms.remove(DEFAULT_CHANNELS) == Some(true.into());
     let imported_quantity = terms.remove("imported_quantity");
+
     let mut body = Value::Object(terms);
     body["promotion_id"] = id.into();
     body["quantity"] = 1.into();
     let mut offer = read_offer(body.to_string().as_bytes()).map_err(|why| invalid(id, why))?;
+
     if has_default_channels {
         offer.terms.channels = offer.terms.channels.clone().into_default();
     }
     offer.terms.imported_quantity = imported_quantity.as_ref().and_then(Value::as_u64);
+
     if let Some(stored) = draw {
         let stored = DrawJson::deserialize(stored)
             .map_err(|why| invalid(id, format_args!("its draw is invalid: {why}")))?;
@@ -107,6 +113,7 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
         draw.drawn = stored.seed.is_some();
         offer.terms.draw = Some(draw);
     }
+
     Ok(offer)
 }
 
@@ -117,12 +124,14 @@ fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Fa
     let terms = serde_json::from_str(row.terms.as_deref().unwrap_or_default());
     let terms: TermsJson<'_> =
         terms.map_err(|why| invalid(id, format_args!("its terms are invalid: {why}")))?;
+
     let Some(draw) = terms.draw else {
         return Ok(Bytes32::default());
     };
     if let Some(seed) = draw.seed {
         return Ok(seed.0);
     }
+
     warnings.push(format!(
         "promotion {id}: its draw has a new seed, because the tables never hold a secret one; \
          the waiting orders are kept, so publish the new commitment"
@@ -158,6 +167,7 @@ fn settle(
     let (taken, taken_before) = (held + confirmed, stored.held + stored.confirmed);
     let offered = stored.remaining + taken_before;
     let granted = stored.granted.max(taken);
+
     let mut warn = |units: u64, what: &str| {
         if units > 0 {
             warnings.push(format!("promotion {}: {units} {what}", row.promotion_id));
@@ -171,6 +181,7 @@ fn settle(
         taken.saturating_sub(taken_before),
         "units are in orders but were not in its counters; they were added to them",
     );
+
     // For a closed promotion, missing paid orders are normal: the cluster may have purged them.
     if row.closed.is_none() {
         warn(
@@ -179,6 +190,7 @@ fn settle(
              but do not count towards any buyer's limit",
         );
     }
+
     let missing = taken.saturating_sub(offered);
     Counters {
         original: stored.original,
