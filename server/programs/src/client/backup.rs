@@ -104,7 +104,7 @@ struct TeeReader<'a> {
 impl Read for TeeReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.input.read(buffer)?;
-        self.file.write_all(&buffer[..given])?;
+        self.file.write_all(&buffer[..length])?;
         self.bytes += length as u64;
         Ok(length)
     }

@@ -99,7 +99,7 @@ impl Read for BodyReader {
         }
 
         let length = buffer.len().min(self.block.len());
-        buffer[..given].copy_from_slice(&self.block.split_to(length));
+        buffer[..length].copy_from_slice(&self.block.split_to(length));
         Ok(length)
     }
 }
