@@ -55,20 +55,21 @@ impl SinkSource {
         options: &FlowOptions,
         progress: &Arc<SinkProgress>,
     ) -> Self {
-        let wanted = state.wanted(options);
+        let flow_filter = state.wanted(options);
         if state.feed == Feed::Flows {
-            let source = FlowSource::begin(client, cursors, &wanted, progress, &Handle::current());
+            let source =
+                FlowSource::begin(client, cursors, &flow_filter, progress, &Handle::current());
             return SinkSource::Flows(source);
         }
 
         let filter = ChangeFilter {
             types: options.types.clone(),
-            promotion_id: wanted.promotion_id,
+            promotion_id: flow_filter.promotion_id,
             ..ChangeFilter::default()
         };
         let after = cursors.values().copied().min().unwrap_or_default();
         SinkSource::Changes(Box::new(ChangeSource {
-            reader: ChangeReader::new(client, after, wanted.history, filter),
+            reader: ChangeReader::new(client, after, flow_filter.history, filter),
             cursors,
             has_caught_up: false,
             progress: progress.clone(),
@@ -110,16 +111,17 @@ pub(super) struct ChangeSource {
 impl ChangeSource {
     async fn next(&mut self) -> Result<SinkPage, Failure> {
         // The caller has delivered the previous page by now.
-        for lane in self.cursors.keys().filter(|_| self.has_caught_up) {
-            self.progress.on_all_read(*lane);
+        if self.has_caught_up {
+            for lane in self.cursors.keys() {
+                self.progress.on_all_read(*lane);
+            }
         }
 
         let page = self.reader.follow(LONG_POLL_WAIT).await?;
         let mut flows = Vec::with_capacity(page.changes().len());
         for change in page.changes() {
             let flow = as_flow(change)?;
-            let known = self.cursors.get(&flow.shard);
-            if known.is_some_and(|known| flow.cursor > *known) {
+            if self.cursors.get(&flow.shard).is_some_and(|cursor| flow.cursor > *cursor) {
                 flows.push(flow);
             }
         }
@@ -134,8 +136,7 @@ impl ChangeSource {
         }
 
         self.has_caught_up = page.is_last();
-        let cursors = self.cursors.clone();
-        Ok(SinkPage { flows, cursors })
+        Ok(SinkPage { flows, cursors: self.cursors.clone() })
     }
 }
 

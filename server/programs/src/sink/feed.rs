@@ -56,12 +56,12 @@ impl Feed {
     pub fn types_named(self, names: &[String]) -> Result<Vec<String>, Failure> {
         let mut types = Vec::new();
         for name in names {
-            let named = match self {
+            let matches = match self {
                 Feed::Changes => change_types_named(name),
                 Feed::Flows => flow_type_named(name).map(|name| vec![name]),
             };
-            let named = named.map_err(|why| Failure::Usage(format!("--types: {why}")))?;
-            types.extend(named.into_iter().map(str::to_owned));
+            let matches = matches.map_err(|why| Failure::Usage(format!("--types: {why}")))?;
+            types.extend(matches.into_iter().map(str::to_owned));
         }
         Ok(types)
     }

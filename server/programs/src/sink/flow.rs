@@ -120,9 +120,10 @@ impl SinkFlow {
         lines: impl Iterator<Item = &'a str>,
     ) -> Result<Vec<Self>, Failure> {
         let read_at = Some(Instant::now());
-        let flows = lines.map(|line| Self::read(line).map(|flow| SinkFlow { read_at, ..flow }));
-        let flows: Result<_, _> = flows.collect();
-        flows.map_err(|error| unreadable(client.server(), "a flow", error))
+        lines
+            .map(|line| Self::read(line).map(|flow| SinkFlow { read_at, ..flow }))
+            .collect::<Result<_, _>>()
+            .map_err(|error| unreadable(client.server(), "a flow", error))
     }
 }
 

@@ -55,8 +55,8 @@ struct Producer(Child);
 
 /// The producer's stdin and stdout.
 struct Pipes {
-    to: ChildStdin,
-    from: BufReader<ChildStdout>,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
 }
 
 /// Sends flows until the future is dropped or a fatal error occurs.
@@ -67,14 +67,15 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (_program, pipes) = Producer::start(&options)?;
 
-    let (mut file, known) =
+    let (mut file, checkpoint) =
         StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
 
     // The producer advances the checkpoint to the end of the topic. Its response lacks the feed and
     // the promotion.
-    let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
-    let (mut pipes, mut state) = pipes.exchange(written).await?;
-    (state.feed, state.promotion) = (known.feed, known.promotion);
+    let request = serde_json::to_string(&checkpoint).map_err(std::io::Error::from)?;
+    let (mut pipes, mut state) = pipes.exchange(request).await?;
+    state.feed = checkpoint.feed;
+    state.promotion = checkpoint.promotion;
     file.write(&state)?;
 
     let cursors = state.cursors.clone();
@@ -83,10 +84,10 @@ pub(super) async fn run(
     loop {
         let mut page = source.next(BATCH_FLOWS).await?;
 
-        let taken;
-        (pipes, taken) = pipes.exchange(lines(&page.flows, &options)).await?;
+        let response;
+        (pipes, response) = pipes.exchange(lines(&page.flows, &options)).await?;
 
-        state.offsets = taken.offsets;
+        state.offsets = response.offsets;
         state.cursors.append(&mut page.cursors);
         file.write(&state)?;
 
@@ -114,14 +115,16 @@ fn lines(flows: &[SinkFlow], options: &KafkaOptions) -> String {
 
 impl Producer {
     fn start(options: &KafkaOptions) -> Result<(Self, Pipes), Failure> {
-        let beside = current_exe().map(|path| path.with_file_name(PROGRAM));
-        let beside = beside.ok().filter(|path| path.is_file());
-        let mut command = Command::new(beside.unwrap_or_else(|| PROGRAM.into()));
+        let program = current_exe()
+            .ok()
+            .map(|path| path.with_file_name(PROGRAM))
+            .filter(|path| path.is_file())
+            .unwrap_or_else(|| PROGRAM.into());
+        let mut command = Command::new(program);
         command.args([&options.topic, &options.brokers]);
         command.args(&options.settings);
 
-        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut child = started.map_err(|error| {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(|error| {
             let why = match error.kind() {
                 ErrorKind::NotFound => "it is neither in the directory of the qiang binary nor in PATH".to_owned(),
                 _ => error.to_string(),
@@ -131,10 +134,9 @@ impl Producer {
             ))
         })?;
 
-        let to = child.stdin.take().expect("the stream is piped");
-        let from = child.stdout.take().expect("the stream is piped");
-        let from = BufReader::new(from);
-        Ok((Producer(child), Pipes { to, from }))
+        let stdin = child.stdin.take().expect("the stream is piped");
+        let stdout = child.stdout.take().expect("the stream is piped");
+        Ok((Producer(child), Pipes { stdin, stdout: BufReader::new(stdout) }))
     }
 }
 
@@ -154,15 +156,15 @@ impl Pipes {
             // A newline ends the request. If the request contains flows, each already ends with a
             // newline. The extra newline then creates an empty line, which makes the producer
             // flush.
-            self.to.write_all(lines.as_bytes())?;
-            self.to.write_all(b"\n")?;
-            self.to.flush()?;
-            self.from.read_line(&mut response)?;
+            self.stdin.write_all(lines.as_bytes())?;
+            self.stdin.write_all(b"\n")?;
+            self.stdin.flush()?;
+            self.stdout.read_line(&mut response)?;
             Ok::<_, std::io::Error>((self, serde_json::from_str(&response)?))
         };
 
-        let round_trip = spawn_blocking(round_trip).await;
-        let response = round_trip.map_err(|error| Failure::Server(error.to_string()))?;
+        let response =
+            spawn_blocking(round_trip).await.map_err(|error| Failure::Server(error.to_string()))?;
         // The producer has already printed the reason on stderr.
         response.map_err(|_| Failure::Server(format!("{PROGRAM} has exited")))
     }

@@ -12,8 +12,10 @@ pub(super) async fn serve(address: SocketAddr, progress: Arc<SinkProgress>) -> R
 }
 
 fn page(progress: &SinkProgress) -> String {
-    let (flows, lag) = (progress.flows(), progress.lag());
-    let (left, seconds) = (lag.flows, lag.seconds);
+    let flows = progress.flows();
+    let lag = progress.lag();
+    let lag_flows = lag.flows;
+    let lag_seconds = lag.seconds;
     let stalled = progress.stalled_since().elapsed().as_secs_f64();
     let dead_letters = progress.dead_letters();
 
@@ -23,10 +25,10 @@ fn page(progress: &SinkProgress) -> String {
          qiang_sink_flows_total {flows}\n\
          # HELP qiang_sink_lag_flows Flows that are not delivered yet, estimated.\n\
          # TYPE qiang_sink_lag_flows gauge\n\
-         qiang_sink_lag_flows {left}\n\
+         qiang_sink_lag_flows {lag_flows}\n\
          # HELP qiang_sink_lag_seconds Age of the oldest flow that is not delivered yet.\n\
          # TYPE qiang_sink_lag_seconds gauge\n\
-         qiang_sink_lag_seconds {seconds:.3}\n\
+         qiang_sink_lag_seconds {lag_seconds:.3}\n\
          # HELP qiang_sink_stalled_seconds Time since the sink last delivered a flow or found none waiting.\n\
          # TYPE qiang_sink_stalled_seconds gauge\n\
          qiang_sink_stalled_seconds {stalled:.3}\n\

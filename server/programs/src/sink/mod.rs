@@ -125,8 +125,7 @@ impl FromStr for StartPosition {
 impl FlowOptions {
     /// The id and shard of the `--promotion` filter, if any.
     fn promotion(&self) -> Option<(String, u16)> {
-        let promotion = self.promotion.as_ref();
-        promotion.map(|id| (id.to_string(), shard_of(id).0))
+        self.promotion.as_ref().map(|id| (id.to_string(), shard_of(id).0))
     }
 }
 
@@ -148,15 +147,15 @@ async fn begin(
             "shard {shard} has no leader at the moment, so the end of its flows is unknown"
         ))),
     };
-    let cursors: Result<_, Failure> = (0..).zip(ends).map(cursor).collect();
-    Ok((history, cursors?))
+    let cursors = (0..).zip(ends).map(cursor).collect::<Result<_, Failure>>()?;
+    Ok((history, cursors))
 }
 
 /// Runs the webhook or Kafka sink.
-pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure> {
+pub async fn deliver(mut destination: Destination, client: &Client) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
 
-    let (name, feed, flows) = match &mut to {
+    let (name, feed, flows) = match &mut destination {
         Destination::Webhook(options)
             if options.concurrency.is_some() && options.feed == Feed::Flows =>
         {
@@ -165,8 +164,8 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
         }
         // Use only the host, because the rest of the URL may contain a secret.
         Destination::Webhook(options) => {
-            let (host, state) = (options.url.host(), options.state.display());
-            let name = format!("webhook {} ({state})", host.unwrap_or_default());
+            let host = options.url.host().unwrap_or_default();
+            let name = format!("webhook {host} ({})", options.state.display());
             (name, options.feed, &mut options.flows)
         }
         Destination::Kafka(options) => {
@@ -179,15 +178,16 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
     let progress = start_progress(&name, flows, client).await?;
     tokio::spawn(poll_log_end(client.clone(), progress.clone()));
 
-    let (client, of_sent) = (client.clone(), progress.clone());
-    let sent = async {
-        match to {
-            Destination::Webhook(options) => webhook::run(options, client, of_sent).await,
-            Destination::Kafka(options) => kafka::run(options, client, of_sent).await,
+    let client = client.clone();
+    let sink_progress = progress.clone();
+    let delivery = async {
+        match destination {
+            Destination::Webhook(options) => webhook::run(options, client, sink_progress).await,
+            Destination::Kafka(options) => kafka::run(options, client, sink_progress).await,
         }
     };
     let outcome = tokio::select! {
-        outcome = sent => outcome,
+        outcome = delivery => outcome,
         () = stop.received() => Ok(()),
     };
 
@@ -231,8 +231,8 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
         promotion,
     };
 
-    let (address, login) = (options.address, options.login);
-    let writer = SqlWriter::new(address, login, client, writer_options, &progress, stopped);
+    let writer =
+        SqlWriter::new(options.address, options.login, client, writer_options, &progress, stopped);
 
     let (done, mut ended) = oneshot::channel();
     // The database drivers block, so the writer needs its own thread.
@@ -263,30 +263,31 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
 
 /// Rebuilds the cluster's state from the database's tables and writes it as a backup file.
 pub fn backup_of(address: &DatabaseUrl, login: &DatabaseLogin) -> Result<NamedTempFile, Failure> {
-    let found = sql::read(address, login, rand::random(), now())?;
+    let rebuilt = sql::read(address, login, rand::random(), now())?;
     print_stderr(format_args!(
         "read from the database: promotions: {}, orders: {}\n\
          the audit trail is not restored, because the tables do not hold it",
-        found.promotions, found.orders
+        rebuilt.promotions, rebuilt.orders
     ));
 
     let file = NamedTempFile::new()?;
-    write_backup(found, file.as_file())?;
+    write_backup(rebuilt, file.as_file())?;
     Ok(file)
 }
 
 /// Writes a rebuilt state as a backup, and prints warnings about the data that the tables lacked.
-fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure> {
-    for warning in found.warnings {
+fn write_backup(mut rebuilt: sql::RebuiltState, file: &File) -> Result<(), Failure> {
+    for warning in rebuilt.warnings {
         print_warning(format_args!("warning: {warning}"));
     }
 
-    let (version, out) = (env!("CARGO_PKG_VERSION"), BufWriter::new(file));
+    let version = env!("CARGO_PKG_VERSION");
+    let out = BufWriter::new(file);
     Ok(backup::write_state(
-        &mut found.state,
-        found.config,
-        &found.history,
-        found.index,
+        &mut rebuilt.state,
+        rebuilt.config,
+        &rebuilt.history,
+        rebuilt.index,
         now(),
         version,
         out,
@@ -322,8 +323,9 @@ async fn report_progress(name: String, client: Client, progress: Arc<SinkProgres
         let advanced_at = Some(progress.stalled_since()).filter(|at| *at > started_at);
         let stalled_ms = advanced_at.and_then(|at| u64::try_from(at.elapsed().as_millis()).ok());
         // The lag is unknown until the sink has read something.
-        let lag = advanced_at.map(|_| Duration::from_secs_f64(progress.lag().seconds));
-        let lag_ms = lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
+        let lag_ms = advanced_at
+            .map(|_| Duration::from_secs_f64(progress.lag().seconds))
+            .and_then(|lag| u64::try_from(lag.as_millis()).ok());
 
         // An older node refuses `lag_ms`, or lacks the route. The feed reader logs other failures.
         for report in [
@@ -345,8 +347,8 @@ async fn poll_log_end(client: Client, progress: Arc<SinkProgress>) {
     let mut ticks = interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        let known = client.committed_indexes().await.unwrap_or_default();
-        if let Some(end) = known.into_iter().filter(|end| *end < u64::MAX).max() {
+        let shard_ends = client.committed_indexes().await.unwrap_or_default();
+        if let Some(end) = shard_ends.into_iter().filter(|end| *end < u64::MAX).max() {
             progress.on_log_end(end);
         }
     }

@@ -44,7 +44,7 @@ impl WaitingFlows {
     /// Removes the oldest `flows` flows. `at` is the time of the last removed flow.
     fn remove(&mut self, flows: u64, at: Option<Timestamp>) {
         self.flows = self.flows.saturating_sub(flows);
-        self.since = at.or(self.since).filter(|_| self.flows > 0);
+        self.since = if self.flows > 0 { at.or(self.since) } else { None };
     }
 }
 
@@ -181,8 +181,11 @@ impl SinkProgress {
     /// start of that stall. Unlike the lag, this also reveals a sink that cannot reach the cluster.
     pub(super) fn stalled_since(&self) -> Instant {
         let state = self.state();
-        let shards = state.shards.iter().filter_map(|shard| shard.stalled_since);
-        shards.fold(state.advanced_at, Instant::min)
+        state
+            .shards
+            .iter()
+            .filter_map(|shard| shard.stalled_since)
+            .fold(state.advanced_at, Instant::min)
     }
 
     /// Flows that this process wrote to the dead-letter file.
@@ -205,11 +208,12 @@ impl SinkProgress {
             Lag { flows: state.backlog.flows, seconds: age(state.backlog.since).max(0.0) };
 
         for shard in &state.shards {
-            let (mut flows, mut since) = (shard.queued.flows, shard.queued.since);
+            let mut flows = shard.queued.flows;
+            let mut since = shard.queued.since;
             if shard.is_behind {
                 let entries = shard.index - shard.began_at.unwrap_or(shard.index) + 1;
-                let left = state.log_ends_at.saturating_sub(shard.index);
-                flows = flows.max(left * shard.flows / entries);
+                let entries_left = state.log_ends_at.saturating_sub(shard.index);
+                flows = flows.max(entries_left * shard.flows / entries);
                 since = since.or(shard.at);
             }
 
@@ -222,7 +226,8 @@ impl SinkProgress {
 
     /// Updates the bar, or logs a line if one is due.
     pub(super) fn show(&self) {
-        let (flows, lag) = (self.flows(), self.lag());
+        let flows = self.flows();
+        let lag = self.lag();
         if let Some(bar) = &self.bar {
             bar.set_length(flows + lag.flows);
             bar.set_position(flows);
@@ -231,13 +236,14 @@ impl SinkProgress {
         }
 
         let mut state = self.state();
-        let since = state.line_at.elapsed();
-        if since < LOG_INTERVAL {
+        let elapsed = state.line_at.elapsed();
+        if elapsed < LOG_INTERVAL {
             return;
         }
 
-        let rate = (flows - state.flows_at_line) as f64 / since.as_secs_f64();
-        (state.line_at, state.flows_at_line) = (Instant::now(), flows);
+        let rate = (flows - state.flows_at_line) as f64 / elapsed.as_secs_f64();
+        state.line_at = Instant::now();
+        state.flows_at_line = flows;
         print_stderr(format_args!(
             "{} flows delivered, {rate:.0} a second; about {} flows and {:.1} s behind",
             HumanCount(flows),

@@ -37,17 +37,18 @@ impl FlowSource {
     pub(super) fn begin(
         client: &Client,
         cursors: impl IntoIterator<Item = (u16, u64)>,
-        wanted: &FlowFilter,
+        filter: &FlowFilter,
         progress: &Arc<SinkProgress>,
         runtime: &Handle,
     ) -> Self {
-        let (to, pages) = mpsc::channel(PAGES_AHEAD);
+        let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let mut readers = JoinSet::new();
 
         for (shard, after) in cursors {
-            let reader = HttpFlowReader::new(client, shard, Some(after));
-            let reader = reader.filtered(wanted.clone()).with_limit(PAGE_FLOWS);
-            let task = read_shard(client.clone(), reader, to.clone(), progress.clone());
+            let reader = HttpFlowReader::new(client, shard, Some(after))
+                .filtered(filter.clone())
+                .with_limit(PAGE_FLOWS);
+            let task = read_shard(client.clone(), reader, sender.clone(), progress.clone());
             readers.spawn_on(task, runtime);
         }
 
@@ -59,8 +60,10 @@ impl FlowSource {
     /// # Errors
     /// Reading cannot continue: the flows were purged, or the history has changed.
     pub(super) async fn next(&mut self) -> Result<ShardPage, Failure> {
-        let page = self.pages.recv().await;
-        page.unwrap_or_else(|| Err(Failure::Server("all shard readers have stopped".to_owned())))
+        self.pages
+            .recv()
+            .await
+            .unwrap_or_else(|| Err(Failure::Server("all shard readers have stopped".to_owned())))
     }
 
     /// The next page, if one is ready.
@@ -72,16 +75,16 @@ impl FlowSource {
 async fn read_shard(
     client: Client,
     mut reader: HttpFlowReader,
-    to: mpsc::Sender<Result<ShardPage, Failure>>,
+    sender: mpsc::Sender<Result<ShardPage, Failure>>,
     progress: Arc<SinkProgress>,
 ) {
     loop {
-        let read = until_responds(|| read_page(&client, reader.clone())).await;
-        let (flows, advanced) = match read {
-            Ok(read) => read,
-            Err(failure) => return drop(to.send(Err(failure)).await),
+        let result = until_responds(|| read_page(&client, reader.clone())).await;
+        let (flows, advanced_reader) = match result {
+            Ok(page) => page,
+            Err(failure) => return drop(sender.send(Err(failure)).await),
         };
-        reader = advanced;
+        reader = advanced_reader;
 
         if flows.is_empty() {
             progress.on_all_read(reader.shard());
@@ -89,7 +92,7 @@ async fn read_shard(
         }
 
         progress.on_read(&flows);
-        if to.send(Ok(flows)).await.is_err() {
+        if sender.send(Ok(flows)).await.is_err() {
             return;
         }
     }

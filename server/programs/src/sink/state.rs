@@ -78,7 +78,8 @@ impl StateFile {
         };
 
         if state.feed != feed {
-            let (path, feed) = (path.display(), state.feed.name());
+            let path = path.display();
+            let feed = state.feed.name();
             return Err(Failure::Usage(format!(
                 "{path} is the checkpoint of a sink for {feed}: give --feed {feed}, or another file"
             )));
@@ -94,8 +95,10 @@ impl StateFile {
             )));
         }
 
-        if let Some(shard) = shard.filter(|_| feed == Feed::Flows) {
-            state.cursors.retain(|of, _| *of == shard);
+        if feed == Feed::Flows
+            && let Some(promotion_shard) = shard
+        {
+            state.cursors.retain(|shard, _| *shard == promotion_shard);
         }
         Ok((file, state))
     }
@@ -107,10 +110,9 @@ impl StateFile {
         }
 
         let atomic_file = AtomicFile::create(&self.path)?;
-        let text = serde_json::to_string(state);
-        let text = text.map_err(|error| Failure::Server(error.to_string()))?;
-        let written = atomic_file.file().write_all(text.as_bytes());
-        written.map_err(|error| {
+        let text =
+            serde_json::to_string(state).map_err(|error| Failure::Server(error.to_string()))?;
+        atomic_file.file().write_all(text.as_bytes()).map_err(|error| {
             Failure::Server(format!("cannot write {}: {error}", self.path.display()))
         })?;
 
@@ -137,8 +139,8 @@ fn lock(state: &Path) -> Result<File, Failure> {
     path.push(".lock");
     let path = PathBuf::from(path);
 
-    let wrong = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
-    let file = File::create(&path).map_err(|error| wrong(&error.to_string()))?;
-    file.try_lock().map_err(|_| wrong("another sink has locked it"))?;
+    let unusable = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
+    let file = File::create(&path).map_err(|error| unusable(&error.to_string()))?;
+    file.try_lock().map_err(|_| unusable("another sink has locked it"))?;
     Ok(file)
 }

@@ -63,7 +63,8 @@ impl<'a> BatchBuilder<'a> {
         let feed_move = start(0, std::mem::replace(&mut position.cursor, next));
 
         let mut moves: BTreeMap<u16, CursorMove> = BTreeMap::new();
-        let (mut changes, mut count) = (Changes::default(), 0);
+        let mut changes = Changes::default();
+        let mut count = 0;
         let last_at = flows.last().map(|flow| flow.at.clone());
         for mut flow in flows {
             // With `--promotion`, the tables may have no cursor for this flow's shard.
@@ -77,10 +78,11 @@ impl<'a> BatchBuilder<'a> {
                 continue;
             }
 
-            let moved = moves.entry(flow.shard);
-            let moved = moved.or_insert_with(|| start(flow.shard, *cursor));
-            (moved.flow_cursor, moved.at) = (flow.cursor, Some(time(&flow.at)));
-            (*cursor, count) = (flow.cursor, count + 1);
+            let cursor_move = moves.entry(flow.shard).or_insert_with(|| start(flow.shard, *cursor));
+            cursor_move.flow_cursor = flow.cursor;
+            cursor_move.at = Some(time(&flow.at));
+            *cursor = flow.cursor;
+            count += 1;
 
             let is_kept = self.types.is_empty() || self.types.contains(&flow.type_name);
             changes.apply(flow, is_kept, &mut self.stocks);
@@ -98,7 +100,7 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
             buyers: std::mem::take(&mut changes.buyers),
-            rekeyed: (changes.lines.values_mut()).flat_map(LineChanges::take_rekeyed).collect(),
+            rekeyed: changes.lines.values_mut().flat_map(LineChanges::take_rekeyed).collect(),
             statements: self.statements,
             steps: steps(changes, self.statements),
             cursor: next,
@@ -109,13 +111,15 @@ impl<'a> BatchBuilder<'a> {
 }
 
 fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowParams>)> {
-    let orders = changes.orders.into_values();
-    let (new, changed): (Vec<OrderRow>, _) = orders.partition(|row| row.began_at().is_some());
+    let (new, changed): (Vec<OrderRow>, _) =
+        changes.orders.into_values().partition(|row| row.began_at().is_some());
     let begun = new.iter().map(|row| KeyRow::of(&row.order_id, row.began_at()));
     let purged = changes.purged.iter().map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
 
-    let (mut granted, mut exchanged, mut given_back) = (Vec::new(), Vec::new(), Vec::new());
+    let mut granted = Vec::new();
+    let mut exchanged = Vec::new();
+    let mut given_back = Vec::new();
     for lines in changes.lines.into_values() {
         for line in lines.granted {
             if lines.keeping_keys.contains(&line.promotion_id) {
@@ -127,7 +131,6 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         given_back.extend(lines.given_back);
     }
     let refunded = params(given_back.iter().flat_map(LineRow::by_refunded_currency));
-    let (new_promotions, promotions) = (changes.new_promotions, changes.promotions);
 
     vec![
         (&statements.add_flows, params(changes.flows)),
@@ -142,8 +145,8 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         (&statements.exchange_lines, params(exchanged)),
         (&statements.give_back, params(given_back)),
         (&statements.refund_lines, refunded),
-        (&statements.put_promotions, params(new_promotions.into_values())),
-        (&statements.change_promotions, params(promotions.into_values())),
+        (&statements.put_promotions, params(changes.new_promotions.into_values())),
+        (&statements.change_promotions, params(changes.promotions.into_values())),
     ]
 }
 
@@ -183,8 +186,8 @@ fn with_stored_keys(
     let stored: BTreeMap<_, _> = stored.into_iter().filter_map(keys_of).collect();
 
     for line in &mut lines {
-        let known = stored.get(&(line.order_id.clone(), line.promotion_id.clone()));
-        line.key_hashes = merged_keys(known.into_iter().chain(&line.key_hashes));
+        let stored_keys = stored.get(&(line.order_id.clone(), line.promotion_id.clone()));
+        line.key_hashes = merged_keys(stored_keys.into_iter().chain(&line.key_hashes));
     }
     Ok(lines)
 }

@@ -89,8 +89,10 @@ fn complete(
         |row: &OrderRow| &row.order_id,
         |database, rows| {
             let entries = rows.iter().flat_map(|row| {
-                let pins = row.pin.iter().chain(&row.granted_pin);
-                pins.filter_map(|pin| BuyerRow::of(pin, &row.order_id))
+                row.pin
+                    .iter()
+                    .chain(&row.granted_pin)
+                    .filter_map(|pin| BuyerRow::of(pin, &row.order_id))
             });
             add(database, statements, entries.collect())
         },
@@ -99,9 +101,12 @@ fn complete(
     for shard in 0..SHARDS {
         let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
         while let Some(after) = page.last().map(|last| last.flow_cursor) {
-            let flows = page.iter().filter_map(|row| SinkFlow::read(&row.flow).ok());
-            let entries = flows.filter_map(|flow| BuyerRow::of_flow(&flow));
-            add(database, statements, entries.collect())?;
+            let entries = page
+                .iter()
+                .filter_map(|row| SinkFlow::read(&row.flow).ok())
+                .filter_map(|flow| BuyerRow::of_flow(&flow))
+                .collect();
+            add(database, statements, entries)?;
             page = schema.flows_after(database, shard, after, PAGE_ROWS)?;
         }
     }

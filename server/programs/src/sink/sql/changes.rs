@@ -74,14 +74,7 @@ impl Changes {
         let from = flow.from.as_deref();
         let state = match flow.kind {
             FlowKind::Granted | FlowKind::Waiting => {
-                row.pin.clone_from(&flow.pin);
-                row.granted_pin.clone_from(&flow.pin);
-                row.ip.clone_from(&flow.ip);
-                row.channel.clone_from(&flow.channel);
-                row.joined_at = flow.joined_at.as_deref().map(time);
-                row.list_ticket = ticket(flow.ticket.as_deref());
-                (row.draw_entry, row.shrunk) = (flow.draw_entry, flow.shrunk);
-                row.served_quantity = flow.served_quantity;
+                set_placement(&mut row, flow);
                 if flow.kind == FlowKind::Waiting {
                     "waiting"
                 } else {
@@ -109,7 +102,7 @@ impl Changes {
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 let lines = self.lines.entry(order_id.clone()).or_default();
                 lines.give_back(order_id, flow, at);
-                from.filter(|from| *from == "confirmed").unwrap_or("held")
+                if from == Some("confirmed") { "confirmed" } else { "held" }
             }
             FlowKind::Confirmed => {
                 row.confirmed_at = Some(at.to_owned());
@@ -120,15 +113,7 @@ impl Changes {
                 row.reason.clone_from(&flow.reason);
                 row.cancelled_in_advance_of.clone_from(&flow.promotion_id);
                 if from == Some("held") {
-                    self.unpaid.insert(order_id.clone());
-                    for item in
-                        flow.items.iter().filter(|item| counts_as_unpaid(flow, item, stocks))
-                    {
-                        self.lines
-                            .entry(order_id.clone())
-                            .or_default()
-                            .mark_unpaid(order_id, item, at);
-                    }
+                    self.mark_unpaid(order_id, flow, at, stocks);
                 }
                 "returned"
             }
@@ -154,19 +139,40 @@ impl Changes {
             | FlowKind::Unknown => return,
         };
 
+        state.clone_into(&mut row.state);
+
+        self.queue_order(order_id, row, flow, at, stocks);
+    }
+
+    /// Records that an order was returned unpaid, and marks its lines that count as unpaid.
+    fn mark_unpaid(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
+        self.unpaid.insert(order_id.to_owned());
+        for item in flow.items.iter().filter(|item| counts_as_unpaid(flow, item, stocks)) {
+            self.lines.entry(order_id.to_owned()).or_default().mark_unpaid(order_id, item, at);
+        }
+    }
+
+    /// Queues the row of an order, and the flow's refunds and missing items.
+    fn queue_order(
+        &mut self,
+        order_id: &str,
+        row: OrderRow,
+        flow: &SinkFlow,
+        at: &str,
+        stocks: &Stocks,
+    ) {
         if !flow.refunds.is_empty() || !flow.missing.is_empty() {
-            let lines = self.lines.entry(order_id.clone()).or_default();
+            let lines = self.lines.entry(order_id.to_owned()).or_default();
             lines.refund(order_id, flow, at);
             lines.mark_missing(order_id, flow, at);
         }
 
-        state.clone_into(&mut row.state);
         if row.began_at().is_some() {
             self.begin_order(row, flow, at, stocks);
-        } else if let Some(known) = self.orders.get_mut(order_id) {
-            known.merge(row);
+        } else if let Some(queued_row) = self.orders.get_mut(order_id) {
+            queued_row.merge(row);
         } else {
-            self.orders.insert(order_id.clone(), row);
+            self.orders.insert(order_id.to_owned(), row);
         }
 
         if let Some(lines) = self.lines.get_mut(order_id) {
@@ -188,7 +194,7 @@ impl Changes {
     }
 
     fn apply_promotion(&mut self, flow: &SinkFlow, at: &str, stocks: &mut Stocks) {
-        let Some(id) = flow.promotion_id.as_ref().filter(|_| flow.order_id.is_none()) else {
+        let (Some(id), None) = (&flow.promotion_id, &flow.order_id) else {
             return self.apply_units(flow, stocks);
         };
 
@@ -240,17 +246,17 @@ impl Changes {
     }
 
     fn create(&mut self, promotion_id: &str, flow: &SinkFlow, at: &str, stocks: &mut Stocks) {
-        let known = stocks.get(promotion_id);
-        if known.is_some_and(|known| flow.cursor <= known.counted_from) {
+        if stocks.get(promotion_id).is_some_and(|stock| flow.cursor <= stock.counted_from) {
             return;
         }
 
-        let (units, terms) = (flow.quantity, PromotionRow::of_line(&flow.line));
+        let units = flow.quantity.unwrap_or_default();
+        let terms = PromotionRow::of_line(&flow.line);
         let row = PromotionRow {
             promotion_id: promotion_id.to_owned(),
             shard: flow.shard,
-            original: units.unwrap_or_default(),
-            remaining: units.unwrap_or_default(),
+            original: units,
+            remaining: units,
             stopped: Some(false),
             created_at: Some(at.to_owned()),
             counted_from: flow.cursor,
@@ -268,8 +274,8 @@ impl Changes {
     /// Counts the units that an order reserves, confirms or releases.
     fn apply_units(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
         for item in &flow.taken {
-            let (units, mut row) = (i64::from(item.quantity), delta());
-            (row.remaining, row.granted) = (-units, units);
+            let units = i64::from(item.quantity);
+            let mut row = PromotionRow { remaining: -units, granted: units, ..delta() };
             match flow.state.as_deref() {
                 Some("confirmed") => row.confirmed = units,
                 _ => row.held = units,
@@ -282,18 +288,26 @@ impl Changes {
             let mut row = delta();
             match flow.kind {
                 FlowKind::Granted => {
-                    (row.remaining, row.held, row.granted) = (-units, units, units);
+                    row.remaining = -units;
+                    row.held = units;
+                    row.granted = units;
                 }
-                FlowKind::Confirmed => (row.held, row.confirmed) = (-units, units),
+                FlowKind::Confirmed => {
+                    row.held = -units;
+                    row.confirmed = units;
+                }
                 FlowKind::Returned | FlowKind::OrderChanged | FlowKind::OrderExchanged => {
-                    (row.remaining, row.returned) = (units, units);
+                    row.remaining = units;
+                    row.returned = units;
                     match flow.from.as_deref() {
                         Some("confirmed") => row.confirmed = -units,
                         _ => row.held = -units,
                     }
                 }
                 FlowKind::Undone => {
-                    (row.remaining, row.held, row.granted) = (units, -units, -units);
+                    row.remaining = units;
+                    row.held = -units;
+                    row.granted = -units;
                 }
                 FlowKind::PromotionCreated
                 | FlowKind::PromotionChanged
@@ -320,8 +334,7 @@ impl Changes {
     /// Adds the flow's payments and refunds to the revenue of their promotions.
     fn apply_amounts(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
         for amount in &flow.amounts {
-            let stock = stocks.get(&*amount.promotion_id);
-            let revenue = stock.and_then(|stock| stock.revenue.clone());
+            let revenue = stocks.get(&*amount.promotion_id).and_then(|stock| stock.revenue.clone());
             if let Some((mut revenue, total)) = revenue.zip(revenue_change(amount)) {
                 revenue.add(total, true);
                 let row = delta().with_revenue(Some(&revenue));
@@ -333,8 +346,8 @@ impl Changes {
     /// Merges `row` into the promotion's pending changes. Does nothing if the promotion is unknown,
     /// or if its counters already include this flow.
     fn add(&mut self, id: &str, flow: &SinkFlow, row: PromotionRow, stocks: &mut Stocks) {
-        let stock = stocks.get_mut(id);
-        let Some(stock) = stock.filter(|stock| stock.counted_from < flow.cursor) else {
+        let Some(stock) = stocks.get_mut(id).filter(|stock| stock.counted_from < flow.cursor)
+        else {
             return;
         };
 
@@ -343,15 +356,29 @@ impl Changes {
             stocks.remove(id);
         }
 
-        let new = self.new_promotions.get_mut(id);
-        if let Some(known) = new.or_else(|| self.promotions.get_mut(id)) {
-            known.merge(row);
+        if let Some(queued_row) =
+            self.new_promotions.get_mut(id).or_else(|| self.promotions.get_mut(id))
+        {
+            queued_row.merge(row);
         } else {
-            let promotion_id = id.to_owned();
-            let row = PromotionRow { promotion_id, ..row };
+            let row = PromotionRow { promotion_id: id.to_owned(), ..row };
             self.promotions.insert(id.to_owned(), row);
         }
     }
+}
+
+/// Sets the buyer and the waiting list's columns from a `granted` or a `waiting` flow.
+fn set_placement(row: &mut OrderRow, flow: &SinkFlow) {
+    row.pin.clone_from(&flow.pin);
+    row.granted_pin.clone_from(&flow.pin);
+    row.ip.clone_from(&flow.ip);
+    row.channel.clone_from(&flow.channel);
+
+    row.joined_at = flow.joined_at.as_deref().map(time);
+    row.list_ticket = ticket(flow.ticket.as_deref());
+    row.draw_entry = flow.draw_entry;
+    row.shrunk = flow.shrunk;
+    row.served_quantity = flow.served_quantity;
 }
 
 /// A delta that changes nothing.
@@ -372,8 +399,8 @@ pub(super) fn timestamp(time: &str) -> Option<Timestamp> {
 /// Whether a line belongs to an earlier order with the same id. `then` is when the line was
 /// granted, and `now` is when the current order began.
 pub(super) fn is_former(then: &str, now: &str) -> bool {
-    let is_earlier = || Some(timestamp(now)?.duration_since(timestamp(then)?));
-    then != now && is_earlier().is_some_and(|by| by.as_secs() > FORMER_AFTER_S.into())
+    let age = || Some(timestamp(now)?.duration_since(timestamp(then)?));
+    then != now && age().is_some_and(|age| age.as_secs() > FORMER_AFTER_S.into())
 }
 
 /// The payment deadline of a granted order.

@@ -97,8 +97,7 @@ pub(super) fn next_value<T: ColumnValue>(
     table: &str,
     column: &str,
 ) -> Result<T, DatabaseError> {
-    let value = values.next().flatten().map_or_else(T::null, T::parse);
-    value.ok_or_else(|| {
+    values.next().flatten().map_or_else(T::null, T::parse).ok_or_else(|| {
         let message = format!("the column {table}.{column} has an invalid value");
         DatabaseError::new(ErrorCause::Other, message)
     })

@@ -90,8 +90,8 @@ pub(super) struct Statements {
 }
 
 impl Statement {
-    fn of_array(of: &SqlTable, text: String) -> Self {
-        Statement { text: StatementText::OfArray(text), columns: of.columns }
+    fn of_array(table: &SqlTable, text: String) -> Self {
+        Statement { text: StatementText::OfArray(text), columns: table.columns }
     }
 }
 
@@ -152,8 +152,9 @@ impl Dialect {
     /// The statement that adds columns to a table.
     pub(super) fn add_columns(self, table: &SqlTable, columns: &[&SqlColumn]) -> String {
         let add = |column: &&SqlColumn| {
-            let (name, holds) = (column.name, self.type_of(column.holds));
-            format!("ADD COLUMN {name} {holds}{}", column.constraints())
+            let name = column.name;
+            let sql_type = self.type_of(column.holds);
+            format!("ADD COLUMN {name} {sql_type}{}", column.constraints())
         };
         let columns: Vec<String> = columns.iter().map(add).collect();
         format!("ALTER TABLE {} {}", table.name, columns.join(", "))
@@ -161,22 +162,24 @@ impl Dialect {
 
     /// The statements that create a table and its indexes, if they are missing.
     pub(super) fn create(self, table: &SqlTable) -> Vec<String> {
-        let (name, lines) = (table.name, table.lines(|holds| self.type_of(holds)));
+        let name = table.name;
+        let lines = table.lines(|holds| self.type_of(holds));
         let index = |columns: &&str| (table.index_name(columns), (*columns).to_owned());
         let indexes = table.indexes.iter().map(index);
         let begin = format!("CREATE TABLE IF NOT EXISTS {name} (\n{lines}");
 
         match self {
             Self::MySql => {
-                let indexes = indexes.map(|(name, of)| format!(",\n  INDEX {name} ({of})"));
-                let indexes: String = indexes.collect();
+                let indexes: String = indexes
+                    .map(|(name, columns)| format!(",\n  INDEX {name} ({columns})"))
+                    .collect();
                 vec![format!("{begin}{indexes}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4")]
             }
             Self::Postgres => {
-                let index =
-                    |(index, of)| format!("CREATE INDEX IF NOT EXISTS {index} ON {name} ({of})");
-                let table = std::iter::once(format!("{begin}\n)"));
-                table.chain(indexes.map(index)).collect()
+                let index = |(index, columns)| {
+                    format!("CREATE INDEX IF NOT EXISTS {index} ON {name} ({columns})")
+                };
+                std::iter::once(format!("{begin}\n)")).chain(indexes.map(index)).collect()
             }
         }
     }
@@ -193,8 +196,7 @@ impl Dialect {
             }
         };
 
-        let columns: Vec<String> = table.columns.iter().zip(1..).map(column).collect();
-        let columns = columns.join(", ");
+        let columns = table.columns.iter().zip(1..).map(column).collect::<Vec<_>>().join(", ");
         match self {
             Self::MySql => format!("JSON_TABLE(?, '$[*]' COLUMNS({columns})) AS given"),
             Self::Postgres => format!("(SELECT {columns}) AS given"),
@@ -215,18 +217,21 @@ impl Dialect {
         let text = match self {
             Self::MySql => StatementText::OfValues { begin: format!("{insert} VALUES"), end },
             Self::Postgres => {
-                let (values, given) = (table.given(), self.given(table));
+                let values = table.given();
+                let given = self.given(table);
                 StatementText::OfArray(format!("{insert} SELECT {values} FROM {given}{end}"))
             }
         };
-        let columns = table.columns;
-        Statement { text, columns }
+        Statement { text, columns: table.columns }
     }
 
     /// An upsert. If the row exists, `columns` are assigned in order.
     fn upsert(self, table: &SqlTable, columns: &[(&str, String)]) -> Statement {
-        let set = columns.iter().map(|(column, value)| format!("{column} = {value}"));
-        let set = set.collect::<Vec<_>>().join(", ");
+        let set = columns
+            .iter()
+            .map(|(column, value)| format!("{column} = {value}"))
+            .collect::<Vec<_>>()
+            .join(", ");
 
         let end = match self {
             Self::MySql => format!(" ON DUPLICATE KEY UPDATE {set}"),
@@ -240,25 +245,32 @@ impl Dialect {
 
     /// An upsert that replaces all columns.
     fn put(self, table: &SqlTable) -> Statement {
-        let columns = table.columns.iter().map(|column| column.name);
         let columns: Vec<(&str, String)> =
-            columns.map(|column| (column, self.of_new(column))).collect();
+            table.columns.iter().map(|column| (column.name, self.of_new(column.name))).collect();
         self.upsert(table, &columns)
     }
 
-    /// An `UPDATE` of `table`, joined with the rows that are passed as a parameter. `of` defines
-    /// the columns of those rows.
-    fn update(self, table: &str, of: &SqlTable, on: &str, columns: &[(&str, String)]) -> Statement {
-        let given = self.given(of);
-        let set = columns.iter().map(|(column, value)| match self {
-            Self::MySql => format!("{table}.{column} = {value}"),
-            Self::Postgres => format!("{column} = {value}"),
-        });
-        let set: Vec<String> = set.collect();
-        let set = set.join(", ");
+    /// An `UPDATE` of `table`, joined with the rows that are passed as a parameter. `row_type`
+    /// defines the columns of those rows.
+    fn update(
+        self,
+        table: &str,
+        row_type: &SqlTable,
+        on: &str,
+        columns: &[(&str, String)],
+    ) -> Statement {
+        let given = self.given(row_type);
+        let set = columns
+            .iter()
+            .map(|(column, value)| match self {
+                Self::MySql => format!("{table}.{column} = {value}"),
+                Self::Postgres => format!("{column} = {value}"),
+            })
+            .collect::<Vec<_>>()
+            .join(", ");
 
         Statement::of_array(
-            of,
+            row_type,
             match self {
                 Self::MySql => format!("UPDATE {table} JOIN {given} ON {on} SET {set}"),
                 Self::Postgres => format!("UPDATE {table} SET {set} FROM {given} WHERE {on}"),
@@ -266,12 +278,12 @@ impl Dialect {
         )
     }
 
-    /// A `DELETE` from `table`, joined with the rows that are passed as a parameter. `of` defines
-    /// the columns of those rows.
-    fn remove(self, table: &str, of: &SqlTable, on: &str) -> Statement {
-        let given = self.given(of);
+    /// A `DELETE` from `table`, joined with the rows that are passed as a parameter. `row_type`
+    /// defines the columns of those rows.
+    fn remove(self, table: &str, row_type: &SqlTable, on: &str) -> Statement {
+        let given = self.given(row_type);
         Statement::of_array(
-            of,
+            row_type,
             match self {
                 Self::MySql => format!("DELETE {table} FROM {table} JOIN {given} ON {on}"),
                 Self::Postgres => format!("DELETE FROM {table} USING {given} WHERE {on}"),
@@ -378,27 +390,31 @@ fn feed_move() -> [(&'static str, String); 5] {
 /// The SQL assignments that merge an update into the stored row of an order.
 fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     let given = |column: &'static str| (column, new(column));
-    let given_or_known =
+    let given_or_stored =
         |column: &'static str| (column, format!("COALESCE({}, orders.{column})", new(column)));
     vec![
         given("state"),
-        given_or_known("pin"),
-        given_or_known("pay_by"),
-        given_or_known("confirmed_at"),
-        given_or_known("returned_at"),
-        given_or_known("reason"),
-        given_or_known("list_ticket"),
-        given_or_known("revision"),
-        given_or_known("reuse"),
+        given_or_stored("pin"),
+        given_or_stored("pay_by"),
+        given_or_stored("confirmed_at"),
+        given_or_stored("returned_at"),
+        given_or_stored("reason"),
+        given_or_stored("list_ticket"),
+        given_or_stored("revision"),
+        given_or_stored("reuse"),
         given("log_index"),
         given("order_purged_at"),
     ]
 }
 
 fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
-    let names = LINES.columns.iter().map(|column| column.name);
-    let written = names.filter(|name| *name != "key_hashes");
-    written.map(|name| (name, new(name))).collect()
+    LINES
+        .columns
+        .iter()
+        .map(|column| column.name)
+        .filter(|name| *name != "key_hashes")
+        .map(|name| (name, new(name)))
+        .collect()
 }
 
 fn line_releases() -> [(&'static str, String); 5] {
@@ -428,14 +444,14 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         (column, value)
     };
 
-    let known = |column: &'static str| {
+    let given_or_stored = |column: &'static str| {
         let value = format!("COALESCE(given.{column}, promotions.{column})");
         (column, value)
     };
 
     // New terms mean that the promotion is open, even if it had ended. In that case, overwrite the
     // column even with NULL. Otherwise NULL keeps the stored value.
-    let known_unless_open = |column: &'static str| {
+    let stored_unless_open = |column: &'static str| {
         let value = format!(
             "CASE WHEN given.terms IS NULL THEN COALESCE(given.{column}, promotions.{column}) \
              ELSE given.{column} END"
@@ -459,13 +475,13 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         added("granted"),
         added("returned"),
         added("version"),
-        known("promotion_purged_at"),
-        known("stopped"),
-        known("called_off_at"),
-        known("revenue"),
-        known("revenue_incomplete"),
-        known_unless_open("closed"),
-        known_unless_open("closed_at"),
+        given_or_stored("promotion_purged_at"),
+        given_or_stored("stopped"),
+        given_or_stored("called_off_at"),
+        given_or_stored("revenue"),
+        given_or_stored("revenue_incomplete"),
+        stored_unless_open("closed"),
+        stored_unless_open("closed_at"),
         of_terms("title"),
         of_terms("starts_at"),
         of_terms("ends_at"),

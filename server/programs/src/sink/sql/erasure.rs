@@ -29,7 +29,7 @@ const BUYER_FIELDS: [&str; 3] = ["pin", "ip", "pin_hash"];
 #[derive(Debug, Default)]
 pub(super) struct BatchBuyers {
     /// The entries for the index, each with the log index of its flow.
-    named: Vec<(BuyerRow, u64)>,
+    index_entries: Vec<(BuyerRow, u64)>,
     /// The hash of each erased account, with the log index of its latest erasure.
     erased: BTreeMap<String, u64>,
 }
@@ -38,8 +38,7 @@ impl Changes {
     /// Applies the erasure in a flow. That is either an erasure flow, or a flow whose buyer the
     /// node has redacted. If the flow contains an account, indexes the account for later erasures.
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
-        let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
-        self.buyers.named.extend(named);
+        self.buyers.index_entries.extend(BuyerRow::of_flow(flow).map(|entry| (entry, flow.index)));
 
         match flow.kind {
             FlowKind::OrdersErased => {
@@ -95,9 +94,15 @@ impl Changes {
     /// Erases the stored row of an order, and the update that is queued for it.
     fn erase_order(&mut self, mut row: ErasureRow) {
         if let Some(queued) = self.orders.get_mut(&row.id) {
-            queued.pin.take_if(|_| row.erases_pin);
-            queued.granted_pin.take_if(|_| row.erases_granted_pin);
-            queued.ip.take_if(|_| row.erases_ip);
+            if row.erases_pin {
+                queued.pin = None;
+            }
+            if row.erases_granted_pin {
+                queued.granted_pin = None;
+            }
+            if row.erases_ip {
+                queued.ip = None;
+            }
         }
 
         if let Some(earlier) = self.erased.get(&row.id) {
@@ -127,24 +132,24 @@ impl BatchBuyers {
         schema: &SqlSchema,
         statements: &Statements,
     ) -> Result<(), DatabaseError> {
-        let erased = self.erased.iter();
         let erased: BTreeMap<u64, u64> =
-            erased.filter_map(|(hash, index)| Some((key_of(hash)?, *index))).collect();
+            self.erased.iter().filter_map(|(hash, index)| Some((key_of(hash)?, *index))).collect();
 
-        let (mut before, mut after) = (Vec::new(), Vec::new());
-        for (entry, index) in self.named.drain(..) {
+        let mut orders_to_erase = Vec::new();
+        let mut entries_to_add = Vec::new();
+        for (entry, index) in self.index_entries.drain(..) {
             match erased.get(&entry.buyer_key) {
-                Some(erased_at) if index < *erased_at => before.push(entry.buyer_order_id),
-                _ => after.push(entry),
+                Some(erased_at) if index < *erased_at => orders_to_erase.push(entry.buyer_order_id),
+                _ => entries_to_add.push(entry),
             }
         }
 
         if !erased.is_empty() {
             let keys: Vec<u64> = erased.into_keys().collect();
-            before.extend(buyer_index::take_orders(database, schema, statements, &keys)?);
+            orders_to_erase.extend(buyer_index::take_orders(database, schema, statements, &keys)?);
         }
 
-        for order_ids in before.chunks(PAGE_ROWS) {
+        for order_ids in orders_to_erase.chunks(PAGE_ROWS) {
             let ids = || order_ids.iter().map(String::as_str);
             let orders: Vec<OrderRow> = schema.select_by_key(database, ids())?;
             let erasures = orders.iter().filter_map(|row| self.erasure_of(row));
@@ -158,7 +163,7 @@ impl BatchBuyers {
             database.run(&statements.put_flows, params(flows))?;
         }
 
-        buyer_index::add(database, statements, after)
+        buyer_index::add(database, statements, entries_to_add)
     }
 
     fn erasure_of(&self, order: &OrderRow) -> Option<ErasureRow> {

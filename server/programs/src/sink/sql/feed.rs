@@ -61,7 +61,7 @@ pub(super) async fn read_pages(
     client: Client,
     start: FeedStart,
     until: Option<u64>,
-    to: mpsc::Sender<Result<EntryFlows, Failure>>,
+    sender: mpsc::Sender<Result<EntryFlows, Failure>>,
 ) {
     let mut reader = start.reader(&client);
     // If `until` is set, do not long-poll. The last entries before `until` may have no flows, and a
@@ -79,9 +79,8 @@ pub(super) async fn read_pages(
             Err(failure) => Err(failure),
         };
 
-        let goes_on = |page: &EntryFlows| until.is_none_or(|until| page.next < until);
-        let goes_on = page.as_ref().is_ok_and(goes_on);
-        if to.send(page).await.is_err() || !goes_on {
+        let has_more = page.as_ref().is_ok_and(|page| until.is_none_or(|until| page.next < until));
+        if sender.send(page).await.is_err() || !has_more {
             return;
         }
     }
@@ -111,8 +110,9 @@ pub(super) async fn poll_backlog(
         // Extrapolate the sample's flows per log entry to the end of the feed.
         let entries_until =
             |cursor| Cursor(cursor).index().saturating_sub(Cursor(page.after).index());
-        let (read, all) = (entries_until(page.next), entries_until(page.end));
-        let flows = page.flows().len() as u64 * all.max(read) / read.max(1);
+        let entries_read = entries_until(page.next);
+        let entries_total = entries_until(page.end).max(entries_read);
+        let flows = page.flows().len() as u64 * entries_total / entries_read.max(1);
         if flows == 0 && page.is_last() {
             progress.on_advanced();
         }
@@ -128,11 +128,11 @@ pub(super) async fn read_config(client: &Client) -> Result<String, Failure> {
 }
 
 /// Polls the cluster's configuration for as long as the sink runs. The feed does not contain it.
-pub(super) async fn poll_config(client: Client, to: watch::Sender<Option<String>>) {
+pub(super) async fn poll_config(client: Client, sender: watch::Sender<Option<String>>) {
     loop {
         // Ignore errors, because the flow reader already logs an unreachable node.
         if let Ok(config) = read_config(&client).await {
-            to.send_replace(Some(config));
+            sender.send_replace(Some(config));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -35,18 +35,23 @@ impl LineChanges {
     /// Adds the lines that one shard granted or put on a waiting list. `stocks` must already
     /// include the grant.
     pub(super) fn place(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
-        let whole = flow.cart.as_ref().map_or(&flow.items, |cart| &cart.order_items);
-        if !whole.is_empty() {
-            self.item_order = whole.iter().map(|item| item.promotion_id.to_string()).collect();
+        let order_items = flow.cart.as_ref().map_or(&flow.items, |cart| &cart.order_items);
+        if !order_items.is_empty() {
+            self.item_order =
+                order_items.iter().map(|item| item.promotion_id.to_string()).collect();
             // All lines of a waiting order have the same quantity.
-            let requested = flow.requested_quantity.map(|units| vec![Some(units); whole.len()]);
+            let requested =
+                flow.requested_quantity.map(|units| vec![Some(units); order_items.len()]);
             self.granted_quantities = requested.unwrap_or_default();
         }
 
         let is_waiting = flow.kind == FlowKind::Waiting;
         for item in &flow.items {
-            let stock = stocks.get(&*item.promotion_id);
-            let stock = stock.filter(|stock| stock.counted_from < flow.cursor && !is_waiting);
+            let stock = if is_waiting {
+                None
+            } else {
+                stocks.get(&*item.promotion_id).filter(|stock| stock.counted_from < flow.cursor)
+            };
             self.keeping_keys.retain(|id| *id != item.promotion_id);
             self.put(LineRow {
                 order_id: order_id.to_owned(),
@@ -68,11 +73,11 @@ impl LineChanges {
 
     /// Replaces one shard's lines after an exchange.
     pub(super) fn exchange(&mut self, order_id: &str, flow: &SinkFlow) {
-        let whole = [&flow.order_lines, &flow.lines]
+        let order_lines = [&flow.order_lines, &flow.lines]
             .into_iter()
             .find(|lines| lines.first().is_some_and(|line| line.granted_quantity.is_some()));
-        if let Some(whole) = whole {
-            let lines = whole
+        if let Some(order_lines) = order_lines {
+            let lines = order_lines
                 .iter()
                 .map(|line| (line.promotion_id.to_string(), line.granted_quantity.map(i64::from)));
             (self.item_order, self.granted_quantities) = lines.unzip();
@@ -181,8 +186,7 @@ impl LineChanges {
 /// `unpaid_counts_cancels`. In addition, either the buyer cancelled the order, or the order expired
 /// and the item had no units left.
 pub(super) fn counts_as_unpaid(flow: &SinkFlow, item: &FlowItemJson<'_>, stocks: &Stocks) -> bool {
-    let stock = stocks.get(&*item.promotion_id);
-    stock.is_some_and(|stock| stock.unpaid_counts_cancels)
+    stocks.get(&*item.promotion_id).is_some_and(|stock| stock.unpaid_counts_cancels)
         && return_reason(flow.reason.as_deref())
             .is_some_and(|reason| reason.abandons_line(item.quantity > 0))
 }

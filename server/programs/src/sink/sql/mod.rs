@@ -149,13 +149,15 @@ impl ValueParserFactory for DatabaseUrl {
 impl DatabaseUrl {
     /// The SQL script that creates the tables.
     pub fn schema(&self) -> String {
-        let ended = |statement: String| [statement, ";\n".to_owned()].concat();
-        let statements = schema::create_statements(self.dialect).into_iter().map(ended);
-        statements.collect()
+        schema::create_statements(self.dialect)
+            .into_iter()
+            .map(|statement| statement + ";\n")
+            .collect()
     }
 
     fn connect(&self, login: &DatabaseLogin) -> Result<Box<dyn Database>, DatabaseError> {
-        let (password, timeout) = (login.password.as_deref(), login.timeout);
+        let password = login.password.as_deref();
+        let timeout = login.timeout;
         let connected: Result<Box<dyn Database>, DatabaseError> = match self.dialect {
             Dialect::MySql => mysql::MySql::connect(&self.url, password, timeout)
                 .map(|database| Box::new(database) as _),

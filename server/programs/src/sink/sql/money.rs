@@ -64,17 +64,19 @@ impl PromotionRow {
 impl LineRow {
     /// Sets the refunds of the line. `refunds` may include those of other lines.
     pub(super) fn set_refunds(&mut self, refunds: &[RefundJson<'_>]) {
-        let own = (refunds.iter()).filter(|refund| refund.promotion_id == self.promotion_id);
-        let own = own.map(|refund| LineRefund {
-            currency: refund.currency.to_string(),
-            refunded_cents: refund.refunded_cents,
-        });
-        let own: Vec<LineRefund> = own.collect();
+        let line_refunds: Vec<LineRefund> = refunds
+            .iter()
+            .filter(|refund| refund.promotion_id == self.promotion_id)
+            .map(|refund| LineRefund {
+                currency: refund.currency.to_string(),
+                refunded_cents: refund.refunded_cents,
+            })
+            .collect();
 
         let currency = self.unit_currency.as_ref();
-        let in_currency = own.iter().find(|refund| Some(&refund.currency) == currency);
+        let in_currency = line_refunds.iter().find(|refund| Some(&refund.currency) == currency);
         self.refunded_cents = in_currency.map(|refund| refund.refunded_cents);
-        self.refunds = (!own.is_empty()).then(|| to_json(&own));
+        self.refunds = (!line_refunds.is_empty()).then(|| to_json(&line_refunds));
     }
 
     /// Splits a delta into one row per refunded currency. A delta does not know the line's

@@ -50,9 +50,9 @@ impl SqlSession<'_> {
         let writer = self.writer;
         let start = writer.report_position(position);
 
-        let (to, mut pages) = mpsc::channel(PAGES_AHEAD);
+        let (page_sender, mut pages) = mpsc::channel(PAGES_AHEAD);
         let mut reader = JoinSet::new();
-        let read = read_pages(writer.client.clone(), start, until, to);
+        let read = read_pages(writer.client.clone(), start, until, page_sender);
         reader.spawn_on(read, &writer.runtime);
 
         let stocks = self.stocks()?;
@@ -72,7 +72,7 @@ impl SqlSession<'_> {
 
         // The channel has no buffer, so only one batch is built ahead while the current one is
         // written.
-        let (to, batches) = sync_channel(0);
+        let (batch_sender, batches) = sync_channel(0);
         let (is_writing, mut has_ended) = oneshot::channel::<()>();
         let until = until.unwrap_or(u64::MAX);
 
@@ -86,16 +86,15 @@ impl SqlSession<'_> {
                 while builder.position.cursor < until {
                     let page = gather(writer, &mut pages, &mut has_ended)?;
                     let batch = builder.build(page.flows, page.next.min(until));
-                    to.send(batch).map_err(|_| SessionEnd::Stopped)?;
+                    batch_sender.send(batch).map_err(|_| SessionEnd::Stopped)?;
                 }
                 Ok(())
             };
             let built = build_all();
-            drop(to);
+            drop(batch_sender);
 
             // If the writing thread failed, its error is the root cause, so it takes precedence.
-            let written = writing.join();
-            written.unwrap_or_else(|panic| resume_unwind(panic)).and(built)
+            writing.join().unwrap_or_else(|panic| resume_unwind(panic)).and(built)
         })
     }
 
@@ -134,17 +133,17 @@ fn gather(
 
     let first = first.ok_or(SessionEnd::Stopped)?;
     let stopped = || Failure::Server("the reader of the change feed has stopped".to_owned());
-    let mut all = first.ok_or_else(stopped)??;
+    let mut gathered = first.ok_or_else(stopped)??;
 
-    while all.flows.len() < BATCH_FLOWS
+    while gathered.flows.len() < BATCH_FLOWS
         && let Ok(page) = pages.try_recv()
     {
         let page = page?;
-        all.flows.extend(page.flows);
-        all.next = page.next;
+        gathered.flows.extend(page.flows);
+        gathered.next = page.next;
     }
 
-    Ok(all)
+    Ok(gathered)
 }
 
 /// The thread that writes batches.
@@ -179,7 +178,9 @@ impl BatchWriter<'_> {
     }
 
     fn write(&mut self, mut batch: SqlBatch<'_>) -> Result<(), SessionEnd> {
-        let (cursor, flows, last_at) = (batch.cursor, batch.flows, batch.last_at.take());
+        let cursor = batch.cursor;
+        let flows = batch.flows;
+        let last_at = batch.last_at.take();
 
         if let Some(uncommitted) = &mut self.uncommitted {
             if *uncommitted >= CATCH_UP_FLOWS {

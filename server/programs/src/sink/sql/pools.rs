@@ -36,11 +36,12 @@ impl SqlSession<'_> {
     /// Corrects `pooled_quantity` in the rows of purged orders, which no snapshot has.
     pub(super) fn repair_pooled_of_purged(&mut self) -> Result<(), SessionEnd> {
         let promotions = self.all_promotions()?;
-        if promotions.stocks.values().all(|it| it.pools.is_empty()) {
+        if promotions.stocks.values().all(|stock| stock.pools.is_empty()) {
             return Ok(());
         }
 
-        let (schema, writer) = (&self.schema, self.writer);
+        let schema = &self.schema;
+        let writer = self.writer;
         schema.scan(
             &mut *self.database,
             "order_purged_at IS NOT NULL",
@@ -51,7 +52,7 @@ impl SqlSession<'_> {
                 }
 
                 let orders = with_lines(database, schema, orders)?;
-                let corrected = (orders.iter()).flat_map(|rows| promotions.corrected(&rows.lines));
+                let corrected = orders.iter().flat_map(|rows| promotions.corrected(&rows.lines));
                 database.run(&writer.statements.set_pooled_quantities, params(corrected))?;
                 Ok(())
             },
@@ -59,20 +60,20 @@ impl SqlSession<'_> {
     }
 
     fn all_promotions(&mut self) -> Result<AllPromotions, DatabaseError> {
-        let mut all = AllPromotions::default();
+        let mut promotions = AllPromotions::default();
         self.schema.scan(
             &mut *self.database,
             "1 = 1",
             |row: &PromotionRow| &row.promotion_id,
             |_, rows| {
                 for row in rows {
-                    all.stocks.insert(row.promotion_id.clone(), (&row).into());
-                    all.created_at.insert(row.promotion_id, row.created_at);
+                    promotions.stocks.insert(row.promotion_id.clone(), (&row).into());
+                    promotions.created_at.insert(row.promotion_id, row.created_at);
                 }
                 Ok::<_, DatabaseError>(())
             },
         )?;
-        Ok(all)
+        Ok(promotions)
     }
 }
 
@@ -87,8 +88,9 @@ impl AllPromotions {
     /// The order's rows whose `pooled_quantity` is wrong, with the right value.
     fn corrected(&self, lines: &[LineRow]) -> Vec<LineRow> {
         let is_id_reused = |line: &LineRow| {
-            let created_at = self.created_at.get(&line.promotion_id);
-            created_at.is_some_and(|at| at.as_ref() > Some(&line.granted_at))
+            self.created_at
+                .get(&line.promotion_id)
+                .is_some_and(|at| at.as_ref() > Some(&line.granted_at))
         };
 
         // The row of a later promotion does not say which pools the earlier one had.

@@ -133,8 +133,7 @@ impl TablePosition {
 
     /// The tables have all flows of the shard up to the returned cursor.
     pub(super) fn of_shard(&self, shard: u16) -> u64 {
-        let own = self.shards.get(&shard).copied();
-        own.unwrap_or_default().max(self.cursor)
+        self.shards.get(&shard).copied().unwrap_or_default().max(self.cursor)
     }
 
     /// The tables have no flow after this cursor.

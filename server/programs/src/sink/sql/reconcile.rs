@@ -83,47 +83,42 @@ impl SqlSession<'_> {
     }
 
     /// Finds a shard's last flow that is in both the tables and the cluster. Uses a binary search
-    /// between the cursors `same` and `last`.
+    /// between the cursors `common` and `last`.
     fn last_common_flow(
         &mut self,
         shard: u16,
-        mut same: u64,
+        mut common: u64,
         last: u64,
     ) -> Result<u64, SessionEnd> {
-        let mut other = last + 1;
-        while other - same > 1 {
-            let middle = same + (other - same) / 2;
+        let mut upper_bound = last + 1;
+        while upper_bound - common > 1 {
+            let middle = common + (upper_bound - common) / 2;
             let next = self.flows_after(shard, middle - 1, 1)?.pop();
-            other = match next.filter(|next| next.flow_cursor < other) {
+            upper_bound = match next.filter(|next| next.flow_cursor < upper_bound) {
                 Some(next) if self.is_in_cluster(&next)? => {
-                    same = next.flow_cursor;
-                    other
+                    common = next.flow_cursor;
+                    upper_bound
                 }
                 _ => middle,
             };
         }
-        Ok(same)
+        Ok(common)
     }
 
     fn is_in_cluster(&mut self, flow: &FlowRow) -> Result<bool, SessionEnd> {
-        let (shard, before) = (flow.shard, flow.flow_cursor - 1);
+        let shard = flow.shard;
+        let before = flow.flow_cursor - 1;
         let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
         let response = self.request(self.writer.client.get(&path))?;
 
         // Compare only the identifying fields, because the same flow can have different JSON. Its
         // buyer may be erased in only one history, and a later version may have added fields.
-        Ok(SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
-            SinkFlow::read(&flow.flow).is_ok_and(|ours| {
-                (ours.cursor, ours.at, ours.type_name, ours.order_id, ours.promotion_id)
-                    == (
-                        theirs.cursor,
-                        theirs.at,
-                        theirs.type_name,
-                        theirs.order_id,
-                        theirs.promotion_id,
-                    )
-            })
-        }))
+        let identity = |line: &str| {
+            let flow = SinkFlow::read(line).ok()?;
+            Some((flow.cursor, flow.at, flow.type_name, flow.order_id, flow.promotion_id))
+        };
+        let in_cluster = identity(response.text()?.trim_end());
+        Ok(in_cluster.is_some() && in_cluster == identity(&flow.flow))
     }
 
     fn flows_after(
@@ -141,26 +136,31 @@ impl SqlSession<'_> {
         common: &TablePosition,
         path: &Path,
     ) -> Result<usize, SessionEnd> {
-        let wrong = |error: std::io::Error| {
+        let cannot_write = |error: std::io::Error| {
             Failure::Usage(format!("cannot write to {}: {error}", path.display()))
         };
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-        let mut file = BufWriter::new(file.map_err(wrong)?);
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(path)
+            .map_err(cannot_write)?;
+        let mut file = BufWriter::new(file);
 
         let mut flows = 0;
         for (shard, cursor) in &common.shards {
             let mut page = self.flows_after(*shard, *cursor, PAGE_ROWS)?;
             while let Some(last) = page.last() {
                 for row in &page {
-                    writeln!(file, "{}", row.flow).map_err(wrong)?;
+                    writeln!(file, "{}", row.flow).map_err(cannot_write)?;
                 }
                 flows += page.len();
                 page = self.flows_after(*shard, last.flow_cursor, PAGE_ROWS)?;
             }
         }
 
-        file.flush().map_err(wrong)?;
-        file.get_ref().sync_all().map_err(wrong)?;
+        file.flush().map_err(cannot_write)?;
+        file.get_ref().sync_all().map_err(cannot_write)?;
         Ok(flows)
     }
 

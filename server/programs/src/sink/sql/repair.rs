@@ -65,7 +65,8 @@ impl SqlSession<'_> {
         self.repair_promotions(&mut snapshot)?;
 
         let stocks = self.stocks()?;
-        let (mut repairs, mut live) = (Repairs::default(), LiveIds::new());
+        let mut repairs = Repairs::default();
+        let mut live = LiveIds::new();
         while let Some(page) = self.next_page(|| snapshot.next_order())? {
             live.extend(page.iter().map(|rows| rows.order.order_id.as_str().into()));
             self.repair_orders(page, scope, &stocks, &mut repairs)?;
@@ -85,19 +86,22 @@ impl SqlSession<'_> {
             return Err(SessionEnd::Stopped);
         }
 
-        let page = std::iter::from_fn(|| next().transpose()).take(PAGE_ROWS);
-        let page: Vec<T> = page.collect::<Result<_, _>>()?;
+        let page: Vec<T> =
+            std::iter::from_fn(|| next().transpose()).take(PAGE_ROWS).collect::<Result<_, _>>()?;
         Ok((!page.is_empty()).then_some(page))
     }
 
     fn repair_promotions(&mut self, snapshot: &mut DownloadedSnapshot) -> Result<(), SessionEnd> {
-        let (statements, only) = (&self.writer.statements, &self.writer.options.promotion);
+        let statements = &self.writer.statements;
+        let only_promotion = &self.writer.options.promotion;
 
         let mut live = LiveIds::new();
         let mut promotions = std::mem::take(&mut snapshot.promotions).into_iter();
         while let Some(mut page) = self.next_page(|| Ok(promotions.next()))? {
             live.extend(page.iter().map(|row| row.promotion_id.as_str().into()));
-            page.retain(|row| only.as_ref().is_none_or(|(id, _)| *id == row.promotion_id));
+            page.retain(|row| {
+                only_promotion.as_ref().is_none_or(|(id, _)| *id == row.promotion_id)
+            });
             self.database.run(&statements.put_promotions, params(page))?;
         }
 
@@ -123,17 +127,20 @@ impl SqlSession<'_> {
         stocks: &Stocks,
         repairs: &mut Repairs,
     ) -> Result<(), DatabaseError> {
-        let (database, statements) = (&mut *self.database, &self.writer.statements);
+        let database = &mut *self.database;
+        let statements = &self.writer.statements;
 
         let ids = page.iter().map(|rows| rows.order.order_id.as_str());
         let stored: Vec<OrderRow> = self.schema.select_by_key(database, ids)?;
         let stored = with_lines(database, &self.schema, stored)?;
-        let stored = stored.iter().map(|rows| (rows.order.order_id.as_str(), rows));
-        let stored: HashMap<&str, &OrderRows> = stored.collect();
+        let stored: HashMap<&str, &OrderRows> =
+            stored.iter().map(|rows| (rows.order.order_id.as_str(), rows)).collect();
 
-        let (mut replaced, mut orders, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-        let only = self.writer.options.promotion.as_ref();
-        for mut live in page.into_iter().filter_map(|live| restrict(live, only)) {
+        let mut replaced = Vec::new();
+        let mut orders = Vec::new();
+        let mut lines = Vec::new();
+        let only_promotion = self.writer.options.promotion.as_ref();
+        for mut live in page.into_iter().filter_map(|live| restrict(live, only_promotion)) {
             count_pooled(&mut live.lines, stocks);
             match stored.get(live.order.order_id.as_str()) {
                 None if !scope.adds(&live.order) => continue,
@@ -171,7 +178,8 @@ impl SqlSession<'_> {
             "order_purged_at IS NULL",
             |row: &OrderRow| &row.order_id,
             |database, rows| {
-                let (mut lost, mut purged) = (Vec::new(), Vec::new());
+                let mut lost = Vec::new();
+                let mut purged = Vec::new();
                 for row in rows.iter().filter(|row| !live.contains(row.order_id.as_str())) {
                     let key = KeyRow::of(&row.order_id, Some(at));
                     if row.log_index == LOST_INDEX {
@@ -204,18 +212,20 @@ pub(super) fn with_lines(
         by_order.entry(line.order_id.clone()).or_default().push(line);
     }
 
-    let rows = orders.into_iter().map(|order| {
-        let mut lines = by_order.remove(&order.order_id).unwrap_or_default();
-        lines.sort_by_key(|line| line.item_index);
-        OrderRows { order, lines }
-    });
-    Ok(rows.collect())
+    Ok(orders
+        .into_iter()
+        .map(|order| {
+            let mut lines = by_order.remove(&order.order_id).unwrap_or_default();
+            lines.sort_by_key(|line| line.item_index);
+            OrderRows { order, lines }
+        })
+        .collect())
 }
 
 /// Applies the `--promotion` filter. Returns `None` for an order without that promotion. Otherwise
 /// keeps only the lines on the promotion's shard, because the filtered feed has no other lines.
-fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRows> {
-    let Some((id, shard)) = only else {
+fn restrict(mut rows: OrderRows, only_promotion: Option<&(String, u16)>) -> Option<OrderRows> {
+    let Some((id, shard)) = only_promotion else {
         return Some(rows);
     };
 

@@ -133,14 +133,16 @@ impl LineRow {
 
     /// Whether the line's promotion is on this shard.
     pub(super) fn is_on(&self, shard: u16) -> bool {
-        let promotion_id = self.promotion_id.parse();
-        promotion_id.is_ok_and(|id| shard_of(&id).0 == shard)
+        self.promotion_id.parse().is_ok_and(|id| shard_of(&id).0 == shard)
     }
 }
 
 pub(super) fn key_hashes(keys: &[KeyHashJson<'_>], promotion_id: &str) -> Option<String> {
-    let own = keys.iter().filter(|key| key.promotion_id == promotion_id);
-    let hashes: Vec<String> = own.map(|key| format!("{}={}", key.name, key.hash)).collect();
+    let hashes: Vec<String> = keys
+        .iter()
+        .filter(|key| key.promotion_id == promotion_id)
+        .map(|key| format!("{}={}", key.name, key.hash))
+        .collect();
     (!hashes.is_empty()).then(|| hashes.join(" "))
 }
 
@@ -148,9 +150,10 @@ pub(super) fn key_hashes(keys: &[KeyHashJson<'_>], promotion_id: &str) -> Option
 pub(super) fn merged_keys<'a>(values: impl IntoIterator<Item = &'a String>) -> Option<String> {
     let mut merged: Vec<&str> = Vec::new();
     for key in values.into_iter().flat_map(|keys| keys.split(' ')) {
-        let has_same_name = |known: &&mut &str| known.split('=').next() == key.split('=').next();
+        let has_same_name =
+            |earlier_key: &&mut &str| earlier_key.split('=').next() == key.split('=').next();
         match merged.iter_mut().find(has_same_name) {
-            Some(known) => *known = key,
+            Some(earlier_key) => *earlier_key = key,
             None => merged.push(key),
         }
     }

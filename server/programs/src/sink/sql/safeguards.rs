@@ -26,17 +26,20 @@ impl SqlSession<'_> {
     pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
         // The time distinguishes a promotion from a later promotion with the same id.
         let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
-        let known: HashSet<_> = cluster.iter().map(identity).collect();
+        let in_cluster: HashSet<_> = cluster.iter().map(identity).collect();
 
-        let (mut promotions, mut paid, mut has_common) = (0, 0, false);
+        let mut promotions = 0;
+        let mut paid = 0;
+        let mut has_common = false;
         self.schema.scan(
             &mut *self.database,
             "1 = 1",
             |row: &PromotionRow| &row.promotion_id,
             |_, rows| {
-                has_common |= rows.iter().any(|row| known.contains(&identity(row)));
+                has_common |= rows.iter().any(|row| in_cluster.contains(&identity(row)));
                 for row in rows.iter().filter(|row| row.promotion_purged_at.is_none()) {
-                    (promotions, paid) = (promotions + 1, paid + row.confirmed);
+                    promotions += 1;
+                    paid += row.confirmed;
                 }
                 Ok::<_, DatabaseError>(())
             },
@@ -94,9 +97,10 @@ impl SqlSession<'_> {
             return Ok(());
         }
 
-        let (writer, file) = (self.writer, AtomicFile::create(path)?);
-        let found = rebuild::read(&writer.address, &writer.login, rand::random(), now())?;
-        write_backup(found, file.file())?;
+        let writer = self.writer;
+        let file = AtomicFile::create(path)?;
+        let rebuilt = rebuild::read(&writer.address, &writer.login, rand::random(), now())?;
+        write_backup(rebuilt, file.file())?;
         file.finish(path)
     }
 }

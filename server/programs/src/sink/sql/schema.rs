@@ -14,8 +14,7 @@ pub(super) const PAGE_ROWS: usize = 2000;
 
 /// The statements that create all missing tables.
 pub(super) fn create_statements(dialect: Dialect) -> Vec<String> {
-    let tables = FIRST_TABLES.into_iter().chain(LATER_TABLES);
-    tables.flat_map(|table| dialect.create(table)).collect()
+    FIRST_TABLES.into_iter().chain(LATER_TABLES).flat_map(|table| dialect.create(table)).collect()
 }
 
 /// The tables as they exist in a database.
@@ -34,7 +33,7 @@ impl SqlSchema {
         database: &mut dyn Database,
         dialect: Dialect,
     ) -> Result<Self, DatabaseError> {
-        let (mut missing, mut missing_tables) = (Vec::new(), Vec::new());
+        let mut missing_tables = Vec::new();
         let mut tables = FIRST_TABLES.to_vec();
         for table in LATER_TABLES {
             if lacks(database, table, "1", ErrorCause::NoTable)? {
@@ -44,6 +43,7 @@ impl SqlSchema {
             }
         }
 
+        let mut missing = Vec::new();
         for table in tables {
             if !lacks(database, table, &table.names(), ErrorCause::NoColumn)? {
                 continue;
@@ -72,8 +72,12 @@ impl SqlSchema {
     pub(super) fn migrate(&mut self, database: &mut dyn Database) -> Result<(), DatabaseError> {
         let mut statements = Vec::new();
         for table in FIRST_TABLES.into_iter().chain(LATER_TABLES) {
-            let missing = self.missing.iter().filter(|(of, _)| *of == table.name);
-            let columns: Vec<&SqlColumn> = missing.map(|(_, column)| *column).collect();
+            let columns: Vec<&SqlColumn> = self
+                .missing
+                .iter()
+                .filter(|(table_name, _)| *table_name == table.name)
+                .map(|(_, column)| *column)
+                .collect();
             if !columns.is_empty() {
                 statements.push(self.dialect.add_columns(table, &columns));
             }
@@ -113,8 +117,10 @@ impl SqlSchema {
     ) -> Result<Vec<R>, DatabaseError> {
         let table = R::TABLE.name;
         let read = |column: &SqlColumn| {
-            let mut missing = self.missing.iter();
-            let is_missing = missing.any(|(of, it)| (*of, it.name) == (table, column.name));
+            let is_missing = self
+                .missing
+                .iter()
+                .any(|(table_name, missing)| *table_name == table && missing.name == column.name);
             match column.in_old_rows {
                 Some(value) if is_missing => value.to_owned(),
                 _ => self.dialect.read(column),
@@ -172,7 +178,8 @@ impl SqlSchema {
         key_of: fn(&R) -> &str,
         mut each: impl FnMut(&mut dyn Database, Vec<R>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (key, mut after) = (R::TABLE.key, String::new());
+        let key = R::TABLE.key;
+        let mut after = String::new();
         loop {
             let rest = format!("WHERE ({condition}){after} ORDER BY {key} LIMIT {PAGE_ROWS}");
             let rows: Vec<R> = self.select(database, &rest)?;

@@ -45,12 +45,12 @@ impl DownloadedSnapshot {
         let path = with_query("/v1/changes/snapshot", &parameters);
         let download = client.download(Method::GET, &path, BEGIN_TIMEOUT).await?;
 
-        let saved = download.read_with(|body| {
+        let saving = download.read_with(|body| {
             let mut file = tempfile::tempfile()?;
             io::copy(body, &mut file)?;
             file.rewind().map(|()| file)
         });
-        let file = saved.await?.map_err(|error| {
+        let file = saving.await?.map_err(|error| {
             let folder = std::env::temp_dir();
             Failure::Usage(format!(
                 "cannot save the cluster's snapshot in {}: {error}; set TMPDIR to another directory",
@@ -61,15 +61,16 @@ impl DownloadedSnapshot {
         let mut lines = BufReader::new(file).lines();
         let head: SnapshotHeadJson = next(&mut lines)?.ok_or_else(|| unreadable(&"it is empty"))?;
         let promotion = |_| {
-            let row = next(&mut lines)?.map(|line| promotion_row(line, head.cursor.0));
-            row.ok_or_else(|| unreadable(&"a promotion is missing"))
+            next(&mut lines)?
+                .map(|line| promotion_row(line, head.cursor.0))
+                .ok_or_else(|| unreadable(&"a promotion is missing"))
         };
-        let promotions: Result<_, _> = (0..head.promotions).map(promotion).collect();
+        let promotions = (0..head.promotions).map(promotion).collect::<Result<_, _>>()?;
 
         Ok(DownloadedSnapshot {
             cursor: head.cursor.0,
             at: time_column(head.at),
-            promotions: promotions?,
+            promotions,
             lines,
         })
     }
@@ -86,17 +87,19 @@ fn unreadable(why: &dyn std::fmt::Display) -> Failure {
 
 fn next<T: DeserializeOwned>(lines: &mut Lines<BufReader<File>>) -> Result<Option<T>, Failure> {
     let line = lines.next().transpose().map_err(|error| unreadable(&error))?;
-    let parsed = line.map(|line| serde_json::from_str(&line)).transpose();
-    parsed.map_err(|error| unreadable(&error))
+    line.map(|line| serde_json::from_str(&line)).transpose().map_err(|error| unreadable(&error))
 }
 
 fn promotion_row(
     Received { view: line, json }: Received<SnapshotPromotionJson<'_>>,
     cursor: u64,
 ) -> PromotionRow {
-    let (view, money) = (&line.view, &line.view.revenue);
-    let revenue = revenue_of(&money.revenue, Some(money.revenue_incomplete));
-    let revenue = revenue.filter(|_| line.revenue_counted);
+    let view = &line.view;
+    let revenue = if line.revenue_counted {
+        revenue_of(&view.revenue.revenue, Some(view.revenue.revenue_incomplete))
+    } else {
+        None
+    };
 
     PromotionRow {
         promotion_id: view.promotion_id.to_string(),
@@ -122,7 +125,7 @@ fn promotion_row(
 }
 
 fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
-    let closed_at = |state: &str| line.closed_at.filter(|_| line.state == state);
+    let closed_at = |state: &str| if line.state == state { line.closed_at } else { None };
     let mut order = OrderRow {
         confirmed_at: line.confirmed_at.or(closed_at("confirmed")).map(time_column),
         returned_at: closed_at("returned").map(time_column),

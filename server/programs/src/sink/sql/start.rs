@@ -34,7 +34,8 @@ pub(super) struct CatchUp {
 impl SqlSession<'_> {
     /// Gives new tables their first position, according to `--from`.
     pub(super) fn initialise(&mut self) -> Result<TablePosition, SessionEnd> {
-        let (client, begin) = (&self.writer.client, self.writer.options.begin);
+        let client = &self.writer.client;
+        let begin = self.writer.options.begin;
         let (history, end) = self.end_of_feed()?;
         let (cursor, scope) = match begin {
             StartPosition::Start => (0, CopyScope::AllOrders),
@@ -69,9 +70,11 @@ impl SqlSession<'_> {
         let mut catch_up = self.prepare(position)?;
         if begin == StartPosition::Now {
             // Start at the snapshot's cursor, so that only waiting orders are copied from it.
-            let (position, cursor) = (&mut catch_up.position, catch_up.snapshot.cursor);
-            position.cursor = cursor;
-            position.shards.values_mut().for_each(|of| *of = cursor);
+            let cursor = catch_up.snapshot.cursor;
+            catch_up.position.cursor = cursor;
+            for shard_cursor in catch_up.position.shards.values_mut() {
+                *shard_cursor = cursor;
+            }
         }
 
         self.begin_at(&catch_up.position, true)?;
@@ -112,24 +115,27 @@ impl SqlSession<'_> {
             let Some(refusal) = client.refusal(&path).await? else {
                 return Ok(0);
             };
-            let oldest = refusal["oldest"].as_str().and_then(|text| text.parse().ok());
-            oldest.ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
+            refusal["oldest"]
+                .as_str()
+                .and_then(|text| text.parse().ok())
+                .ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
         })
     }
 
     /// Finds the log entry of the first flow that is missing from the tables. Downloads a snapshot.
     pub(super) fn prepare(&mut self, mut position: TablePosition) -> Result<CatchUp, SessionEnd> {
-        let (client, only) = (&self.writer.client, &self.writer.options.promotion);
+        let client = &self.writer.client;
+        let only_shard = self.writer.options.promotion.as_ref().map(|(_, shard)| *shard);
 
         // Do not simply start at the lowest shard cursor. It may belong to an idle shard, and
         // retention may have deleted the entries after it.
         let (_, mut start) = self.request(feed_end(client))?;
-        for shard in (0..SHARDS).filter(|shard| only.as_ref().is_none_or(|(_, of)| of == shard)) {
-            let reader = HttpFlowReader::new(client, shard, Some(position.of_shard(shard)));
-            let mut reader = reader.with_limit(1).filtered(FlowFilter {
-                history: Some(position.history.clone()),
-                ..FlowFilter::default()
-            });
+        for shard in (0..SHARDS).filter(|shard| only_shard.is_none_or(|only| only == *shard)) {
+            let filter =
+                FlowFilter { history: Some(position.history.clone()), ..FlowFilter::default() };
+            let mut reader = HttpFlowReader::new(client, shard, Some(position.of_shard(shard)))
+                .with_limit(1)
+                .filtered(filter);
             if let Some(next) = self.request(reader.next(Duration::ZERO))?.last {
                 start = start.min(next.cursor.end_of_previous_entry().0);
             }
@@ -150,7 +156,8 @@ impl SqlSession<'_> {
         position: &TablePosition,
         moves_shards: bool,
     ) -> Result<(), SessionEnd> {
-        let (database, statements) = (&mut *self.database, &self.writer.statements);
+        let database = &mut *self.database;
+        let statements = &self.writer.statements;
         database.execute("BEGIN")?;
 
         // Behind a pooler, the sink holds no lock. So check that the position is unchanged.

@@ -315,18 +315,18 @@ impl SqlTable {
 
     /// The names of all columns with `given.` before each.
     pub(super) fn given(&self) -> String {
-        let names = self.columns.iter().map(|column| column.name);
-        let names: Vec<String> = names.map(|name| format!("given.{name}")).collect();
+        let names: Vec<String> =
+            self.columns.iter().map(|column| format!("given.{}", column.name)).collect();
         names.join(", ")
     }
 
     /// The column definitions and the primary key, for `CREATE TABLE`.
     pub(super) fn lines(&self, type_of: impl Fn(ColumnType) -> &'static str) -> String {
-        let width = self.columns.iter().map(|column| column.name.len()).max();
-        let width = width.unwrap_or(0);
+        let width = self.columns.iter().map(|column| column.name.len()).max().unwrap_or(0);
         let line = |column: &SqlColumn| {
-            let (name, holds) = (column.name, type_of(column.holds));
-            format!("  {name:width$}  {holds}{},\n", column.constraints())
+            let name = column.name;
+            let sql_type = type_of(column.holds);
+            format!("  {name:width$}  {sql_type}{},\n", column.constraints())
         };
         let lines: String = self.columns.iter().map(line).collect();
         format!("{lines}  PRIMARY KEY ({})", self.key)

@@ -146,12 +146,12 @@ impl SqlWriter {
     /// Writes until it is stopped or a fatal error occurs. Blocks the thread.
     pub(in crate::sink) fn run(self) -> Result<(), Failure> {
         let mut pause = RETRY_AFTER;
-        let mut done = Milestones::default();
+        let mut milestones = Milestones::default();
 
         loop {
-            let before = self.progress.flows();
-            let end = self.session(&mut done);
-            if self.progress.flows() > before {
+            let flows_before = self.progress.flows();
+            let end = self.session(&mut milestones);
+            if self.progress.flows() > flows_before {
                 pause = RETRY_AFTER;
             }
 
@@ -182,8 +182,8 @@ impl SqlWriter {
                 Err(SessionEnd::Database(error)) => {
                     // Errors during startup are not retried, so that the operator sees them. The
                     // exception is a read-only standby database, which may accept writes later.
-                    done.has_checked_tables |= error.cause == ErrorCause::ReadOnly;
-                    if !done.has_checked_tables || !error.is_transient() {
+                    milestones.has_checked_tables |= error.cause == ErrorCause::ReadOnly;
+                    if !milestones.has_checked_tables || !error.is_transient() {
                         return Err(error.into());
                     }
                     print_warning(format_args!("{error}; trying again"));
@@ -205,7 +205,7 @@ impl SqlWriter {
         self.runtime.block_on(waited)
     }
 
-    fn session(&self, done: &mut Milestones) -> Result<(), SessionEnd> {
+    fn session(&self, milestones: &mut Milestones) -> Result<(), SessionEnd> {
         let dialect = self.address.dialect;
         let mut database = self.address.connect(&self.login)?;
         self.lock(&mut *database)?;
@@ -218,20 +218,20 @@ impl SqlWriter {
         let mut schema = SqlSchema::inspect(&mut *database, dialect)?;
         let stored = TablePosition::read(&mut *database, &schema)?;
         schema.migrate(&mut *database)?;
-        done.has_checked_tables = true;
+        milestones.has_checked_tables = true;
 
         let mut session = SqlSession { writer: self, database, schema, began_at: stored.clone() };
         let stored =
             stored.map(|stored| stored.for_filter(self.only_promotion_id()).for_this_version());
 
-        let lost = self.options.reconcile.as_ref();
-        let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
+        let lost = if milestones.has_reconciled { None } else { self.options.reconcile.as_ref() };
+        let mut position = match (stored, lost) {
             (None, _) => session.initialise()?,
             (Some(stored), Some(lost)) => session.reconcile(&stored, lost)?,
             (Some(stored), None) if stored.pending.is_some() => session.complete(stored)?,
             (Some(stored), None) => stored,
         };
-        done.has_reconciled = true;
+        milestones.has_reconciled = true;
 
         session.copy_flows(&mut position, None)
     }
@@ -289,7 +289,8 @@ impl SqlSession<'_> {
         &mut self,
         request: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, SessionEnd> {
-        let (mut request, mut stop) = (pin!(request), self.writer.stop.clone());
+        let mut request = pin!(request);
+        let mut stop = self.writer.stop.clone();
         loop {
             let outcome = self.writer.runtime.block_on(async {
                 tokio::select! {

@@ -53,8 +53,7 @@ impl HeldBack {
 
     /// Appends a change to its subject's queue. Waits while too many changes are held back.
     pub(super) async fn push(&self, change: SinkFlow) {
-        let permit = self.capacity.acquire().await;
-        permit.expect("the semaphore is never closed").forget();
+        self.capacity.acquire().await.expect("the semaphore is never closed").forget();
 
         let subject = subject_of(&change);
         let mut queues = self.queues();
@@ -99,7 +98,7 @@ impl HeldBack {
         let queues = self.queues();
         let changes = || queues.values().flatten();
         let oldest = changes().min_by_key(|change| change.cursor);
-        progress.on_backlog(changes().count() as u64, oldest.map(|it| it.at.as_str()));
+        progress.on_backlog(changes().count() as u64, oldest.map(|change| change.at.as_str()));
     }
 }
 

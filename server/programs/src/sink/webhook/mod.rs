@@ -167,22 +167,15 @@ pub(super) async fn run(
     });
 
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
-    let mut shares: BTreeMap<u16, Cursors> = BTreeMap::new();
-    for (lane, cursor) in state.cursors.clone() {
-        let sender = match options.feed {
-            Feed::Changes => lane % options.concurrency.unwrap_or(1),
-            Feed::Flows => lane,
-        };
-        shares.entry(sender).or_default().insert(lane, cursor);
-    }
-
     let mut senders = JoinSet::new();
-    for cursors in shares.into_values() {
+    for cursors in
+        cursors_by_sender(&state.cursors, options.feed, options.concurrency).into_values()
+    {
         let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
         senders.spawn(hook.clone().send_all(source));
     }
 
-    let mut writes = interval(CHECKPOINT_INTERVAL);
+    let mut checkpoint_ticks = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
             ended = senders.join_next() => ended.filter(|ended| !matches!(ended, Ok(Ok(())))),
@@ -190,7 +183,7 @@ pub(super) async fn run(
                 senders.spawn(hook.clone().send_held_back(subject));
                 continue;
             }
-            _ = writes.tick() => None,
+            _ = checkpoint_ticks.tick() => None,
         };
 
         state.cursors.clone_from(&hook.cursors());
@@ -204,6 +197,23 @@ pub(super) async fn run(
     }
 }
 
+/// Divides the lanes of changes among `concurrency` senders. For flows, each shard has a sender.
+fn cursors_by_sender(
+    cursors: &Cursors,
+    feed: Feed,
+    concurrency: Option<u16>,
+) -> BTreeMap<u16, Cursors> {
+    let mut by_sender: BTreeMap<u16, Cursors> = BTreeMap::new();
+    for (&lane, &cursor) in cursors {
+        let sender = match feed {
+            Feed::Changes => lane % concurrency.unwrap_or(1),
+            Feed::Flows => lane,
+        };
+        by_sender.entry(sender).or_default().insert(lane, cursor);
+    }
+    by_sender
+}
+
 /// The signing keys, from the secrets in a file or else in the environment.
 fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
     let text = match file {
@@ -213,14 +223,15 @@ fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
         None => std::env::var(SECRET_VARIABLE).unwrap_or_default(),
     };
 
-    let secrets = text.split_whitespace();
     let key = |secret: &str| {
-        let bytes = BASE64_STANDARD.decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret));
-        let bytes = bytes.ok().filter(|bytes| bytes.len() >= 24);
-        bytes.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+        BASE64_STANDARD
+            .decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret))
+            .ok()
+            .filter(|bytes| bytes.len() >= 24)
+            .map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
     };
 
-    let keys: Option<Vec<hmac::Key>> = secrets.map(key).collect();
+    let keys: Option<Vec<hmac::Key>> = text.split_whitespace().map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
         Failure::Usage(format!(
             "a secret is needed in {SECRET_VARIABLE} or --secret-file: {SECRET_PREFIX} and 24 bytes or more in base64, such as {SECRET_PREFIX}$(openssl rand -base64 32)"
@@ -243,8 +254,7 @@ fn http_client(
 fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String {
     let signed = format!("{id}.{timestamp}.{body}");
     let sign = |key| BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
-    let signatures = keys.iter().map(|key| format!("v1,{}", sign(key)));
-    signatures.collect::<Vec<_>>().join(" ")
+    keys.iter().map(|key| format!("v1,{}", sign(key))).collect::<Vec<_>>().join(" ")
 }
 
 impl Webhook {
@@ -300,7 +310,8 @@ impl Webhook {
     async fn send(&self, flows: &mut [SinkFlow], may_hold_back: bool) -> Result<Outcome, Failure> {
         self.refresher.refresh_if_stale(flows).await;
 
-        let (started_at, url) = (Instant::now(), &self.url);
+        let started_at = Instant::now();
+        let url = &self.url;
         let mut backoff = RETRY_AFTER;
         while let Some(failed) = self.attempt(&flows[0]).await? {
             let why = failed.why;
@@ -309,7 +320,8 @@ impl Webhook {
             if backoff >= time_left {
                 self.refresher.refresh(flows).await;
                 let flow = &flows[0];
-                let (path, what) = (self.dead_letters.display(), self.describe(flow));
+                let path = self.dead_letters.display();
+                let what = self.describe(flow);
                 print_warning(format_args!(
                     "{url}: {why}; given up, and written to {path}: {what}"
                 ));
@@ -344,7 +356,7 @@ impl Webhook {
 
     /// Names a flow or change in the log.
     fn describe(&self, flow: &SinkFlow) -> String {
-        let (shard, cursor) = (flow.shard, flow.cursor);
+        let SinkFlow { shard, cursor, .. } = flow;
         match self.feed {
             Feed::Changes => format!("the change with cursor {cursor}, of {}", subject_of(flow)),
             Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
@@ -360,7 +372,8 @@ impl Webhook {
             Ok(Ok(response)) if response.status().is_success() => return Ok(None),
             // The standard defines 410 as a request to stop sending.
             Ok(Ok(response)) if response.status() == StatusCode::GONE => {
-                let (url, feed) = (&self.url, self.feed.name());
+                let url = &self.url;
+                let feed = self.feed.name();
                 let message = format!("{url} accepts no more {feed}: it responded with 410");
                 return Err(Failure::Refused(message));
             }
@@ -381,7 +394,7 @@ impl Webhook {
         let timestamp = Timestamp::now().as_second();
         let signature = signature(&self.keys, &id, timestamp, &flow.line);
 
-        let request = Request::builder()
+        Request::builder()
             .method(Method::POST)
             .uri(&self.url)
             .header("user-agent", crate::USER_AGENT)
@@ -394,22 +407,25 @@ impl Webhook {
             .header("ce-source", format!("urn:qiang:{}", self.history))
             .header("ce-type", format!("qiang.{}", flow.type_name))
             .header("ce-time", &flow.at)
-            .body(Full::new(Bytes::from(flow.line.clone())));
-        request.map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))
+            .body(Full::new(Bytes::from(flow.line.clone())))
+            .map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))
     }
 
     /// Appends an undeliverable flow to the dead-letter file.
     fn write_dead_letter(&self, flow: &SinkFlow) -> Result<(), Failure> {
-        let file =
-            OpenOptions::new().create(true).append(true).mode(0o600).open(&self.dead_letters);
-        let written = file.and_then(|mut file| {
-            file.write_all(format!("{}\n", flow.line).as_bytes())?;
-            file.sync_all()
-        });
-        written.map_err(|error| {
-            let path = self.dead_letters.display();
-            Failure::Server(format!("cannot write to {path}: {error}"))
-        })
+        OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&self.dead_letters)
+            .and_then(|mut file| {
+                file.write_all(format!("{}\n", flow.line).as_bytes())?;
+                file.sync_all()
+            })
+            .map_err(|error| {
+                let path = self.dead_letters.display();
+                Failure::Server(format!("cannot write to {path}: {error}"))
+            })
     }
 }
 

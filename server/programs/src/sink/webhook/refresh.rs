@@ -57,10 +57,14 @@ impl Refresher {
     }
 
     async fn read_from(&self, first: &SinkFlow, limit: u64) -> Result<Vec<SinkFlow>, Failure> {
-        let (client, wanted, after) = (&self.client, &self.wanted, first.cursor - 1);
+        let client = &self.client;
+        let wanted = &self.wanted;
+        let after = first.cursor - 1;
+
         if self.feed == Feed::Flows {
-            let reader = HttpFlowReader::new(client, first.shard, Some(after));
-            let mut reader = reader.filtered(wanted.clone()).with_limit(limit);
+            let mut reader = HttpFlowReader::new(client, first.shard, Some(after))
+                .filtered(wanted.clone())
+                .with_limit(limit);
             let page = reader.next(Duration::ZERO).await?;
             return SinkFlow::received(client, page.lines());
         }
@@ -70,8 +74,10 @@ impl Refresher {
             promotion_id: wanted.promotion_id.clone(),
             ..ChangeFilter::default()
         };
-        let reader = ChangeReader::new(client, after, wanted.history.clone(), filter);
-        let page = reader.with_limit(limit).next(Duration::ZERO).await?;
+        let page = ChangeReader::new(client, after, wanted.history.clone(), filter)
+            .with_limit(limit)
+            .next(Duration::ZERO)
+            .await?;
         page.changes().map(as_flow).collect()
     }
 }

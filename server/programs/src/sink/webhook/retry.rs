@@ -20,7 +20,8 @@ pub(super) struct FailedAttempt {
 
 impl FailedAttempt {
     pub(super) fn with_response(status: StatusCode, headers: &HeaderMap) -> Self {
-        let (status, retry_after) = (status.as_u16(), retry_after(headers, Timestamp::now()));
+        let status = status.as_u16();
+        let retry_after = retry_after(headers, Timestamp::now());
         FailedAttempt {
             why: format!("it responded with {status}"),
             retry_after,
@@ -41,14 +42,14 @@ fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
         let seconds = text.parse().ok().map(Duration::from_secs);
         seconds.or_else(|| until()?.duration_since(now).try_into().ok())
     };
-    let text = headers.get(RETRY_AFTER).and_then(|text| text.to_str().ok());
-    text.and_then(delay).unwrap_or_default()
+    headers.get(RETRY_AFTER).and_then(|text| text.to_str().ok()).and_then(delay).unwrap_or_default()
 }
 
 /// Why a request got no response. hyper's own message names only the stage that failed.
 pub(super) fn cause_of(error: &legacy::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    let causes: Vec<String> = causes.map(ToString::to_string).collect();
+    let causes: Vec<String> = std::iter::successors(error.source(), |cause| (*cause).source())
+        .map(ToString::to_string)
+        .collect();
     let stage = if error.is_connect() { "cannot connect" } else { "it sent no response" };
     let cause = if causes.is_empty() { error.to_string() } else { causes.join(": ") };
     format!("{stage}: {cause}")

@@ -155,13 +155,15 @@ pub(super) trait Database: Send {
     /// Like [`Database::execute_with`], for any number of rows. Splits them over several statements
     /// if they are large.
     fn run(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, DatabaseError> {
-        let (mut changed, mut bytes, mut part) = (0, 0, Vec::new());
-        for row in rows {
-            let size = |value: &Param| match value {
-                Param::Text(text) => text.len(),
-                _ => size_of::<i64>(),
-            };
+        let size = |value: &Param| match value {
+            Param::Text(text) => text.len(),
+            _ => size_of::<i64>(),
+        };
 
+        let mut changed = 0;
+        let mut bytes = 0;
+        let mut part = Vec::new();
+        for row in rows {
             bytes += row.iter().map(size).sum::<usize>();
             part.push(row);
             if bytes >= STATEMENT_BYTES {

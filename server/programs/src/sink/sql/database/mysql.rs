@@ -51,8 +51,7 @@ impl MySql {
 
         // Check the CA file here, because the driver's error would not name it.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
-            let trusted = trust::with_roots(Some(authority));
-            trusted
+            trust::with_roots(Some(authority))
                 .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
 
@@ -79,22 +78,23 @@ impl MySql {
     /// and `EMPTY_STRING_IS_NULL`, change the syntax or the meaning of the sink's statements.
     fn set_sql_mode(&mut self) -> Result<(), DatabaseError> {
         let rows = self.read("SELECT @@SESSION.sql_mode")?;
-        let modes = rows.iter().flatten().flatten();
-        let kept: Vec<&str> = modes
+        let kept_modes: Vec<&str> = rows
+            .iter()
+            .flatten()
+            .flatten()
             .flat_map(|modes| modes.split(','))
             .filter(|mode| mode.starts_with("STRICT_") || *mode == "NO_ENGINE_SUBSTITUTION")
             .collect();
 
         // The comma keeps the string non-empty. `EMPTY_STRING_IS_NULL` would turn '' into null.
-        self.execute(&format!("SET SESSION sql_mode = '{},'", kept.join(",")))
+        self.execute(&format!("SET SESSION sql_mode = '{},'", kept_modes.join(",")))
     }
 
     /// Sets the isolation level to READ COMMITTED, which avoids unnecessary gap locks. With
     /// statement-based binary logging, that level rejects writes, so REPEATABLE READ is used.
     fn set_isolation_level(&mut self) -> Result<(), DatabaseError> {
         let format = self.read("SHOW SESSION VARIABLES LIKE 'binlog_format'")?;
-        let mut values = format.iter().flatten().flatten();
-        let level = if values.any(|value| value == "STATEMENT") {
+        let level = if format.iter().flatten().flatten().any(|value| value == "STATEMENT") {
             "REPEATABLE READ"
         } else {
             "READ COMMITTED"
@@ -107,16 +107,16 @@ impl MySql {
         statement: &str,
         parameters: Vec<Value>,
     ) -> Result<u64, DatabaseError> {
-        let run = self.connection.exec_drop(statement, parameters);
-        run.map_err(|error| classify(&error, self.timeout))?;
+        self.connection
+            .exec_drop(statement, parameters)
+            .map_err(|error| classify(&error, self.timeout))?;
         Ok(self.connection.affected_rows())
     }
 }
 
 impl Database for MySql {
     fn execute(&mut self, statement: &str) -> Result<(), DatabaseError> {
-        let run = self.connection.query_drop(statement);
-        run.map_err(|error| classify(&error, self.timeout))
+        self.connection.query_drop(statement).map_err(|error| classify(&error, self.timeout))
     }
 
     fn execute_with(
@@ -133,14 +133,15 @@ impl Database for MySql {
         };
 
         let row = format!("({})", vec!["?"; statement.columns.len()].join(","));
-        let (mut rows, mut changed) = (rows.into_iter(), 0);
+        let mut rows = rows.into_iter();
+        let mut changed = 0;
         while rows.len() > 0 {
             // Use power-of-two row counts, so that only a few distinct statements are prepared.
-            let now = 1 << rows.len().min(ROWS_MAX).ilog2();
-            let mut parameters = Vec::with_capacity(now * statement.columns.len());
-            parameters.extend(rows.by_ref().take(now).flatten().map(value));
+            let row_count = 1 << rows.len().min(ROWS_MAX).ilog2();
+            let mut parameters = Vec::with_capacity(row_count * statement.columns.len());
+            parameters.extend(rows.by_ref().take(row_count).flatten().map(value));
 
-            let text = format!("{begin} {}{end}", vec![row.as_str(); now].join(","));
+            let text = format!("{begin} {}{end}", vec![row.as_str(); row_count].join(","));
             changed += self.execute_prepared(&text, parameters)?;
         }
 
@@ -152,8 +153,8 @@ impl Database for MySql {
     }
 
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
-        let rows: Result<Vec<mysql::Row>, _> = self.connection.query(statement);
-        let rows = rows.map_err(|error| classify(&error, self.timeout))?;
+        let rows: Vec<mysql::Row> =
+            self.connection.query(statement).map_err(|error| classify(&error, self.timeout))?;
 
         let text = |value: Value| match value {
             Value::NULL => None,
@@ -165,8 +166,8 @@ impl Database for MySql {
     }
 }
 
-fn value(given: Param) -> Value {
-    match given {
+fn value(param: Param) -> Value {
+    match param {
         Param::Text(text) => text.into(),
         Param::Number(number) => number.into(),
         Param::Flag(flag) => flag.into(),
@@ -192,7 +193,7 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
         return DatabaseError::timed_out(timeout);
     }
 
-    let mysql::Error::MySqlError(refused) = error else {
+    let mysql::Error::MySqlError(server_error) = error else {
         let cause = match error {
             mysql::Error::UrlError(_) => ErrorCause::DatabaseUrl,
             _ => ErrorCause::Connection,
@@ -207,7 +208,8 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
         return DatabaseError::new(cause, message);
     };
 
-    let (code, message) = (refused.code, &refused.message);
+    let code = server_error.code;
+    let message = &server_error.message;
     DatabaseError::new(cause_of(code, message), format!("{message} ({code})"))
 }
 

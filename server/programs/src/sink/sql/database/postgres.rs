@@ -56,9 +56,10 @@ impl Postgres {
             config.password(password);
         }
 
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime =
-            runtime.map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
         let connect = connect_with_fallback(config, &policy, tls);
         let client = call(&runtime, timeout, connect)?;
 
@@ -91,9 +92,10 @@ fn call<T>(
     call: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, DatabaseError> {
     // The timer must be created inside the runtime.
-    let result = runtime.block_on(async { tokio::time::timeout(timeout, call).await });
-    let result = result.map_err(|_| DatabaseError::timed_out(timeout))?;
-    result.map_err(|error| classify(&error))
+    runtime
+        .block_on(async { tokio::time::timeout(timeout, call).await })
+        .map_err(|_| DatabaseError::timed_out(timeout))?
+        .map_err(|error| classify(&error))
 }
 
 /// Connects in the policy's first mode, and then in its fallback mode.
@@ -188,24 +190,25 @@ impl Database for Postgres {
 
 /// Classifies an error by its SQLSTATE.
 fn classify(error: &tokio_postgres::Error) -> DatabaseError {
-    let Some(refused) = error.as_db_error() else {
+    let Some(server_error) = error.as_db_error() else {
         // The driver's own message only names the stage that failed, so use the innermost cause.
-        let mut cause: &dyn std::error::Error = error;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
+        let mut innermost: &dyn std::error::Error = error;
+        while let Some(deeper) = innermost.source() {
+            innermost = deeper;
         }
 
-        let cause_of = if error.to_string().contains("configuration")
+        let cause = if error.to_string().contains("configuration")
             || error.to_string().contains("connection string")
         {
             ErrorCause::DatabaseUrl
         } else {
             ErrorCause::Connection
         };
-        return DatabaseError::new(cause_of, cause.to_string());
+        return DatabaseError::new(cause, innermost.to_string());
     };
 
-    let (code, message) = (refused.code().code(), refused.message());
+    let code = server_error.code().code();
+    let message = server_error.message();
     DatabaseError::new(cause_of(code), format!("{message} ({code})"))
 }
 

@@ -47,7 +47,9 @@ impl TlsPolicy {
     /// Removes the TLS parameters from a URL, because the driver supports only some of them.
     pub(super) fn split_from(url: &str) -> Result<(String, Self), String> {
         let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
-        let (mut mode, mut authority, mut rest) = ("prefer", None, Vec::new());
+        let mut mode = "prefer";
+        let mut authority = None;
+        let mut rest = Vec::new();
         for parameter in parameters.split('&') {
             match parameter.split_once('=') {
                 Some(("sslmode", value)) => mode = value,
@@ -56,11 +58,11 @@ impl TlsPolicy {
             }
         }
 
-        let is_named = authority.is_some();
+        let has_authority = authority.is_some();
         let file = authority.filter(|file| file != "system").map(PathBuf::from);
         let unverified = match (mode, &file) {
             ("require", Some(_)) => Some("the host name in the database's certificate"),
-            ("require", None) if !is_named => Some("the database's certificate"),
+            ("require", None) if !has_authority => Some("the database's certificate"),
             _ => None,
         };
 
@@ -69,9 +71,9 @@ impl TlsPolicy {
         let unchecked = |mode, fallback| policy(mode, fallback, CertificateCheck::Nothing);
         let policy = match (mode, file) {
             ("disable", _) => unchecked(SslMode::Disable, None),
-            ("allow", _) if !is_named => unchecked(SslMode::Disable, Some(SslMode::Require)),
-            ("prefer", _) if !is_named => unchecked(SslMode::Prefer, Some(SslMode::Disable)),
-            ("require", _) if !is_named => unchecked(SslMode::Require, None),
+            ("allow", _) if !has_authority => unchecked(SslMode::Disable, Some(SslMode::Require)),
+            ("prefer", _) if !has_authority => unchecked(SslMode::Prefer, Some(SslMode::Disable)),
+            ("require", _) if !has_authority => unchecked(SslMode::Require, None),
             ("require" | "verify-ca", Some(file)) => required(CertificateCheck::Authority(file)),
             ("verify-ca", None) => {
                 let advice =
@@ -157,8 +159,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<S> for Conne
     type Future = Pin<Box<dyn Future<Output = io::Result<SecureStream<S>>> + Send>>;
 
     fn connect(self, stream: S) -> Self::Future {
-        let Connector(MakeTls(trusted), name) = self;
-        let connector = tokio_rustls::TlsConnector::from(trusted);
+        let Connector(MakeTls(config), name) = self;
+        let connector = tokio_rustls::TlsConnector::from(config);
         Box::pin(async move { connector.connect(name, stream).await.map(SecureStream) })
     }
 }

@@ -42,18 +42,18 @@ impl EarlierFacts {
         schema: &SqlSchema,
         orders: &mut [OrderRows],
     ) -> Result<Self, Failure> {
-        let by_id = orders.iter_mut().map(|rows| (rows.order.order_id.clone(), rows));
-        let mut by_id: HashMap<String, &mut OrderRows> = by_id.collect();
+        let mut by_id: HashMap<String, &mut OrderRows> =
+            orders.iter_mut().map(|rows| (rows.order.order_id.clone(), rows)).collect();
 
-        let (mut facts, mut stocks) = (Self::default(), Stocks::new());
+        let mut facts = Self::default();
+        let mut stocks = Stocks::new();
         for shard in 0..SHARDS {
             let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
             while let Some(last) = page.last().map(|row| row.flow_cursor) {
                 let mut changes = Changes::default();
                 for row in page {
-                    let flow = SinkFlow::read(&row.flow);
-                    let flow =
-                        flow.map_err(|error| invalid(&row.flow_cursor.to_string(), error))?;
+                    let flow = SinkFlow::read(&row.flow)
+                        .map_err(|error| invalid(&row.flow_cursor.to_string(), error))?;
                     facts.has_fair_sales |= is_of_fair_sale(&flow);
                     changes.apply(flow, false, &mut stocks);
                 }
@@ -71,8 +71,10 @@ impl EarlierFacts {
             self.promotions.entry(id).and_modify(|row| row.merge(delta));
         }
 
-        let purged = changes.orders.values();
-        let purged = purged.filter_map(|row| Some((&row.order_id, row.order_purged_at.as_ref()?)));
+        let purged = changes
+            .orders
+            .values()
+            .filter_map(|row| Some((&row.order_id, row.order_purged_at.as_ref()?)));
         for (id, at) in purged.chain(&changes.purged) {
             // Ignore the purge unless the order closed before it. The id may have been reused.
             if let Some(OrderRows { order, .. }) = orders.get_mut(id).map(|rows| &mut **rows)
@@ -110,8 +112,9 @@ impl EarlierFacts {
         }
 
         for granted in lines.granted {
-            let mut stored = rows.lines.iter_mut();
-            let Some(line) = stored.find(|line| line.promotion_id == granted.promotion_id) else {
+            let Some(line) =
+                rows.lines.iter_mut().find(|line| line.promotion_id == granted.promotion_id)
+            else {
                 continue;
             };
 
@@ -145,27 +148,32 @@ impl EarlierFacts {
             );
         }
 
-        for (id, known) in self.promotions {
-            let row = promotions.get_mut(&id);
-            if let Some(row) = row.filter(|row| row.created_at == known.created_at) {
-                row.version = row.version.max(known.version);
-                row.created_terms = known.created_terms;
+        for (id, from_flows) in self.promotions {
+            if let Some(row) =
+                promotions.get_mut(&id).filter(|row| row.created_at == from_flows.created_at)
+            {
+                row.version = row.version.max(from_flows.version);
+                row.created_terms = from_flows.created_terms;
             }
         }
 
         orders.retain(|rows| !is_purged(rows, promotions, now));
 
-        let (mut unpaid_parts, mut paid_parts, mut repriced) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unpaid_parts = Vec::new();
+        let mut paid_parts = Vec::new();
+        let mut repriced = Vec::new();
         orders.retain_mut(|OrderRows { order, lines }| {
             let granted_at = order.granted_at.as_deref().unwrap_or_default();
             lines.retain(|line| !is_former(&line.granted_at, granted_at));
 
-            if let Some(all) = self.item_orders.get(&order.order_id) {
+            if let Some(item_order) = self.item_orders.get(&order.order_id) {
                 // An exchange may have added lines after those of the grant.
-                lines.sort_by_key(|line| item_index(all, &line.promotion_id).or(line.item_index));
+                lines.sort_by_key(|line| {
+                    item_index(item_order, &line.promotion_id).or(line.item_index)
+                });
                 let has_line = |id: &String| lines.iter().any(|line| line.promotion_id == *id);
                 match order.state.as_str() {
-                    _ if !all.is_empty() && all.iter().all(has_line) => {}
+                    _ if !item_order.is_empty() && item_order.iter().all(has_line) => {}
                     "held" => {
                         unpaid_parts.push(order.order_id.clone());
                         return false;

@@ -4,6 +4,7 @@
 
 use qiang_api::hex::parse_hex;
 use qiang_api::reply::order_view::AdditionJson;
+use qiang_engine::PromotionId;
 use qiang_engine::Replica;
 use qiang_engine::keys::{KeyHash, OrderKey};
 use qiang_engine::order::pool::PoolLink;
@@ -16,7 +17,7 @@ use super::invalid;
 use crate::program::Failure;
 use crate::sink::sql::rows::merged_keys;
 use crate::sink::sql::snapshot::OrderRows;
-use crate::sink::sql::tables::OrderRow;
+use crate::sink::sql::tables::{LineRow, OrderRow};
 
 /// The optional parts of a whole order. `state` must already contain the order's promotions.
 pub(super) fn extras_of(
@@ -30,8 +31,8 @@ pub(super) fn extras_of(
             in_draw,
             served: rows.order.granted_at.is_some(),
             is_shrunk: rows.order.shrunk == Some(true),
-            served_units: (rows.order.served_quantity).and_then(|units| units.try_into().ok()),
-            is_offer: (rows.lines.iter()).any(|line| line.counts_as_unpaid == Some(false)),
+            served_units: rows.order.served_quantity.and_then(|units| units.try_into().ok()),
+            is_offer: rows.lines.iter().any(|line| line.counts_as_unpaid == Some(false)),
         }),
         checkout: checkout_of(&rows.order)?,
         ..OrderExtras::default()
@@ -45,37 +46,15 @@ pub(super) fn extras_of(
             pools.map(|pool| PoolLink { member: promotion_id.clone(), pool: pool.clone() }),
         );
 
-        // An older sink stores both values of a changed key.
-        let keys = merged_keys(&line.key_hashes);
-        for key in keys.iter().flat_map(|keys| keys.split(' ')) {
-            let (name, hash) = key.split_once('=').unwrap_or_default();
-            let (name, hash): (_, Option<KeyHash>) = (name.to_owned(), parse_hex(hash));
-            extras.keys.push(OrderKey {
-                promotion_id: promotion_id.clone(),
-                name,
-                hash: hash.ok_or_else(|| invalid(id, "a key's hash is invalid"))?,
-                added_by: None,
-            });
-        }
-
-        let additions = serde_json::from_str(line.additions.as_deref().unwrap_or("[]"));
-        let additions: Vec<AdditionJson<'_>> = additions.map_err(|error| invalid(id, error))?;
-        for added in additions {
-            extras.additions.push(Addition {
-                promotion_id: promotion_id.clone(),
-                quantity: added.quantity,
-                price: unit_price(
-                    added.price_cents.map(u64::cast_signed),
-                    added.currency.map(String::from),
-                ),
-                at: added.at.0,
-            });
-        }
+        extras.keys.extend(keys_of(id, line, promotion_id)?);
+        extras.additions.extend(additions_of(id, line, promotion_id)?);
 
         if line.counts_as_unpaid == Some(true) {
             extras.abandoned.push(promotion_id.clone());
         }
-        if let Some(holds) = line.earlier_unpaid.filter(|_| extras.checkout.is_some()) {
+        if extras.checkout.is_some()
+            && let Some(holds) = line.earlier_unpaid
+        {
             extras.earlier_unpaid.push(EarlierUnpaid {
                 promotion_id: promotion_id.clone(),
                 holds: holds.try_into().map_err(|error| invalid(id, error))?,
@@ -93,10 +72,55 @@ pub(super) fn extras_of(
     Ok(extras)
 }
 
+fn keys_of(
+    order_id: &str,
+    line: &LineRow,
+    promotion_id: &PromotionId,
+) -> Result<Vec<OrderKey>, Failure> {
+    let order_key = |key: &str| {
+        let (name, hash) = key.split_once('=').unwrap_or_default();
+        let hash: KeyHash =
+            parse_hex(hash).ok_or_else(|| invalid(order_id, "a key's hash is invalid"))?;
+        Ok(OrderKey {
+            promotion_id: promotion_id.clone(),
+            name: name.to_owned(),
+            hash,
+            added_by: None,
+        })
+    };
+
+    // An older sink stores both values of a changed key.
+    merged_keys(&line.key_hashes).iter().flat_map(|keys| keys.split(' ')).map(order_key).collect()
+}
+
+fn additions_of(
+    order_id: &str,
+    line: &LineRow,
+    promotion_id: &PromotionId,
+) -> Result<Vec<Addition>, Failure> {
+    let additions: Vec<AdditionJson<'_>> =
+        serde_json::from_str(line.additions.as_deref().unwrap_or("[]"))
+            .map_err(|error| invalid(order_id, error))?;
+
+    let addition = |added: AdditionJson<'_>| Addition {
+        promotion_id: promotion_id.clone(),
+        quantity: added.quantity,
+        price: unit_price(
+            added.price_cents.map(u64::cast_signed),
+            added.currency.map(String::from),
+        ),
+        at: added.at.0,
+    };
+    Ok(additions.into_iter().map(addition).collect())
+}
+
 fn checkout_of(row: &OrderRow) -> Result<Option<Checkout>, Failure> {
     let fields = |revision| serde_json::json!({"revision": revision, "reuse": row.reuse});
-    let checkout = row.revision.map(fields).map(serde_json::from_value);
-    checkout.transpose().map_err(|_| invalid(&row.order_id, "its revision or reuse is invalid"))
+    row.revision
+        .map(fields)
+        .map(serde_json::from_value)
+        .transpose()
+        .map_err(|_| invalid(&row.order_id, "its revision or reuse is invalid"))
 }
 
 pub(super) fn unit_price(cents: Option<i64>, currency: Option<String>) -> Option<UnitPrice> {

@@ -107,21 +107,8 @@ pub(in crate::sink) fn read(
     }
     leave_out_incomplete(&mut orders, &promotions, &mut warnings);
 
-    let mut state = Replica::new(usize::from(SHARDS), seed);
-    let units = UnitsInOrders::of(&orders);
-    for row in promotions.values() {
-        let promotion = Box::new(promotions::promotion(row, &units, &mut warnings)?);
-        let shard = state.shard_mut(shard_of(&promotion.id).shard_index());
-        let created = shard.apply(&FlowRecord::PromotionCreated { promotion });
-        created.map_err(|error| invalid(&row.promotion_id, error))?;
-    }
-
-    // Among orders with the same deadline, the earlier grant expires first.
-    orders.sort_by_key(|rows| rows.order.log_index);
     let order_count = orders.len();
-    for rows in orders {
-        orders::restore(&mut state, &rows)?;
-    }
+    let state = replica_of(&promotions, orders, seed, &mut warnings)?;
 
     Ok(RebuiltState {
         state,
@@ -132,6 +119,33 @@ pub(in crate::sink) fn read(
         orders: order_count,
         warnings,
     })
+}
+
+/// Converts the rows, and inserts them into new shards.
+fn replica_of(
+    promotions: &PromotionRows,
+    mut orders: Vec<OrderRows>,
+    seed: u64,
+    warnings: &mut Vec<String>,
+) -> Result<Replica, Failure> {
+    let mut state = Replica::new(usize::from(SHARDS), seed);
+
+    let units = UnitsInOrders::of(&orders);
+    for row in promotions.values() {
+        let promotion = Box::new(promotions::promotion(row, &units, warnings)?);
+        let shard = state.shard_mut(shard_of(&promotion.id).shard_index());
+        shard
+            .apply(&FlowRecord::PromotionCreated { promotion })
+            .map_err(|error| invalid(&row.promotion_id, error))?;
+    }
+
+    // Among orders with the same deadline, the earlier grant expires first.
+    orders.sort_by_key(|rows| rows.order.log_index);
+    for rows in orders {
+        orders::restore(&mut state, &rows)?;
+    }
+
+    Ok(state)
 }
 
 fn read_promotions(
@@ -178,10 +192,11 @@ fn forget_revisions(
     warnings: &mut Vec<String>,
 ) -> Result<(), DatabaseError> {
     let query = r#"SELECT DISTINCT order_id FROM flows WHERE flow LIKE '%,"revision":%'"#;
-    let stated: BTreeSet<String> = database.read(query)?.into_iter().flatten().flatten().collect();
+    let with_revision: BTreeSet<String> =
+        database.read(query)?.into_iter().flatten().flatten().collect();
     let mut order_ids = Vec::new();
     for OrderRows { order, .. } in orders {
-        if order.revision.take().is_some() || stated.contains(&order.order_id) {
+        if order.revision.take().is_some() || with_revision.contains(&order.order_id) {
             order_ids.push(order.order_id.clone());
         }
     }
@@ -206,8 +221,8 @@ fn leave_out_incomplete(
         }
     };
 
-    let left_out = orders.extract_if(.., |rows| !is_complete(rows));
-    let left_out: Vec<String> = left_out.map(|rows| rows.order.order_id).collect();
+    let left_out: Vec<String> =
+        orders.extract_if(.., |rows| !is_complete(rows)).map(|rows| rows.order.order_id).collect();
     let what = "left out, because the tables lack the grant or one of the promotions";
     warn_about(&left_out, what, warnings);
 }
@@ -216,9 +231,9 @@ fn leave_out_incomplete(
 fn warn_about(order_ids: &[String], what: &str, warnings: &mut Vec<String>) {
     const NAMED_MAX: usize = 10;
     if !order_ids.is_empty() {
-        let (count, named) = (order_ids.len(), order_ids.len().min(NAMED_MAX));
-        let more = if count > named { ", …" } else { "" };
-        let named = order_ids[..named].join(", ");
+        let count = order_ids.len();
+        let named = order_ids[..count.min(NAMED_MAX)].join(", ");
+        let more = if count > NAMED_MAX { ", …" } else { "" };
         let orders = if count == 1 { "order" } else { "orders" };
         warnings.push(format!("{count} {orders} {what}: {named}{more}"));
     }
@@ -241,6 +256,8 @@ fn invalid(key: &str, what: impl std::fmt::Display) -> Failure {
 
 /// Parses the column `name` of a row, which must hold a time.
 fn unix_ms(key: &str, name: &str, time: Option<&str>) -> Result<UnixMs, Failure> {
-    let ms = time.and_then(timestamp).and_then(|time| time.as_millisecond().try_into().ok());
-    ms.map(UnixMs).ok_or_else(|| invalid(key, format_args!("its {name} is not a time")))
+    time.and_then(timestamp)
+        .and_then(|time| time.as_millisecond().try_into().ok())
+        .map(UnixMs)
+        .ok_or_else(|| invalid(key, format_args!("its {name} is not a time")))
 }

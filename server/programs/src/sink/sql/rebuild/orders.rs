@@ -15,7 +15,8 @@ use crate::sink::sql::tables::OrderRow;
 
 /// Puts an order into its shards. The counters of its promotions must already include it.
 pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failure> {
-    let (row, id) = (&rows.order, &rows.order.order_id);
+    let row = &rows.order;
+    let id = &row.order_id;
     let lines = lines_of(rows)?;
     let extras = extras_of(rows, &lines, state)?.boxed();
 
@@ -27,11 +28,14 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
     if row.cancelled_in_advance_of.is_none() {
         let buyer =
             buyer_of(row).ok_or_else(|| invalid(id, "its pin, ip or channel is invalid"))?;
-        let granted_pin = row.granted_pin.as_deref().and_then(|pin| pin.parse().ok());
         // A null `granted_pin` means either an erasure or a row written by an earlier version. If
         // the IP address is null too, it was an erasure.
-        let granted_pin = granted_pin.or_else(|| row.ip.is_none().then(Pin::erased));
-        order.granted_pin = granted_pin.filter(|pin| *pin != buyer.pin);
+        order.granted_pin = row
+            .granted_pin
+            .as_deref()
+            .and_then(|pin| pin.parse().ok())
+            .or_else(|| row.ip.is_none().then(Pin::erased))
+            .filter(|pin| *pin != buyer.pin);
         order.buyer = Some(buyer);
 
         if row.granted_at.is_some() {
@@ -77,7 +81,8 @@ fn lines_of(OrderRows { order: row, lines }: &OrderRows) -> Result<OrderLines, F
 }
 
 fn refund_of(OrderRows { order: row, lines }: &OrderRows) -> Result<Refund, Failure> {
-    let (id, mut refund) = (&row.order_id, Refund::default());
+    let id = &row.order_id;
+    let mut refund = Refund::default();
     if row.state == "returned" && row.confirmed_at.is_some() {
         refund.confirmed_at = Some(unix_ms(id, "confirmed_at", row.confirmed_at.as_deref())?);
     }

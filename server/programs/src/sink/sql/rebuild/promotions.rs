@@ -77,11 +77,13 @@ pub(super) fn promotion(
         created_at,
         revenue: match row.revenue {
             Some(_) => {
-                (row.counted_revenue()).ok_or_else(|| invalid(id, "its revenue is invalid"))?
+                row.counted_revenue().ok_or_else(|| invalid(id, "its revenue is invalid"))?
             }
             None => Revenue::default(),
         },
-        called_off_at: (row.called_off_at.as_deref())
+        called_off_at: row
+            .called_off_at
+            .as_deref()
             .map(|at| unix_ms(id, "called_off_at", Some(at)))
             .transpose()?,
     })
@@ -89,8 +91,9 @@ pub(super) fn promotion(
 
 /// Parses terms like the request that creates a promotion.
 fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure> {
-    let terms: Option<Map<String, Value>> = terms.and_then(|text| serde_json::from_str(text).ok());
-    let mut terms = terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
+    let mut terms: Map<String, Value> = terms
+        .and_then(|text| serde_json::from_str(text).ok())
+        .ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
 
     let draw = terms.remove("draw");
     let has_default_channels = terms.remove(DEFAULT_CHANNELS) == Some(true.into());
@@ -121,9 +124,8 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
 /// happened yet, the tables lack the seed, and a new one is generated.
 fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Failure> {
     let id = &row.promotion_id;
-    let terms = serde_json::from_str(row.terms.as_deref().unwrap_or_default());
-    let terms: TermsJson<'_> =
-        terms.map_err(|why| invalid(id, format_args!("its terms are invalid: {why}")))?;
+    let terms: TermsJson<'_> = serde_json::from_str(row.terms.as_deref().unwrap_or_default())
+        .map_err(|why| invalid(id, format_args!("its terms are invalid: {why}")))?;
 
     let Some(draw) = terms.draw else {
         return Ok(Bytes32::default());
@@ -136,8 +138,9 @@ fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Fa
         "promotion {id}: its draw has a new seed, because the tables never hold a secret one; \
          the waiting orders are kept, so publish the new commitment"
     ));
-    let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
-    Ok(seed.map_err(|_| invalid(id, "the operating system gave no random seed"))?.expose())
+    let seed = ring::rand::generate(&ring::rand::SystemRandom::new())
+        .map_err(|_| invalid(id, "the operating system gave no random seed"))?;
+    Ok(seed.expose())
 }
 
 fn stored_counters(row: &PromotionRow) -> Result<Counters, Failure> {
@@ -164,7 +167,8 @@ fn settle(
     warnings: &mut Vec<String>,
 ) -> Counters {
     let confirmed = stored.confirmed.max(paid);
-    let (taken, taken_before) = (held + confirmed, stored.held + stored.confirmed);
+    let taken = held + confirmed;
+    let taken_before = stored.held + stored.confirmed;
     let offered = stored.remaining + taken_before;
     let granted = stored.granted.max(taken);
 
