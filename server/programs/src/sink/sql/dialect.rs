@@ -170,9 +170,10 @@ impl Dialect {
 
         match self {
             Self::MySql => {
-                let indexes: String = indexes
+                let indexes = indexes
                     .map(|(name, columns)| format!(",\n  INDEX {name} ({columns})"))
-                    .collect();
+                    .collect::<Vec<_>>()
+                    .concat();
                 vec![format!("{begin}{indexes}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4")]
             }
             Self::Postgres => {
