@@ -30,6 +30,7 @@ pub fn serve() -> Result<(), LoadTestError> {
 async fn accept() -> std::io::Result<()> {
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
     println!("{}", listener.local_addr()?);
+
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
@@ -47,6 +48,7 @@ async fn run_connection(stream: TcpStream) {
 
 async fn response(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     drop(request.into_body().collect().await);
+
     let response = Response::builder().header(CONTENT_TYPE, "application/json");
     let body = Full::new(Bytes::from_static(BODY));
     Ok(response.body(body).expect("the header is valid"))

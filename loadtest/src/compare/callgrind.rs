@@ -95,6 +95,7 @@ impl<'a> InstructionCounter<'a> {
         let took = self.started_at.elapsed();
         self.send(&["dump"])?;
         self.started_at = Instant::now();
+
         let path = self.directory.join(format!("callgrind.{number}"));
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let total = text.lines().find_map(|line| line.strip_prefix("totals: "));
@@ -108,6 +109,7 @@ impl<'a> InstructionCounter<'a> {
         let (with_load, load_time) = self.dump(1)?;
         let (idle, idle_time) = self.dump(2)?;
         self.send(&["instrumentation", "off"])?;
+
         Ok(with_load - idle * load_time.div_duration_f64(idle_time))
     }
 }

@@ -115,6 +115,7 @@ impl Contender {
         let (mut nodes, mut scripts_at, mut demo_pids) = (Vec::new(), None, None);
         let (mut postgres, mut tigerbeetle) = (None, None);
         let mut replicas = Vec::new();
+
         let targets = match self {
             Contender::OneNodeInCallgrind => {
                 let command = callgrind::command(qiang, servers.dir());
@@ -166,6 +167,7 @@ impl Contender {
             }
             Contender::Bare => vec![start_bare(&mut servers)?.into()],
         };
+
         Ok(RunningContender {
             pids: demo_pids.unwrap_or_else(|| servers.pids()),
             servers,
@@ -187,5 +189,6 @@ fn start_bare(servers: &mut Servers) -> Result<SocketAddr, LoadTestError> {
     })?;
     servers.start(Command::new(own).arg("answer"))?;
     let dir = servers.dir().to_owned();
+
     servers.wait("the bare server", || first_output_line(&dir)?.trim().parse().ok())
 }

@@ -31,10 +31,12 @@ impl Cores {
         if self == Cores::All {
             return work();
         }
+
         let failed = |error: Errno| {
             LoadTestError::Server(format!("cannot pin a process to a core: {error}"))
         };
         let allowed = sched_getaffinity(None).map_err(failed)?;
+
         let mut chosen = allowed;
         let mut cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
         let first = cores.next().expect("this thread runs on a core");
@@ -43,6 +45,7 @@ impl Cores {
         } else if allowed.count() > 1 {
             chosen.unset(first);
         }
+
         sched_setaffinity(None, &chosen).map_err(failed)?;
         let result = work();
         sched_setaffinity(None, &allowed).map_err(failed)?;

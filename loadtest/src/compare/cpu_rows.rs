@@ -28,6 +28,7 @@ pub fn rows() -> Vec<ComparisonRow> {
         rush_rows::on_one_node(),
         MINIMAL,
     );
+
     vec![
         ComparisonRow { goals: vec![Goal::MaxRatio { of: 0, to: 1, most: 1.2 }], ..rush },
         row(

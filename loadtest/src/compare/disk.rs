@@ -50,14 +50,17 @@ fn measure_latency(directory: &Path) -> io::Result<DiskLatency> {
     let block = [0x71; WRITE_BYTES];
     let mut growing = tempfile::tempfile_in(directory)?;
     let growing_us = median(&mut growing, |file, _| file.write_all(&block))?;
+
     let mut recycled = tempfile::tempfile_in(directory)?;
     for _ in 0..RECYCLED_BLOCKS {
         recycled.write_all(&block)?;
     }
     recycled.sync_all()?;
+
     let recycled_us = median(&mut recycled, |file, round| {
         file.write_all_at(&block, round % RECYCLED_BLOCKS * WRITE_BYTES as u64)
     })?;
+
     Ok(DiskLatency { growing_us, recycled_us })
 }
 
@@ -73,6 +76,7 @@ fn median(
         file.sync_data()?;
         times.push(one.elapsed().as_micros() as u64);
     }
+
     times.sort_unstable();
     Ok(times[times.len() / 2])
 }

@@ -59,6 +59,7 @@ impl Figures {
         let latency = record.latency();
         let ms = |us: u64| us as f64 / 1000.0;
         let responses = record.responses();
+
         let served = [
             ResponseCode::GRANTED,
             ResponseCode::REPLAYED,
@@ -72,10 +73,12 @@ impl Figures {
             _ => served,
         };
         let rate = rate(completed, sample.load.measured);
+
         let each = |all: f64| all / record.responses_total as f64;
         let server = |figure: fn(&ServerUsage) -> f64| {
             sample.server.as_ref().map_or(f64::NAN, |used| each(figure(used)))
         };
+
         Self {
             value: rate,
             rate,
@@ -117,6 +120,7 @@ impl MinMedianMax {
             let nothing = f64::NAN;
             return Self { min: nothing, median: nothing, max: nothing };
         };
+
         let half = sorted.len() / 2;
         let median = if sorted.len().is_multiple_of(2) {
             f64::midpoint(sorted[half - 1], sorted[half])

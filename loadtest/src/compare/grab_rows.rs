@@ -100,6 +100,7 @@ fn pipelined() -> Vec<ComparisonRow> {
         cases,
         goals: by_both_protocols(least),
     };
+
     let node = x16(on_one_node(WorkloadKind::Spread, 64));
     let one = vec![
         node,
@@ -109,6 +110,7 @@ fn pipelined() -> Vec<ComparisonRow> {
         REDIS_MINIMAL_ALWAYS.beside(node),
         VALKEY_MINIMAL_ALWAYS.beside(node),
     ];
+
     let cluster = x16(on_four_nodes(64));
     let four = vec![
         cluster,
@@ -117,6 +119,7 @@ fn pipelined() -> Vec<ComparisonRow> {
         on_leader(cluster),
         VALKEY_REPLICATED.beside(cluster),
     ];
+
     vec![
         row(
             "grabs-x16",
@@ -152,6 +155,7 @@ fn four_nodes() -> Vec<ComparisonRow> {
         ],
         goals: vec![Goal::MinRatio { of: 0, to: 1, least }],
     };
+
     vec![
         row(
             "cluster-64",
@@ -180,6 +184,7 @@ fn two_sites() -> [ComparisonRow; 2] {
             goals: Vec::new(),
         }
     };
+
     [
         row(
             "sites-64",

@@ -38,21 +38,25 @@ pub(super) fn take(
         MeasureMethod::CpuTime => (Cores::First, Cores::Others),
         _ => (Cores::All, Cores::All),
     };
+
     let running = match paused.take() {
         Some(running) => running.resume(env)?,
         None => start(env, comparison, case, server_cores)?,
     };
     let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
+
     if comparison.preload.is_some() && row.method.is_timed() {
         *paused = running.pause();
     } else {
         drop(running);
     }
+
     if let Contender::TigerBeetle { sessions } = case.contender {
         figures.connections = sessions;
         // Deleting its files, which have gigabytes, must not delay the next contender's syncs.
         disk::sync(&env.directory)?;
     }
+
     Ok(figures)
 }
 
@@ -65,6 +69,7 @@ fn start(
     let baseline = comparison.baseline.as_ref().filter(|_| case.is_baseline);
     let qiang = baseline.unwrap_or(&env.qiang);
     let running = cores.run(|| case.contender.start(env, qiang, case.protection))?;
+
     if let Some(orders) = comparison.preload {
         running.preload(env, &plan(env, case, comparison.effort), orders)?;
     }
@@ -83,6 +88,7 @@ fn measure(
     if matches!(case.contender, Contender::Postgres(_)) {
         plan.connections = best_connections(env, running, &plan)?;
     }
+
     match row.method {
         MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),
         MeasureMethod::SustainedRate => {
@@ -107,6 +113,7 @@ fn measure(
             // A first run fills fixed-size buffers and caches, so that they are not counted.
             running.sample(env, &plan)?;
             let sample = running.sample(env, &plan)?;
+
             let mut figures = Figures::of(&sample);
             figures.value = sample
                 .server
@@ -119,8 +126,10 @@ fn measure(
                 Contender::OneNode => running.metric(env, RECORD_BYTES),
                 _ => Ok(f64::NAN),
             };
+
             let before = logged()?;
             let sample: Sample = running.sample(env, &plan)?;
+
             let mut figures = Figures::of(&sample);
             figures.record_bytes = (logged()? - before) / effort.orders as f64;
             figures.stored_bytes = running.stored_bytes() as f64 / effort.orders as f64;
@@ -136,6 +145,7 @@ fn measure(
         MeasureMethod::Instructions => {
             let plan = by_orders(plan, effort.orders.min(COUNTED_ORDERS_MAX));
             let (sample, instructions, profile) = running.count_instructions(env, &plan)?;
+
             if let Some(directory) = &comparison.profile_dir {
                 let suffix = if case.is_baseline { "-baseline" } else { "" };
                 let kept = directory.join(format!("{}{suffix}.callgrind", row.name));
@@ -143,6 +153,7 @@ fn measure(
                     LoadTestError::Server(format!("cannot write {}: {error}", kept.display()))
                 })?;
             }
+
             let mut figures = Figures::of(&sample);
             figures.value = instructions / sample.load.record.responses_total as f64;
             Ok(figures)
@@ -166,6 +177,7 @@ fn best_connections(
         RunLimit::Duration(_) => true,
         RunLimit::Orders(orders) => (connections * plan.pipeline) as u64 <= orders,
     };
+
     let mut best = (0.0, 1);
     for connections in postgres::CONNECTIONS.into_iter().filter(is_busy) {
         let trial = LoadPlan { connections, warm_up: plan.warm_up / 4, limit, ..plan.clone() };
@@ -196,6 +208,7 @@ fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
     if case.workload == WorkloadKind::Purchase {
         (workload.batch, pipeline) = (pipeline as u32, 1);
     }
+
     LoadPlan {
         workload: Arc::new(workload),
         targets: Vec::new(),

@@ -132,17 +132,21 @@ pub fn compare(
         plan.rows.iter_mut().for_each(ComparisonRow::add_baseline);
     }
     let installed = installed_peers(&plan, observer);
+
     let counts = |row: &ComparisonRow| row.cases[0].contender == Contender::OneNodeInCallgrind;
     if plan.rows.iter().any(counts) && !callgrind::is_installed() {
         observer.on_note(callgrind::HOW_TO_INSTALL);
         plan.rows.retain(|row| !counts(row));
     }
+
     let has_sites = |row: &ComparisonRow| row.cases[0].contender == Contender::TwoSites;
     if plan.rows.iter().any(has_sites) && !sites::is_supported() {
         observer.on_note(sites::HOW_TO_INSTALL);
         plan.rows.retain(|row| !has_sites(row));
     }
+
     check_tigerbeetle(env, &mut plan, observer)?;
+
     let is_measured = |case: &Case| {
         let peer = case.contender.peer();
         plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
@@ -151,11 +155,13 @@ pub fn compare(
     let rows = plan.rows.iter().chain(plan.rows.iter().filter(is_sustained));
     let cases = rows.flat_map(|row| &row.cases);
     observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
+
     let mut compared = Vec::new();
     for row in &plan.rows {
         let result = compare_row(env, &plan, row, is_measured, observer)?;
         let latencies = purchase_rows::at_half_rate(row, &result);
         compared.push(result);
+
         if let Some(row) = latencies {
             let plan = ComparisonPlan {
                 effort: purchase_rows::latency_effort(plan.effort),
@@ -164,6 +170,7 @@ pub fn compare(
             compared.push(compare_row(env, &plan, &row, is_measured, observer)?);
         }
     }
+
     Ok(compared)
 }
 
@@ -176,6 +183,7 @@ fn compare_row(
 ) -> Result<ComparedRow, LoadTestError> {
     let mut samples = vec![Vec::new(); row.cases.len()];
     let mut paused: Vec<_> = row.cases.iter().map(|_| None).collect();
+
     for round in 0..plan.effort.rounds {
         for index in row.schedule(round) {
             let case = &row.cases[index];
@@ -185,23 +193,27 @@ fn compare_row(
             if env.stop.load(Ordering::Relaxed) {
                 return Err(process::interrupted());
             }
+
             observer.on_case(row.name, &case.name(), round + 1);
             let measured = measurement::take(env, plan, row, case, &mut paused[index]);
             if round + 1 == plan.effort.rounds {
                 paused[index] = None;
             }
+
             let figures = measured.map_err(|error| match error {
                 LoadTestError::Audit(found) => {
                     LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))
                 }
                 error => error,
             })?;
+
             if case.workload == WorkloadKind::Purchase {
                 observer.on_note(&print::purchase_round(&figures));
             }
             samples[index].push(figures);
         }
     }
+
     Ok(ComparedRow::new(row, samples))
 }
 
@@ -215,6 +227,7 @@ fn check_tigerbeetle(
     if !cases.any(|case| plan.includes(case) && case.contender.is_tigerbeetle()) {
         return Ok(());
     }
+
     if let Some(setup) = &env.tigerbeetle {
         observer.on_note(&setup.try_out(env)?);
     } else {
@@ -232,6 +245,7 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
         if !cases.any(|case| plan.includes(case) && case.contender.peer() == Some(program)) {
             continue;
         }
+
         let version = program.version();
         observer.on_note(version.as_deref().unwrap_or(program.how_to_install()));
         installed.extend(version.map(|_| program));

@@ -23,6 +23,7 @@ pub fn start_one(
 ) -> Result<(AdminClient, SocketAddr), LoadTestError> {
     let port = free_ports(3);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+
     command
         .args(["serve", "--bootstrap", "--data-dir"])
         .arg(servers.dir().join("data"))
@@ -30,6 +31,7 @@ pub fn start_one(
         .args(["--peer-listen", &address(port + 1).to_string()])
         .args(["--redis-listen", &address(port + 2).to_string()]);
     protect(&mut command, secrets);
+
     servers.start(&mut command)?;
     let node = admin_client(address(port), secrets)?;
     wait_ready(servers, env, &node)?;
@@ -75,8 +77,10 @@ pub fn start_demo(
         .envs(settings.iter().copied())
         .args(["--base-port", &port.to_string()]);
     servers.start(&mut command)?;
+
     let dir = servers.dir().to_owned();
     let output = servers.wait("qiang demo", || first_json_line(&dir))?;
+
     let nodes = output["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let target = |node: &Value| {
         let http = node["http"].as_str()?;
@@ -90,10 +94,12 @@ pub fn start_demo(
             "cannot read the nodes from the output of qiang demo: {output}"
         )));
     };
+
     servers.track_grandchildren(&pids);
     for target in &targets {
         wait_ready(servers, env, &AdminClient::new((*target).into(), &Credentials::default()))?;
     }
+
     Ok((targets, pids))
 }
 
@@ -108,6 +114,7 @@ pub fn start_in_two_sites(
     let slow_sync = build_slow_sync(servers.dir())?;
     let first_port = free_ports(8);
     let address = |offset: u16| SocketAddr::from(([127, 0, 0, 1], first_port + offset));
+
     let mut nodes: Vec<AdminClient> = Vec::new();
     for (id, dc) in (1..).zip(["a", "a", "b", "b"]) {
         let (http, peer) = (address(2 * id - 2), address(2 * id - 1));
@@ -115,6 +122,7 @@ pub fn start_in_two_sites(
             "a" => peer.to_string(),
             _ => servers.long_link_to(peer)?.to_string(),
         };
+
         let mut command = Command::new(binary);
         command
             .args(["serve", "--dc", dc, "--node-id", &id.to_string()])
@@ -129,6 +137,7 @@ pub fn start_in_two_sites(
             command.env("QIANG_PEER__TLS_KEY", &tls.key);
             command.env("QIANG_PEER__TLS_AUTHORITY", &tls.authority);
         }
+
         if let Some(leader) = nodes.first() {
             servers.start(command.args(["--join", &address(1).to_string()]))?;
             let member = json!({"node_id": id, "address": advertised, "dc": dc});
@@ -137,16 +146,19 @@ pub fn start_in_two_sites(
         } else {
             servers.start(command.arg("--bootstrap"))?;
         }
+
         let node = admin_client(http, secrets)?;
         wait_ready(servers, env, &node)?;
         nodes.push(node);
     }
+
     servers.wait("the cluster of four voters", || {
         let cluster = env.runtime.block_on(nodes[0].get_json("/v1/cluster")).ok()?;
         let sales = &cluster["shards"][0];
         let has_voters = sales["voters"] == json!([1, 2, 3, 4]) && sales["changing"] == false;
         (has_voters && sales["leader"] == 1).then_some(())
     })?;
+
     Ok(nodes)
 }
 

@@ -34,6 +34,7 @@ impl PeerProgram {
     pub fn version(self) -> Option<String> {
         let output = self.command().arg("--version").output().ok()?;
         let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+
         // Some Valkey packages also install a link named `redis-server`.
         let is_link = self == PeerProgram::Redis && version.starts_with("Valkey");
         (output.status.success() && !is_link).then_some(version)
@@ -60,6 +61,7 @@ pub fn postgres_command(program: &str) -> Command {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = std::fs::read_dir(POSTGRES_VERSIONS).into_iter().flatten();
     let newest = versions.flatten().map(|one| one.path().join("bin")).max();
+
     let folders = std::env::split_paths(&path).chain(newest);
     let mut candidates = folders.map(|folder| folder.join(program));
     let found = candidates.find(|candidate| candidate.is_file());

@@ -74,6 +74,7 @@ impl Postgres {
                 LoadTestError::Server(format!("cannot change the owner of {data}: {error}"))
             })?;
         }
+
         let unprivileged = |program| {
             let mut command: Command = postgres_command(program);
             if getuid().is_root() {
@@ -84,13 +85,16 @@ impl Postgres {
         };
         let options = ["--username=postgres", "--auth=trust", "--no-locale", "--no-sync"];
         output_of(unprivileged("initdb").args(options))?;
+
         let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));
         let mut command = unprivileged("postgres");
         command.args(["-p", &address.port().to_string()]);
         command.args(SETTINGS.into_iter().flat_map(|setting| ["-c", setting]));
+
         // After `SIGKILL`, the server's shared memory would stay allocated.
         servers.stop_with(Signal::QUIT);
         servers.start(&mut command)?;
+
         let server = Self { design, address };
         servers.wait("PostgreSQL", || server.query(&["SELECT 1"]).ok())?;
         server.query(&[include_str!("../../peers/postgres/schema.sql")])?;
@@ -116,6 +120,7 @@ impl Postgres {
         let workload =
             &Arc::new(Workload { quantity: units_for(plan), ..Workload::clone(&plan.workload) });
         let (id, units) = (run.promotion(0), workload.quantity);
+
         let (statement, create, remaining) = match self.design {
             SqlDesign::SkipLocked => (
                 include_str!("../../peers/postgres/skip_locked.sql"),
@@ -128,8 +133,10 @@ impl Postgres {
                 "SELECT remaining FROM stock",
             ),
         };
+
         let (clear, analyze) = ("TRUNCATE units, stock", "VACUUM ANALYZE units, stock");
         self.query(&[clear, &create, analyze, "CHECKPOINT"])?;
+
         let codec = |_: &Endpoint| PostgresCodec::new(run, Arc::clone(workload), statement);
         let measured = measure(Some(monitored), || {
             let load = drive(plan, &codec, &mut RunProgress::hidden(plan.limit))?;
@@ -140,6 +147,7 @@ impl Postgres {
                 "PostgreSQL sold all {units} units before the measurement ended; use --count"
             )));
         }
+
         let client = ClientView { run: &run, workload, ledger: &measured.0.ledger };
         self.audit(client, remaining)?.require_none()?;
         Ok(measured)
@@ -148,17 +156,20 @@ impl Postgres {
     /// Compares the stored orders and the result of the query `remaining` with the client's record.
     fn audit(self, client: ClientView<'_>, remaining: &str) -> Result<Differences, LoadTestError> {
         let mut stored = StoredOrders::new(client);
+
         let id = client.run.promotion(0);
         let orders = format!("SELECT order_id FROM orders WHERE promotion_id = '{id}'");
         for order in self.query(&[&orders])?.lines() {
             let item = OrderItem { promotion: 0, quantity: 1 };
             stored.check_order(order, item, OrderState::Held);
         }
+
         let remaining = self.query(&[remaining])?;
         let remaining = remaining.trim().parse().map_err(|_| {
             LoadTestError::Server(format!("PostgreSQL reports {remaining:?} remaining units"))
         })?;
         stored.check_stock(0, remaining);
+
         Ok(stored.finish())
     }
 
@@ -181,6 +192,7 @@ fn units_for(plan: &LoadPlan) -> u32 {
         let all = (plan.warm_up + duration).mul_f64(UNITS_PER_CORE_SECOND * cores as f64);
         all.as_secs()
     };
+
     let units = match plan.limit {
         RunLimit::Duration(duration) => timed(duration),
         RunLimit::Orders(orders) => 2 * orders,

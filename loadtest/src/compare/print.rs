@@ -72,15 +72,18 @@ impl ComparedRow {
             })
         });
         let cases: Vec<ComparedCase> = cases.collect();
+
         let find = |number: usize| {
             let label = row.cases[number].name();
             cases.iter().find(|case| case.label == label)
         };
+
         let peers = (0..row.cases.len()).filter(|case| row.cases[*case].contender.is_peer());
         let fastest = peers
             .filter_map(find)
             .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
             .filter(|_| row.method.is_rate());
+
         let goals = row.goals.iter().filter_map(|goal| evaluate_goal(*goal, find));
         Self {
             row: row.name,
@@ -125,6 +128,7 @@ fn evaluate_goal<'a>(
             is_reached: meets(&reached.median, &target),
         })
     };
+
     match goal {
         Goal::MinRatio { of, to, least } => ratio(of, to, least, f64::ge),
         Goal::MaxRatio { of, to, most } => ratio(of, to, most, f64::le),
@@ -152,6 +156,7 @@ fn row_table(row: &ComparedRow) -> String {
     let median = |case: &ComparedCase, figure: fn(&Figures) -> f64| {
         number(MinMedianMax::of(case.samples.iter().map(figure)).median)
     };
+
     let first = row.cases.first().map_or(f64::NAN, |case| case.figure.median);
     let cases: Vec<Vec<String>> = row
         .cases
@@ -174,6 +179,7 @@ fn row_table(row: &ComparedRow) -> String {
             ]
         })
         .collect();
+
     let columns = [
         row.unit,
         ">MIN",
@@ -190,6 +196,7 @@ fn row_table(row: &ComparedRow) -> String {
         ">RECYCLED µS",
     ];
     let mut text = format!("{}: {}\n{}", row.row, row.title, table(&columns, &cases));
+
     if row.unit == MeasureMethod::Written.unit() {
         let sizes = row.cases.iter().map(|case| {
             let record = median(case, |figures| figures.record_bytes);
@@ -201,14 +208,17 @@ fn row_table(row: &ComparedRow) -> String {
         });
         text.extend(sizes);
     }
+
     if row.unit == MeasureMethod::SellOut.unit() {
         text.extend(row.cases.iter().map(opening_line));
     }
+
     let failures = row.cases.iter().filter_map(|case| {
         let failed: u64 = case.samples.iter().map(|figures| figures.failed).sum();
         (failed > 0).then(|| format!("\n{}: {failed} failed responses are not counted", case.label))
     });
     text.extend(failures);
+
     text.extend(row.fastest_peer.as_ref().map(|peer| {
         format!(
             "\n{}: {}. Fastest peer, {}: {}. Ratio: {} ({} to {})",
@@ -221,12 +231,14 @@ fn row_table(row: &ComparedRow) -> String {
             number(peer.ratio.max),
         )
     }));
+
     if !row.goals.is_empty() {
         let goals: Vec<Vec<String>> = row.goals.iter().map(goal).collect();
         let columns = ["TO REACH", ">TARGET", ">REACHED", ">MIN", ">MAX", ""];
         text.push('\n');
         text.push_str(&table(&columns, &goals));
     }
+
     text
 }
 
@@ -243,6 +255,7 @@ pub(super) fn purchase_round(figures: &Figures) -> String {
             format!("; snapshot on all servers, from {began:.0} to {completed:.0} s")
         }
     };
+
     format!(
         "  {} purchases/s for {:.0} s; median {} ms, p99 {} ms, maximum {} ms; {} failed{snapshot}",
         thousands(figures.rate),

@@ -50,6 +50,7 @@ impl Servers {
             let parent = parent.display();
             LoadTestError::Server(format!("cannot create a directory in {parent}: {error}"))
         })?;
+
         Ok(Self {
             children: Vec::new(),
             grandchildren: Vec::new(),
@@ -83,6 +84,7 @@ impl Servers {
         let log = self.dir().join(format!("log-{}", self.children.len()));
         let log = File::create(log).map_err(|error| failed(error, &program))?;
         let errors = log.try_clone().map_err(|error| failed(error, &program))?;
+
         command
             .stdin(Stdio::null())
             .stdout(log)
@@ -91,6 +93,7 @@ impl Servers {
             // A separate process group keeps Ctrl-C from reaching the servers. qiang-load stops
             // them.
             .process_group(0);
+
         // The user's `QIANG_*` variables must not affect the measurement.
         for (name, _) in std::env::vars_os() {
             let is_own = command.get_envs().any(|(own, _)| own == name);
@@ -98,6 +101,7 @@ impl Servers {
                 command.env_remove(name);
             }
         }
+
         let child = command.spawn().map_err(|error| failed(error, &program))?;
         self.children.push(child);
         Ok(())
@@ -160,6 +164,7 @@ impl Servers {
             if let Some(up) = up() {
                 return Ok(up);
             }
+
             let ended = self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
             let why = if self.stop.load(Ordering::Relaxed) {
                 return Err(interrupted());
@@ -171,6 +176,7 @@ impl Servers {
                 thread::sleep(POLL_INTERVAL);
                 continue;
             };
+
             let captured_output = self.captured_output();
             return Err(LoadTestError::Server(format!(
                 "{what} failed to start: {why}. Its output:\n{captured_output}"
@@ -205,6 +211,7 @@ impl Drop for Servers {
             }
             drop(child.wait());
         }
+
         let deadline = Instant::now() + EXIT_TIMEOUT;
         while self.grandchildren.iter().any(|pid| is_running(*pid)) && Instant::now() < deadline {
             thread::sleep(POLL_INTERVAL);

@@ -28,6 +28,7 @@ pub fn rows() -> [ComparisonRow; 2] {
         protection: Protection::TlsAndToken,
         ..case("qiang, 2 + 2 nodes", Contender::TwoSites, Purchase, 128)
     };
+
     let ahead_of = |to, least| Goal::MinRatio { of: 0, to, least };
     [
         ComparisonRow {
@@ -58,6 +59,7 @@ pub fn at_half_rate(row: &ComparisonRow, rates: &ComparedRow) -> Option<Comparis
     let slowest = medians.min_by(f64::total_cmp)?;
     #[expect(clippy::cast_sign_loss, reason = "the value is at least 1")]
     let rate = (slowest / 2.0).max(1.0) as u32;
+
     (row.method == MeasureMethod::SustainedRate).then(|| ComparisonRow {
         name: "headline-p99",
         title: "Latency of a reserve or a settle at half the slowest system's rate, open loop, simulated network and syncs",

@@ -78,6 +78,7 @@ pub fn start(
     let load_port = secrets.tls.as_ref().map_or(first, |_| tls_port);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let slow_sync = settings.has_two_sites.then(|| build_slow_sync(servers.dir())).transpose()?;
+
     for number in 0..=settings.replicas {
         let mut command = settings.program.command();
         let directory = servers.directory(&format!("redis-{number}"))?;
@@ -86,6 +87,7 @@ pub fn start(
             Persistence::EverySecond => ("yes", "everysec"),
             Persistence::Always => ("yes", "always"),
         };
+
         command
             .current_dir(directory)
             .args(["--bind", "127.0.0.1", "--save", ""])
@@ -95,11 +97,13 @@ pub fn start(
             .args(TUNING)
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
+
         command.envs(slow_sync.iter().map(|library| ("LD_PRELOAD", library)));
         if settings.script.has_deadlines() {
             command.args(HOLD_TUNING);
         }
         protect(&mut command, secrets)?;
+
         if number > 1 && settings.has_two_sites {
             let master = servers.long_link_to(address(load_port))?;
             command.args(["--replicaof", "127.0.0.1", &master.port().to_string()]);
@@ -108,14 +112,17 @@ pub fn start(
         } else if secrets.tls.is_some() {
             command.args(["--tls-port", &tls_port.to_string()]);
         }
+
         servers.start(&mut command)?;
     }
+
     servers.wait(&format!("{:?}", settings.program), || {
         let setup = SetupConnection::connect(address(first), secrets.client_token.as_deref());
         let output = setup.ok()?.call(&[b"INFO", b"replication"]).ok()?;
         let online = output.matches("state=online").count();
         (online == usize::from(settings.replicas)).then_some(())
     })?;
+
     Ok(RedisPorts {
         setup: address(first),
         replicas: (first + 1..tls_port).map(address).collect(),
@@ -138,6 +145,7 @@ fn protect(command: &mut Command, secrets: &ServerSecrets) -> Result<(), LoadTes
             command.arg(flag).arg(file);
         }
     }
+
     if let Some(token) = &secrets.client_token {
         command.args(["--requirepass", token, "--masterauth", token]);
     }

@@ -23,6 +23,7 @@ impl SetupConnection {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+
         let mut connection = Self(BufReader::new(stream));
         if let Some(password) = password {
             connection.call(&[b"AUTH", password.as_bytes()])?;
@@ -48,6 +49,7 @@ impl SetupConnection {
             let key = key(run, promotion, b'S');
             self.call(&[b"HSET", &key, b"o", units, b"b", units, b"c", b"0", b"w", b"0"])?;
         }
+
         match script {
             RedisScript::Full => self.load_grab(script, include_str!("../../peers/redis/q.lua")),
             RedisScript::Minimal => {
@@ -85,6 +87,7 @@ impl SetupConnection {
             RedisScript::Minimal => (b'S', "r:"),
             _ => (b'R', ""),
         };
+
         let mut stored = StoredOrders::new(client);
         for promotion in 0..client.workload.promotions {
             let unpaid = if script.has_deadlines() {
@@ -92,12 +95,14 @@ impl SetupConnection {
             } else {
                 None
             };
+
             let count = self.call(&[b"HGETALL", &key(*client.run, promotion, suffix)])?;
             for _ in 0..count.parse::<u64>().map_err(io::Error::other)? / 2 {
                 let (field, record) = (self.reply()?, self.reply()?);
                 let Some(order) = field.strip_prefix(prefix) else {
                     continue;
                 };
+
                 let (state, quantity) = parse_record(&record).ok_or_else(|| {
                     io::Error::other(format!("order {order} has the invalid record {record:?}"))
                 })?;
@@ -109,9 +114,11 @@ impl SetupConnection {
                 };
                 stored.check_order(order, OrderItem { promotion, quantity }, state);
             }
+
             let stock = self.call(&[b"HGET", &key(*client.run, promotion, b'S'), b"b"])?;
             stored.check_stock(promotion, stock.parse().map_err(io::Error::other)?);
         }
+
         Ok(stored.finish())
     }
 
@@ -134,6 +141,7 @@ impl SetupConnection {
         if self.0.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         match line.trim_end().split_at_checked(1) {
             Some(("+" | ":" | "*", rest)) => Ok(rest.to_owned()),
             Some(("$", length)) => {

@@ -140,6 +140,7 @@ impl RunningContender {
     /// The plan with this contender's targets.
     fn aim(&self, plan: &LoadPlan) -> Result<LoadPlan, LoadTestError> {
         let credentials = self.secrets.credentials(self.secrets.client_token.as_deref())?;
+
         let mut targets = self.targets.clone();
         if plan.workload.name == WorkloadKind::Rush {
             targets.extend_from_slice(&self.replicas);
@@ -157,6 +158,7 @@ impl RunningContender {
     ) -> Result<Sample, LoadTestError> {
         let plan = &self.aim(plan)?;
         let disk = disk::probe(self.servers.dir())?;
+
         let (load, client_cpu_seconds, server) = match (self.contender, self.postgres) {
             (_, Some(postgres)) => postgres.drive(plan, self.monitored())?,
             _ if let Some(cluster) = &self.tigerbeetle => cluster.drive(plan, self.monitored())?,
@@ -171,6 +173,7 @@ impl RunningContender {
             }
             _ => self.drive_qiang(env, plan, progress)?,
         };
+
         if env.stop.load(Ordering::Relaxed) {
             return Err(interrupted());
         }
@@ -180,6 +183,7 @@ impl RunningContender {
                 self.contender
             )));
         }
+
         Ok(Sample { plan: plan.clone(), load, server, client_cpu_seconds, disk })
     }
 
@@ -212,6 +216,7 @@ impl RunningContender {
             setup.wait_for_replicas(settings.replicas)?;
             Ok(scripts)
         })?;
+
         // `WAIT` is sent before the grab's result is known. In a rush it would slow down refusals,
         // which need no replica.
         let waits = settings.replicas > 0
@@ -221,7 +226,9 @@ impl RunningContender {
         let codec = |_: &Endpoint| {
             ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
         };
+
         let measured = measure(Some(self.monitored()), || drive(plan, &codec, progress))?;
+
         let client = ClientView { run: &run, workload, ledger: &measured.0.ledger };
         self.with_setup(|setup| setup.audit(script, client))?.require_none()?;
         Ok(measured)
@@ -245,6 +252,7 @@ impl RunningContender {
         } else {
             run(runtime, &self.nodes, plan, monitored, progress)?
         };
+
         result.findings.differences.require_none()?;
         Ok((result.load, result.client_cpu_seconds, result.server))
     }
@@ -257,6 +265,7 @@ impl RunningContender {
         let node = &self.nodes[0];
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
+
         let value =
             text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.ok_or_else(|| {

@@ -16,6 +16,7 @@ pub fn rows() -> Vec<ComparisonRow> {
     let cluster = node.on("qiang, four nodes", Contender::FourNodes { target_count: 4 });
     let replicated =
         vec![cluster, REDIS_READ_REPLICAS.beside(cluster), VALKEY_READ_REPLICAS.beside(cluster)];
+
     vec![
         ComparisonRow {
             name: "rush",

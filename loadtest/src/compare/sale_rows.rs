@@ -19,9 +19,11 @@ pub fn rows() -> Vec<ComparisonRow> {
     let commands = |label, workload, protection| {
         pipelined(label, Contender::OneNodeViaCommands, workload, protection)
     };
+
     let plain = http(PLAIN_GRABS, WorkloadKind::Spread, Protection::None);
     let of_plain = |least| vec![Goal::MinRatio { of: 0, to: 1, least }];
     let checkout = http("qiang, HTTP", WorkloadKind::Checkout, Protection::TlsAndToken);
+
     vec![
         row(
             "sale-grabs",

@@ -53,6 +53,7 @@ impl ServerSecrets {
                 admin_token: has_token.then(token).transpose()?,
             })
         };
+
         create().map_err(|error| {
             LoadTestError::Server(format!("cannot create a certificate or a token: {error}"))
         })
@@ -64,6 +65,7 @@ impl ServerSecrets {
         if let Some(tls) = &self.tls {
             credentials = credentials.trusting(Some(&tls.authority))?;
         }
+
         match token {
             Some(token) => credentials.with_token(token),
             None => Ok(credentials),
@@ -79,8 +81,10 @@ fn certificate(directory: &Path) -> Result<ServerCertificate, Box<dyn Error>> {
     let name = &mut params.distinguished_name;
     name.push(DnType::CommonName, "qiang-load CA");
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+
     let key = KeyPair::generate()?;
     let params = CertificateParams::new(["127.0.0.1".to_owned()])?;
+
     let write = |name: &str, pem: String| {
         let path = directory.join(name);
         std::fs::write(&path, pem).map(|()| path)
@@ -98,6 +102,7 @@ fn token() -> Result<String, Box<dyn Error>> {
     let random = ring::default_provider().secure_random;
     let filled = random.fill(halves.as_flattened_mut());
     filled.map_err(|_| "the system's random number generator failed")?;
+
     let [high, low] = halves.map(u128::from_le_bytes);
     Ok(format!("{high:032x}{low:032x}"))
 }

@@ -33,7 +33,9 @@ pub fn build_slow_sync(directory: &Path) -> Result<PathBuf, LoadTestError> {
         if library.to_string_lossy().contains([' ', ':']) {
             return Err(io::Error::other("choose a --data-dir without spaces and colons"));
         }
+
         std::fs::write(&source, include_str!("slow_sync.c"))?;
+
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
         let output = compiler.args([&library, &source]).output()?;
@@ -42,6 +44,7 @@ pub fn build_slow_sync(directory: &Path) -> Result<PathBuf, LoadTestError> {
         }
         Ok(library)
     };
+
     build().map_err(|error| LoadTestError::Server(format!("cannot build slow_sync.c: {error}")))
 }
 
@@ -57,6 +60,7 @@ impl LongLink {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let (address, alive) = (listener.local_addr()?, Arc::new(()));
         let owner = Arc::downgrade(&alive);
+
         thread::spawn(move || {
             let clients = listener.incoming().take_while(|_| owner.strong_count() > 0);
             for client in clients.flatten() {
@@ -67,6 +71,7 @@ impl LongLink {
                 });
             }
         });
+
         Ok(LongLink { address, alive: Some(alive) })
     }
 }
@@ -83,6 +88,7 @@ impl Drop for LongLink {
 fn delay(mut from: TcpStream, mut to: TcpStream) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, in_flight) = mpsc::channel();
+
     thread::spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
@@ -92,6 +98,7 @@ fn delay(mut from: TcpStream, mut to: TcpStream) -> io::Result<()> {
             }
         }
     });
+
     thread::spawn(move || {
         for (due, bytes) in in_flight {
             thread::sleep(due.saturating_duration_since(Instant::now()));

@@ -49,6 +49,7 @@ impl SnapshotWatch {
             duration_min = *duration;
             *duration *= EXTENSION_MAX;
         }
+
         Self {
             directories,
             old_files: None,
@@ -66,14 +67,17 @@ impl SnapshotWatch {
         let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         let old_files = self.old_files.get_or_insert_with(|| files.clone());
         files.retain(|file| !old_files.contains(file));
+
         if !files.is_empty() {
             self.times.began_s.get_or_insert(elapsed.as_secs_f64());
         }
+
         files.retain(|file| COMPLETE.iter().any(|end| file.extension() == Some(end.as_ref())));
         let has_one = |directory| files.iter().any(|file| file.starts_with(directory));
         if self.directories.iter().all(has_one) {
             self.times.completed_s.get_or_insert(elapsed.as_secs_f64());
         }
+
         self.times.completed_s.is_some() && elapsed >= self.duration_min
     }
 }

@@ -37,6 +37,7 @@ impl StoredTransfers {
             self.remaining = supplied.wrapping_sub(held).wrapping_sub(sold).cast_signed();
             return Some(());
         }
+
         let [order, units] = numbers.try_into().ok()?;
         let order = self.orders.entry(order).or_default();
         let sum = match word {
@@ -62,6 +63,7 @@ impl StoredTransfers {
         }
         stored.check_stock(0, self.remaining);
         let mut differences = stored.finish();
+
         for (order, units) in &self.orders {
             if units.other > 0 || ![0, units.reserved].contains(&units.posted) {
                 differences.push(Difference::WrongRecord {
@@ -74,6 +76,7 @@ impl StoredTransfers {
                 });
             }
         }
+
         let orders = client.ledger.orders();
         let paid = orders.filter(|(_, entry)| entry.confirm() == RequestResult::Done);
         let paid = i64::try_from(paid.count()).unwrap_or(i64::MAX);
@@ -86,6 +89,7 @@ impl StoredTransfers {
                 most: paid,
             });
         }
+
         differences
     }
 }

@@ -42,6 +42,7 @@ impl Buyers {
         fs::write(&source, SOURCE).map_err(|error| {
             LoadTestError::Server(format!("cannot write {}: {error}", source.display()))
         })?;
+
         let mut compiler = Command::new("cc");
         compiler.args(["-O2", "-pthread", "-o"]);
         output_of(compiler.args([&program, &source]).arg("-ldl")).map_err(|error| {
@@ -49,6 +50,7 @@ impl Buyers {
                 "cannot build the load for TigerBeetle, which needs a C compiler (apt-get install gcc): {error}"
             ))
         })?;
+
         Ok(Self { program, library: library.to_owned(), stop })
     }
 
@@ -62,6 +64,7 @@ impl Buyers {
         let failed = |error: std::io::Error| {
             LoadTestError::Server(format!("cannot run {}: {error}", self.program.display()))
         };
+
         let log = self.program.with_extension("log");
         let mut child = Command::new(&self.program)
             .arg(&self.library)
@@ -71,13 +74,16 @@ impl Buyers {
             .stderr(File::create(&log).map_err(failed)?)
             .spawn()
             .map_err(failed)?;
+
         let output = child.stdout.take().expect("the output is piped");
         let read = self.read_lines(output, on_line);
         if read.is_err() {
             drop(child.kill());
         }
+
         let status = child.wait().map_err(failed)?;
         read?;
+
         if status.success() {
             return Ok(());
         }
@@ -92,15 +98,18 @@ impl Buyers {
         let invalid = |what: String| {
             LoadTestError::Server(format!("cannot read the results of TigerBeetle: {what}"))
         };
+
         let (mut output, mut line) = (BufReader::new(output), String::new());
         while !self.stop.load(Ordering::Relaxed) {
             line.clear();
             let read = output.read_line(&mut line);
             read.map_err(|error| invalid(error.to_string()))?;
+
             // Only a program that has failed ends within a line, and its exit status says why.
             let Some(line) = line.strip_suffix('\n') else {
                 return Ok(());
             };
+
             let mut words = line.split(' ');
             let word = words.next().unwrap_or_default();
             let numbers: Option<SmallVec<[u64; 4]>> = words.map(|it| it.parse().ok()).collect();
@@ -120,6 +129,7 @@ impl Buyers {
                 "the load on TigerBeetle failed ({status}): {message}"
             ));
         }
+
         // The library's own log comes before the program's message.
         let reason = message.lines().last().unwrap_or_default();
         LoadTestError::Usage(format!(

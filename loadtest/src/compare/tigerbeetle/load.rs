@@ -35,6 +35,7 @@ impl LoadRecorder {
             },
             by_due: false,
         };
+
         let (past, seconds) = channel();
         Self {
             start,
@@ -55,6 +56,7 @@ impl LoadRecorder {
             "post" => (RequestKind::Settle, ResponseCode::OK),
             _ => return None,
         };
+
         // Sessions answer in any order.
         while self.ledger.begun() < first + count {
             self.ledger.begin();
@@ -66,6 +68,7 @@ impl LoadRecorder {
                 _ => entry.on_confirm(RequestResult::Done),
             }
         }
+
         let [sent, answered] =
             [sent_us, answered_us].map(|us| self.start + Duration::from_micros(us));
         self.last_response = self.last_response.max(answered);
@@ -81,6 +84,7 @@ impl LoadRecorder {
         for second in self.seconds {
             seconds.add(second);
         }
+
         DriveResult {
             ledger: RunLedger::new(vec![self.ledger]),
             record,

@@ -40,6 +40,7 @@ pub fn cache_gib(available_bytes: u64, replicas: u64) -> Result<u64, LoadTestErr
             "{replicas} replicas of TigerBeetle need {needed_gib} GiB of memory, but only {available_gib} GiB are available"
         )));
     }
+
     Ok(((available_gib - SYSTEM_GIB) / replicas - REPLICA_GIB).min(CACHE_GIB_MAX))
 }
 

@@ -65,6 +65,7 @@ impl TigerBeetleSetup {
                 LoadTestError::Usage(format!("{path} is not a file: pass the path of {what}"))
             })
         };
+
         Ok(Self {
             binary: file(binary, "the tigerbeetle binary with --tigerbeetle")?,
             library: file(library, "libtb_client.so with --tigerbeetle-client")?,
@@ -78,12 +79,14 @@ impl TigerBeetleSetup {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
         let buyers = Buyers::build(servers.dir(), &self.library, Arc::clone(&env.stop))?;
         buyers.run(&["check"], |_, _| None)?;
+
         let (version, cache) = (version_of(&self.binary)?, self.cache_option()?);
         let cluster = TigerBeetle {
             addresses: self.start_replicas(&mut servers, 1, &[])?,
             buyers,
             sessions: 1,
         };
+
         let sale = Sale {
             item: MEASURED_ITEM,
             workload: &Workload::new(WorkloadKind::Purchase, 1),
@@ -93,6 +96,7 @@ impl TigerBeetleSetup {
             is_paid: true,
         };
         cluster.sell(&sale, None)?;
+
         drop(servers);
         disk::sync(&env.directory)?;
         Ok(format!(
@@ -131,6 +135,7 @@ impl TigerBeetleSetup {
         let addresses: Vec<SocketAddr> = (0..count).map(address).collect();
         let directory = servers.dir().to_owned();
         let file = |replica| directory.join(format!("0_{replica}.tigerbeetle"));
+
         for replica in 0..count {
             output_of(
                 Command::new(&self.binary)
@@ -141,6 +146,7 @@ impl TigerBeetleSetup {
                     .arg(file(replica)),
             )?;
         }
+
         for replica in 0..count {
             servers.start(
                 Command::new(&self.binary)
@@ -150,6 +156,7 @@ impl TigerBeetleSetup {
                     .arg(file(replica)),
             )?;
         }
+
         for address in &addresses {
             servers
                 .wait_up_to(START_TIMEOUT, "TigerBeetle", || TcpStream::connect(address).ok())?;
@@ -222,6 +229,7 @@ impl TigerBeetle {
             is_paid: true,
         };
         let (load, client_cpu_seconds, usage) = self.sell(&sale, Some(monitored))?;
+
         // The other two replicas would go on, with less work than a cluster of three has.
         if usage.is_none() {
             return Err(LoadTestError::Server(
@@ -239,6 +247,7 @@ impl TigerBeetle {
     ) -> Result<MeasuredLoad, LoadTestError> {
         /// A limit of orders or microseconds that no run reaches.
         const UNLIMITED: u64 = 1 << 62;
+
         let (duration_us, orders) = match sale.limit {
             RunLimit::Duration(duration) => {
                 ((sale.warm_up + duration).as_micros() as u64, UNLIMITED)
@@ -256,8 +265,10 @@ impl TigerBeetle {
             duration_us,
             orders,
         ];
+
         let mut buy = vec!["buy".to_owned(), joined(&self.addresses)];
         buy.extend(numbers.iter().map(u64::to_string));
+
         let measured = measure(monitored, || {
             let mut recorder = LoadRecorder::new(sale.warm_up, sale.limit);
             self.buyers.run(&buy, |word, numbers| recorder.on_line(word, numbers))?;
