@@ -112,6 +112,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
             "{directory} is not a directory: create it, or pass another with --profile-dir"
         )));
     }
+
     let tigerbeetle = match (&args.tigerbeetle, &args.tigerbeetle_client) {
         (Some(binary), Some(library)) => Some(TigerBeetleSetup::new(binary, library)?),
         _ => None,
@@ -125,6 +126,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         preload: args.preload,
         profile_dir: args.profile_dir.clone(),
     };
+
     let env = BenchEnv {
         qiang: find_qiang(args.qiang.as_ref())?,
         directory: args.data_dir.clone().unwrap_or_else(default_directory),
@@ -133,10 +135,12 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         tigerbeetle,
     };
     stop_on_signals(&env.runtime, &env.stop)?;
+
     let mut progress = CompareProgress::new(plan.effort.rounds);
     let compared = compare(&env, plan, &mut progress);
     progress.end();
     let compared = compared?;
+
     match args.output {
         OutputFormat::Table => print(&tables(&compared)),
         OutputFormat::Json => {
@@ -161,6 +165,7 @@ fn effort(args: &CompareArgs) -> Effort {
     if let Some(orders) = args.count {
         return Effort { rounds, warm_up: Duration::ZERO, limit: RunLimit::Orders(orders), orders };
     }
+
     let duration = args.duration_s.map(Duration::from_secs);
     Effort { rounds, limit: duration.map_or(effort.limit, RunLimit::Duration), ..effort }
 }
@@ -188,6 +193,7 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadTestErr
             )))
         };
     }
+
     let beside = std::env::current_exe().ok();
     let beside = beside.and_then(|own| Some(own.parent()?.join("qiang")));
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -212,6 +218,7 @@ pub(super) fn stop_on_signals(
     let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
         return Err(LoadTestError::Server("cannot install the signal handlers".to_owned()));
     };
+
     let stop = Arc::clone(stop);
     runtime.spawn(async move {
         tokio::select! {

@@ -62,6 +62,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             };
         }
     };
+
     raise_open_file_limit();
     let done = match cli.command {
         LoadCommand::Run(args) => run::run(&args),
@@ -69,6 +70,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         LoadCommand::Soak(args) => soak::run(&args),
         LoadCommand::BareServer => crate::compare::serve_bare(),
     };
+
     match done {
         Ok(()) | Err(LoadTestError::StdoutClosed) => ExitCode::SUCCESS,
         Err(error) => {

@@ -136,17 +136,20 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     let nodes: Vec<AdminClient> = args.targets.iter().map(node).collect();
     let runtime = runtime()?;
     stop_on_interrupt(&runtime, Arc::clone(&plan.stop));
+
     if let Some(orders) = args.preload {
         let mut progress = RunProgress::new("preload", RunLimit::Orders(orders));
         let preloaded = preload_qiang(&runtime, &nodes, &plan, orders, &mut progress);
         progress.end();
         preloaded?;
     }
+
     let title = format!("{:?}", args.workload).to_lowercase();
     let mut progress = RunProgress::new(&title, plan.limit);
     let result = run::run(&runtime, &nodes, &plan, None, &mut progress);
     progress.end();
     let result = result?;
+
     let targets: Vec<String> = plan.targets.iter().map(|at| at.target.to_string()).collect();
     let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
@@ -164,7 +167,9 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
             print(&json)?;
         }
     }
+
     result.findings.differences.require_none()?;
+
     if args.clean_up {
         runtime.block_on(async {
             let node = sale::first_ready(&nodes).await?;
@@ -172,6 +177,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
         })?;
         eprintln!("cleaned up: cancelled the orders of this run and deleted its promotions");
     }
+
     match summary.broken {
         Some(broken) => Err(LoadTestError::Server(broken)),
         None => require_a_purchase(&summary),
@@ -184,6 +190,7 @@ fn require_a_purchase(summary: &RunSummary) -> Result<(), LoadTestError> {
     if summary.workload != WorkloadKind::Purchase || orders.begun == 0 || orders.confirmed > 0 {
         return Ok(());
     }
+
     let step = if orders.granted > 0 { "settle" } else { "reserve" };
     Err(LoadTestError::Server(format!(
         "no {step} succeeded, so this run measured no purchase: see the response codes in the report. `purchase` needs qiang 0.5.0 or later on every node"
@@ -198,6 +205,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     if let Some(items) = args.items {
         workload.cart_items = (items, items);
     }
+
     let (warm_up, duration) = if args.workload != WorkloadKind::Opening {
         (Duration::ZERO, DEFAULT_DURATION)
     } else if args.count.is_some() || args.warm_up_s == Some(0) {
@@ -207,6 +215,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     } else {
         (opening::PHASE, opening::PHASE)
     };
+
     let connections = args.connections.unwrap_or(args.workload.connections());
     let targets = if args.redis.is_empty() {
         &args.targets
@@ -224,6 +233,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
         &args.redis
     };
     let targets = targets.iter().map(|target| Endpoint::new(target, credentials));
+
     Ok(LoadPlan {
         workload: Arc::new(workload),
         targets: targets.collect::<Result<_, _>>()?,

@@ -39,6 +39,7 @@ pub(super) fn run(args: &SoakArgs) -> Result<(), LoadTestError> {
         tigerbeetle: None,
     };
     stop_on_signals(&env.runtime, &env.stop)?;
+
     let soak = Soak { minutes: args.minutes, rate: args.rate, base_port: args.base_port };
     soak.run(&env, print)
 }
