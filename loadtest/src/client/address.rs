@@ -34,6 +34,7 @@ impl TargetAddress {
                 "expected {plain}:// or {plain}s://; --target takes the HTTP address, and --redis the Redis address"
             ));
         }
+
         let bare = bare.strip_suffix('/').unwrap_or(bare);
         let authority: Authority =
             bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
@@ -43,6 +44,7 @@ impl TargetAddress {
         if authority.port_u16().is_none() || authority.host().is_empty() {
             return Err(format!("{text:?} has no port: use host:port, such as 127.0.0.1:7400"));
         }
+
         Ok(Self { authority, is_redis, is_tls })
     }
 

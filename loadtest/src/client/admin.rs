@@ -43,11 +43,13 @@ impl AdminClient {
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
         connector.enforce_http(false);
+
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(credentials.tls().as_ref().clone())
             .https_or_http()
             .enable_http1()
             .wrap_connector(connector);
+
         let http = legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector);
@@ -126,6 +128,7 @@ impl AdminClient {
         let request = request.body(Full::new(Bytes::from(body))).map_err(|error| {
             LoadTestError::Usage(format!("cannot build the request for {path}: {error}"))
         })?;
+
         let address = &self.address;
         let exchange = async {
             let sent = self.http.request(request).await;
@@ -138,11 +141,13 @@ impl AdminClient {
             })?;
             Ok::<_, LoadTestError>((status, body.to_bytes()))
         };
+
         let completed = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
         let (status, body) = completed.map_err(|_| {
             let seconds = RESPONSE_TIMEOUT.as_secs();
             LoadTestError::Server(format!("{address} did not respond to {path} within {seconds} s"))
         })??;
+
         if status.is_success() {
             Ok(body)
         } else {

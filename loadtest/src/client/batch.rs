@@ -31,11 +31,13 @@ pub(super) fn read_batch(
     while let Some(start) = starts.next() {
         let from = start + fields.status.needle().len();
         let result = &body[from..starts.peek().copied().unwrap_or(body.len())];
+
         let (digits, rest) = result.split_at(STATUS_DIGITS.min(result.len()));
         let digits = std::str::from_utf8(digits).ok();
         let status: u16 = digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
             BadResponse("the status of a batch result is not a number".to_owned())
         })?;
+
         let response = if status == 200 {
             order.clear();
             expected(index, &mut order);
@@ -52,9 +54,11 @@ pub(super) fn read_batch(
         } else {
             ResponseStatus::new(status, fields.code(rest))
         };
+
         responses.push(response);
         index += 1;
     }
+
     if index == count as usize {
         Ok(())
     } else {

@@ -60,6 +60,7 @@ impl BodyReader {
                 unreachable!("a batch has its own reader")
             }
         };
+
         if self.checks_ids && !starts_with_id(body, start, &self.id) {
             return Err(self.mismatch(expected, body));
         }

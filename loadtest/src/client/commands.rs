@@ -38,6 +38,7 @@ impl Codec for CommandCodec {
         let push_promotion = |promotion, out: &mut Vec<u8>| {
             push_written(out, |out| run.push_promotion(promotion, out));
         };
+
         match *step {
             LoadStep::Grab { order } | LoadStep::Repeat { order } => {
                 let items = self.workload.items(order);
@@ -82,6 +83,7 @@ impl Codec for CommandCodec {
         let Some((reply, end)) = RespReply::parse(input)? else {
             return Ok(None);
         };
+
         responses.push(match (step, reply) {
             (_, RespReply::Error(message)) => ResponseStatus::of_redis_error(message),
             (LoadStep::ReadPromotion { .. }, RespReply::Bulk(_)) => {

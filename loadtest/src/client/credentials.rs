@@ -43,9 +43,11 @@ impl Credentials {
                 LoadTestError::Usage(format!("cannot read a token from {path}: {error}"))
             })?,
         };
+
         // Windows editors put an invisible byte-order mark at the start of a file.
         let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+
         let mut value = HeaderValue::from_str(&format!("{BEARER}{}", token.unwrap_or_default()))
             .map_err(|_| {
                 LoadTestError::Usage("the token contains invalid characters".to_owned())
@@ -101,6 +103,7 @@ fn read_roots(file: &Path) -> Result<RootCertStore, Box<dyn std::error::Error>> 
     for certificate in CertificateDer::pem_file_iter(file)? {
         roots.add(certificate?)?;
     }
+
     if roots.is_empty() {
         return Err("the file has no certificate in PEM format".into());
     }

@@ -34,6 +34,7 @@ impl HttpDecoder {
         let Some(body) = input.get(body_at..end) else {
             return Ok(None);
         };
+
         if status != 200 {
             // If a whole batch was refused, every grab in it gets the same result.
             let refusal = ResponseStatus::new(status, self.bodies.fields.code(body));

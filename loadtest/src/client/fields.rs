@@ -55,6 +55,7 @@ impl FieldFinder {
     pub(super) fn settlement(&self, body: &[u8], id: &[u8]) -> Option<ResponseStatus> {
         let order = &body[self.order.find(body)?..];
         let state = self.state(order)?;
+
         let is_sold = state == OrderState::Confirmed && self.nothing_unsold.find(body).is_some();
         let response = if is_sold {
             ResponseStatus::of_order(state)

@@ -37,6 +37,7 @@ impl HeadParser {
         if let Some((_, head)) = found {
             return Ok(Some(*head));
         }
+
         let parsed = parse(input)?;
         if let Some(head) = parsed {
             let (bytes, remembered) = &mut self.known[self.oldest];
@@ -57,6 +58,7 @@ fn parse(input: &[u8]) -> Result<Option<ResponseHead>, BadResponse> {
     let httparse::Status::Complete(body_at) = parsed else {
         return Ok(None);
     };
+
     let end = head
         .headers
         .iter()

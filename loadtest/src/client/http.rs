@@ -61,12 +61,15 @@ impl HttpCodec {
         out.extend_from_slice(b"POST ");
         path(out);
         out.extend_from_slice(&self.headers);
+
         out.extend_from_slice(b"content-length:");
         let length_at = out.len();
         out.extend_from_slice(&[b' '; LENGTH_DIGITS]);
         out.extend_from_slice(b"\r\n\r\n");
+
         let body_at = out.len();
         write(self, out);
+
         let mut digits = itoa::Buffer::new();
         let length = digits.format(out.len() - body_at).as_bytes();
         let end = length_at + LENGTH_DIGITS;
@@ -81,6 +84,7 @@ impl HttpCodec {
         out.extend_from_slice(b"\",\"ip\":\"");
         push_ip(self.workload.ip(order), out);
         out.extend_from_slice(b"\",\"channel\":\"app\",\"items\":");
+
         let mut between = b'[';
         for OrderItem { promotion, quantity } in self.workload.items(order) {
             out.push(between);

@@ -46,6 +46,7 @@ impl LibraryCodec {
         }
         headers.extend(b"Content-Type: application/json\r\n");
         headers.extend(format!("User-Agent: {USER_AGENT}\r\nX-Request-Id: ").bytes());
+
         Self {
             run,
             workload,
@@ -59,6 +60,7 @@ impl LibraryCodec {
     fn write_batch(&mut self, step: &LoadStep) {
         let body = &mut self.body;
         body.extend_from_slice(b"{\"requests\":[");
+
         for order in (0..step.responses()).filter_map(|index| step.order(index)) {
             let item = self.workload.items(order)[0];
             body.extend_from_slice(b"{\"grab\":{\"order_id\":\"");
@@ -73,6 +75,7 @@ impl LibraryCodec {
             push_ip(self.workload.ip(order), body);
             body.extend_from_slice(b"\",\"channel\":\"app\"}},");
         }
+
         // Remove the last comma.
         body.pop();
         body.extend_from_slice(b"]}");
@@ -82,6 +85,7 @@ impl LibraryCodec {
     fn write_purchases(&mut self, orders: OrderRange, mut revision: Option<u64>) {
         let body = &mut self.body;
         body.extend_from_slice(b"{\"requests\":[");
+
         for order in orders.numbers() {
             let item = self.workload.items(order)[0];
             body.extend_from_slice(match revision {
@@ -89,6 +93,7 @@ impl LibraryCodec {
                 None => b"{\"settle\":{\"order_id\":\"",
             });
             self.run.push_order(order, body);
+
             body.extend_from_slice(b"\",\"items\":[{\"promotion_id\":\"");
             self.run.push_promotion(item.promotion, body);
             body.extend_from_slice(b"\",\"quantity\":");
@@ -98,6 +103,7 @@ impl LibraryCodec {
             body.extend_from_slice(b",\"currency\":\"");
             body.extend_from_slice(CURRENCY.as_bytes());
             body.extend_from_slice(b"\"}]");
+
             if let Some(revision) = &mut revision {
                 body.extend_from_slice(b",\"pin\":\"");
                 push_pin(order, body);
@@ -109,6 +115,7 @@ impl LibraryCodec {
             }
             body.extend_from_slice(b"}},");
         }
+
         // Remove the last comma.
         body.pop();
         body.extend_from_slice(b"]}");
@@ -149,6 +156,7 @@ impl Codec for LibraryCodec {
                 unreachable!("no workload that imitates the libraries sends this request")
             }
         }
+
         out.extend_from_slice(b" HTTP/1.1\r\nContent-Length: ");
         push_number(self.body.len() as u64, out);
         out.extend_from_slice(&self.headers);

@@ -36,6 +36,7 @@ impl PostgresCodec {
     fn push_parameters(&self, order: u64, out: &mut Vec<u8>) {
         let promotion = self.workload.items(order)[0].promotion;
         let unit = SeededRng::new(self.workload.seed, order).below(self.workload.quantity.into());
+
         push_sized(0, out, |out| self.run.push_order(order, out));
         push_sized(0, out, |out| push_pin(order, out));
         push_sized(0, out, |out| self.run.push_promotion(promotion, out));
@@ -48,12 +49,14 @@ impl Codec for PostgresCodec {
         let LoadStep::Grab { order } = *step else {
             unreachable!("compare sends only grabs to PostgreSQL");
         };
+
         if !std::mem::replace(&mut self.is_prepared, true) {
             push_sized(4, out, |out| out.extend_from_slice(STARTUP));
             push_message(b'P', out, |out| {
                 out.extend([b"grab\0", self.statement.as_bytes(), b"\0", PARAMETER_TYPES].concat());
             });
         }
+
         // Bind four parameters as text, execute, and sync, which commits.
         push_message(b'B', out, |out| {
             out.extend_from_slice(b"\0grab\0\0\0\0\x04");

@@ -25,6 +25,7 @@ pub(super) fn push_written(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) 
     let content_at = out.len();
     let digits_at = content_at - 4;
     write(out);
+
     match out.len() - content_at {
         length @ 0..10 => {
             out[digits_at + 1] += length as u8;
@@ -85,6 +86,7 @@ impl<'a> RespReply<'a> {
             return Ok(None);
         };
         let (line, end) = (&input[..newline], newline + 1);
+
         let invalid = || BadResponse(format!("unsupported Redis reply: {}", line.escape_ascii()));
         let reply = match line {
             [b'-', message @ .., b'\r'] => (Self::Error(message), end),

@@ -157,6 +157,7 @@ impl ResponseStatus {
         let is_named = |code: &ResponseCode| code.as_str().as_bytes().eq_ignore_ascii_case(word);
         let code = ResponseCode::all().find(is_named);
         let code = code.unwrap_or(ResponseCode::REDIS_ERROR);
+
         let status = match code.as_str() {
             "internal" | "redis_error" => 500,
             "unavailable" | "not_ready" => 503,

@@ -139,10 +139,12 @@ impl ScriptCodec {
             RedisScript::HoldBatch => ScriptCall::new(&scripts.confirm, b"RD", 0),
             _ => ScriptCall::new(&scripts.confirm, b"R", 1),
         };
+
         let mut limits = Vec::new();
         for value in values {
             push_bulk(value, &mut limits);
         }
+
         Self {
             run,
             workload,
@@ -169,6 +171,7 @@ impl ScriptCodec {
                 out.extend_from_slice(name);
             }
         };
+
         self.grab.push(self.run, item.promotion, out);
         push_written(out, |out| {
             prefix(b"r:", out);
@@ -184,6 +187,7 @@ impl ScriptCodec {
                 push_ip(self.workload.ip(order), out);
             });
         }
+
         push_written(out, |out| push_number(u64::from(item.quantity), out));
         out.extend_from_slice(&self.limits);
         if is_minimal {
@@ -199,6 +203,7 @@ impl ScriptCodec {
         self.grab.push_with(3 * orders.count as usize, self.run, promotion, out);
         out.extend_from_slice(&self.limits);
         push_written(out, |out| push_number(self.now() + PAYMENT_MS / 1000, out));
+
         self.push_order_ids(orders, out);
         for order in orders.numbers() {
             push_written(out, |out| push_pin(order, out));
@@ -243,6 +248,7 @@ impl ScriptCodec {
                 Some((reply, _)) => return Err(unfit(reply)),
             }
         }
+
         for _ in 0..count {
             let Some((reply, length)) = RespReply::parse(&input[end..])? else {
                 return Ok(None);
@@ -259,6 +265,7 @@ impl ScriptCodec {
             self.seconds = since.map_or(0, |since| since.as_secs());
             self.commands_until_refresh = 256;
         }
+
         self.commands_until_refresh -= 1;
         self.seconds
     }
@@ -307,6 +314,7 @@ impl Codec for ScriptCodec {
             LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
             LoadStep::Batch { .. } => unreachable!("compare sends no batches to Redis"),
         }
+
         if let Some(replicas) = self.replicas {
             self.sent = (self.sent + 1) % self.round;
             if self.sent == 0 {
@@ -328,6 +336,7 @@ impl Codec for ScriptCodec {
             responses.truncate(first);
             return Ok(None);
         };
+
         if let Some(wanted) = self.replicas {
             if self.received + 1 == self.round {
                 let Some((waited, length)) = RespReply::parse(&input[end..])? else {
@@ -335,6 +344,7 @@ impl Codec for ScriptCodec {
                     return Ok(None);
                 };
                 end += length;
+
                 let is_replicated =
                     matches!(waited, RespReply::Integer(have) if have >= wanted.cast_signed());
                 for response in &mut responses[first..] {

@@ -61,6 +61,7 @@ impl Endpoint {
     async fn open(&self) -> io::Result<Transport> {
         let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
+
         let (socket, tls) = if self.target.is_tls() {
             let name = ServerName::try_from(self.target.host().to_owned());
             let connector = TlsConnector::from(Arc::clone(self.credentials.tls()));
@@ -72,6 +73,7 @@ impl Endpoint {
         } else {
             (socket, None)
         };
+
         let mut transport =
             Transport { socket, tls, unsent: Vec::new(), written: 0, ciphertext: Vec::new() };
         if self.target.is_redis() {
@@ -82,6 +84,7 @@ impl Endpoint {
             };
             transport.greet(greeting).await?;
         }
+
         Ok(transport)
     }
 }
@@ -112,6 +115,7 @@ impl Transport {
             }
             None => self.unsent.append(requests),
         }
+
         while self.written < self.unsent.len() {
             match self.socket.try_write(&self.unsent[self.written..]) {
                 Ok(bytes) => self.written += bytes,
@@ -119,6 +123,7 @@ impl Transport {
                 Err(error) => return Err(error),
             }
         }
+
         self.unsent.clear();
         self.written = 0;
         Ok(())
@@ -132,6 +137,7 @@ impl Transport {
             None => &mut *input,
         };
         buffer.reserve(READ_BYTES);
+
         let (mut read, write) = self.socket.split();
         let bytes = tokio::select! {
             biased;
@@ -142,6 +148,7 @@ impl Transport {
             let closed = "the server closed the connection";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, closed));
         }
+
         if let Some(tls) = &mut self.tls {
             decrypt(tls, &self.ciphertext, input)?;
             self.ciphertext.clear();
@@ -170,6 +177,7 @@ impl Transport {
             self.send(&mut greeting)?;
             self.receive(&mut reply).await?;
         }
+
         if reply.starts_with(b"+") {
             return Ok(());
         }
