@@ -40,6 +40,7 @@ impl AcknowledgedUnits {
             if !grab.is_possible() {
                 continue;
             }
+
             for item in client.workload.items(order) {
                 let [granted, confirmed, returned] = &mut promotions[item.promotion as usize];
                 granted.add(item.quantity, is_done(grab), true);
@@ -48,6 +49,7 @@ impl AcknowledgedUnits {
                 returned.add(item.quantity, is_done(grab) && is_done(cancel), may_return);
             }
         }
+
         let run = *client.run;
         Self { run, promotions }
     }

@@ -102,6 +102,7 @@ impl Cursors {
         let after = after.unwrap_or_default();
         let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}");
         let body = node.get(&path).await?;
+
         let wrong =
             |what: String| LoadTestError::Server(format!("{} returned {what}", node.address()));
         let mut lines = 0;
@@ -111,6 +112,7 @@ impl Cursors {
             lines += 1;
             last = Some(line);
         }
+
         if let Some(last) = last {
             *slot = Some(flow::parse(last).map_err(wrong)?.cursor.to_owned());
         }
@@ -131,6 +133,7 @@ pub async fn run(
     let started = Instant::now();
     let mut replay = FlowReplay::new(client);
     cursors.read(node, &mut replay).await?;
+
     let acknowledged = AcknowledgedUnits::of(client);
     let settle_until = Instant::now() + SETTLE_TIMEOUT;
     loop {
@@ -140,6 +143,7 @@ pub async fn run(
         if differences.count() == 0 || Instant::now() > settle_until {
             return Ok(Findings { flows: replay.flows(), differences, took: started.elapsed() });
         }
+
         tokio::time::sleep(SETTLE_PAUSE).await;
         cursors.read(node, &mut replay).await?;
     }

@@ -74,6 +74,7 @@ impl OrderOnShard {
         if !allowed {
             return Err(());
         }
+
         self.0 = (self.0 & !STATE_MASK) | to as u8;
         match to {
             PartState::Held => self.0 |= GRANTED,

@@ -76,6 +76,7 @@ impl<'a> FlowReplay<'a> {
         if memchr::memmem::find(line, self.client.run.as_str().as_bytes()).is_none() {
             return Ok(());
         }
+
         let flow = parse(line)?;
         self.flows += 1;
         match flow.kind {
@@ -96,6 +97,7 @@ impl<'a> FlowReplay<'a> {
         else {
             return;
         };
+
         let quantity = flow.quantity.unwrap_or_default();
         if let Some(slot) = self.promotions.get_mut(number as usize) {
             *slot = Some(PromotionCounters {
@@ -127,6 +129,7 @@ impl<'a> FlowReplay<'a> {
         let Some(number) = number else {
             return;
         };
+
         let entry = self.client.ledger.entry(number);
         if number >= self.orders.len() as u64 || is_unsent(entry) {
             let order = self.client.run.order(number);
@@ -134,6 +137,7 @@ impl<'a> FlowReplay<'a> {
             self.differences.push(Difference::NeverSent { order, cursor });
             return;
         }
+
         apply(self, flow, number, entry);
     }
 
@@ -149,6 +153,7 @@ impl<'a> FlowReplay<'a> {
         } else {
             self.check_content(flow, number, &flow.items);
         }
+
         let to = if cart { PartState::Tentative } else { PartState::Held };
         self.step(flow, number, "granted", to);
         self.change_all(flow, |counters, units| {
@@ -167,6 +172,7 @@ impl<'a> FlowReplay<'a> {
                 return;
             }
         }
+
         self.step(flow, number, "sealed", PartState::Held);
     }
 
@@ -176,6 +182,7 @@ impl<'a> FlowReplay<'a> {
             let difference = Difference::UnrequestedConfirm { order, cursor };
             self.differences.push(difference);
         }
+
         self.step(flow, number, "confirmed", PartState::Confirmed);
         self.change_all(flow, |counters, units| {
             counters.confirmed += units;
@@ -194,11 +201,13 @@ impl<'a> FlowReplay<'a> {
                 reason: reason.to_owned(),
             });
         }
+
         let was_confirmed = self.state(number, flow.shard) == PartState::Confirmed;
         if flow.from == Some("unknown") {
             self.step(flow, number, "cancelled in advance", PartState::Returned);
             return;
         }
+
         self.step(flow, number, "returned", PartState::Returned);
         self.change_all(flow, |counters, units| {
             counters.remaining += units;
@@ -216,6 +225,7 @@ impl<'a> FlowReplay<'a> {
         if flow.items.is_empty() {
             return;
         }
+
         if let Some(cart) = self.carts.get_mut(&number) {
             for item in &flow.items {
                 if let Some(promotion) = self.client.run.parse_promotion(item.promotion_id) {
@@ -223,6 +233,7 @@ impl<'a> FlowReplay<'a> {
                 }
             }
         }
+
         self.step(flow, number, "undone", PartState::Nothing);
         self.change_all(flow, |counters, units| {
             counters.remaining += units;
@@ -237,10 +248,12 @@ impl<'a> FlowReplay<'a> {
             Some(cart) => cart.parts.entry(flow.shard).or_default(),
             None => &mut self.orders[number as usize],
         };
+
         let before = part.state();
         if part.step(to).is_ok() {
             return;
         }
+
         if verb == "granted" {
             self.granted_twice(flow, number);
             return;
@@ -285,6 +298,7 @@ impl<'a> FlowReplay<'a> {
             self.differences.push(Difference::UnknownPromotion { promotion, cursor });
             return;
         };
+
         change(counters);
         let remaining = counters.remaining;
         if remaining < 0 {
@@ -305,6 +319,7 @@ impl<'a> FlowReplay<'a> {
         if same {
             return;
         }
+
         let requested = requested.iter().map(|item| {
             let promotion = self.client.run.promotion(item.promotion);
             format!("{promotion}:{}", item.quantity)
@@ -323,12 +338,15 @@ impl<'a> FlowReplay<'a> {
     /// reports. `reported` is indexed by promotion number.
     pub fn check(&self, reported: &[PromotionCounters]) -> Differences {
         let mut found = self.differences.clone();
+
         for (number, entry) in self.client.ledger.orders() {
             self.check_order(number, entry, &mut found);
         }
+
         for (number, cart) in &self.carts {
             self.check_parts(*number, cart, &mut found);
         }
+
         for (number, reported) in reported.iter().enumerate() {
             let replayed = self.promotions[number].unwrap_or_default();
             for ((counter, reported), (_, replayed)) in
@@ -356,6 +374,7 @@ impl<'a> FlowReplay<'a> {
             (GrabResult::Contradicted, _) => found.push(Difference::Contradicted(order())),
             _ => {}
         }
+
         if entry.had_stale_read() {
             found.push(Difference::StaleRead(order()));
         }
@@ -397,6 +416,7 @@ impl<'a> FlowReplay<'a> {
         if same {
             return;
         }
+
         let reported = cart
             .parts
             .iter()

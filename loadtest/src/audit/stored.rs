@@ -33,6 +33,7 @@ impl<'a> StoredOrders<'a> {
         let number = self.client.run.parse_order(id);
         let entry =
             number.map_or_else(LedgerEntry::default, |number| self.client.ledger.entry(number));
+
         let (confirm, cancel) = (entry.confirm(), entry.cancel());
         let is_state_possible = match state {
             OrderState::Held => confirm != RequestResult::Done && cancel != RequestResult::Done,
@@ -42,11 +43,13 @@ impl<'a> StoredOrders<'a> {
         let is_right = is_state_possible
             && entry.grab().as_request().is_possible()
             && number.is_some_and(|number| self.client.workload.items(number)[..] == [item]);
+
         if !is_right {
             let promotion = self.client.run.promotion(item.promotion);
             let stored = format!("{state:?} with {promotion}:{}", item.quantity);
             self.differences.push(wrong_record(id.to_owned(), &stored, entry));
         }
+
         if let Some(is_stored) = number.and_then(|number| self.is_stored.get_mut(number as usize)) {
             *is_stored = true;
         }
