@@ -105,6 +105,7 @@ impl<P: Codec> LoadConnection<P> {
             let codec = codec(&target);
             targets.push((target, codec));
         }
+
         Self {
             worker,
             targets,
@@ -130,6 +131,7 @@ impl<P: Codec> LoadConnection<P> {
                 }
                 ConnectionEnd::Lost(broken) => self.worker.on_lost(broken),
             }
+
             self.sockets.clear();
             self.fail_in_flight();
             self.reconnect().await;
@@ -144,6 +146,7 @@ impl<P: Codec> LoadConnection<P> {
             if self.worker.is_over() || self.generator.is_done(&self.worker.state().orders) {
                 return;
             }
+
             for (index, (target, codec)) in self.targets.iter_mut().enumerate() {
                 if let Ok(transport) = target.connect().await {
                     codec.on_reconnect();
@@ -153,6 +156,7 @@ impl<P: Codec> LoadConnection<P> {
                     }
                 }
             }
+
             if !self.sockets.is_empty() {
                 return;
             }
@@ -171,6 +175,7 @@ impl<P: Codec> LoadConnection<P> {
                     return ConnectionEnd::Lost(None);
                 }
             }
+
             if let Some(behaviour) = self.disconnects() {
                 disconnect(behaviour, &mut self.sockets[0].transport).await;
                 return ConnectionEnd::Dropped;
@@ -178,6 +183,7 @@ impl<P: Codec> LoadConnection<P> {
             if self.in_flight.is_empty() && decision == PaceDecision::Finished {
                 return ConnectionEnd::Finished;
             }
+
             let may_start = self.is_idle;
             let awaited = self.in_flight.front().map(|request| request.socket);
             let socket = &mut self.sockets[awaited.unwrap_or(0)];
@@ -210,6 +216,7 @@ impl<P: Codec> LoadConnection<P> {
         // Read the clock once, because encoding a request takes less than a microsecond.
         let now = Instant::now();
         let mut state = self.worker.state();
+
         loop {
             // If the last request's buyer will disconnect, send nothing more for now. This limits
             // how many other requests the disconnect loses.
@@ -218,6 +225,7 @@ impl<P: Codec> LoadConnection<P> {
             if full {
                 return PaceDecision::Wait;
             }
+
             let started = match state.pacer.decide(now) {
                 PaceDecision::Start(started) => started,
                 PaceDecision::Wait => {
@@ -229,10 +237,12 @@ impl<P: Codec> LoadConnection<P> {
                 }
                 PaceDecision::Finished => return PaceDecision::Finished,
             };
+
             let Some(step) = self.generator.next(&mut state.orders) else {
                 return PaceDecision::Finished;
             };
             state.pacer.on_start();
+
             let socket = if matches!(step, LoadStep::ReadPromotion { .. }) {
                 self.reads += 1;
                 self.reads % self.sockets.len()
@@ -255,15 +265,18 @@ impl<P: Codec> LoadConnection<P> {
             if input.is_empty() {
                 break;
             }
+
             let codec = &mut self.targets[socket.target].1;
             match codec.decode(&request.step, input, &mut self.responses) {
                 Ok(Some(bytes)) => socket.decoded += bytes,
                 Ok(None) => break,
                 Err(broken) => return Err(broken.to_string()),
             }
+
             let request = self.in_flight.pop_front().expect("it is the front");
             self.on_responses(&request, Some(now));
         }
+
         for socket in &mut self.sockets {
             socket.input.drain(..std::mem::take(&mut socket.decoded));
             if self.in_flight.is_empty() && !socket.input.is_empty() {

@@ -123,6 +123,7 @@ pub fn drive<P: Codec + 'static>(
     // until the start time is set.
     let barrier = Barrier::new(plan.workers + 1);
     let (past, seconds) = channel();
+
     thread::scope(|scope| {
         let mut workers = Vec::new();
         for number in 0..plan.workers {
@@ -134,6 +135,7 @@ pub fn drive<P: Codec + 'static>(
             workers.push(handle.expect("a worker thread can be spawned"));
         }
         drop(past);
+
         barrier.wait();
         progress.on_connected();
         let starts_at = Instant::now() + START_DELAY;
@@ -141,6 +143,7 @@ pub fn drive<P: Codec + 'static>(
         let from = starts_at + plan.warm_up;
         barrier.wait();
         progress.on_start(from);
+
         let mut all = TimeSeries::default();
         loop {
             match seconds.recv_timeout(PROGRESS_INTERVAL) {
@@ -150,6 +153,7 @@ pub fn drive<P: Codec + 'static>(
             }
             progress.on_seconds(&all);
         }
+
         let mut record: Option<Measurements> = None;
         let mut stripes = Vec::new();
         for worker in workers {
@@ -161,6 +165,7 @@ pub fn drive<P: Codec + 'static>(
             }
         }
         let record = record.expect("there is a worker");
+
         let last_response = record.last.unwrap_or(from) - from;
         let measured = match plan.limit {
             // The measured time is shorter than planned if the run was stopped early. It is longer
@@ -168,6 +173,7 @@ pub fn drive<P: Codec + 'static>(
             RunLimit::Duration(duration) => duration.min(from.elapsed()).max(last_response),
             RunLimit::Orders(_) => last_response,
         };
+
         progress.on_end();
         Ok(DriveResult { ledger: RunLedger::new(stripes), record, seconds: all, measured })
     })
@@ -191,15 +197,18 @@ impl WorkerSetup<'_> {
         let runtime = runtime.map_err(|error| {
             LoadTestError::Server(format!("cannot create a worker's async runtime: {error}"))
         });
+
         let local = LocalSet::new();
         let streams = runtime.and_then(|runtime| {
             let streams = local.block_on(&runtime, self.connect_all())?;
             Ok((runtime, streams))
         });
+
         // A worker that failed to connect must still pass the barriers, or the others would block
         // for ever.
         self.barrier.wait();
         self.barrier.wait();
+
         let (runtime, streams) = streams?;
         let starts_at = *self.start.get().expect("it is set between the barriers");
         local.block_on(&runtime, self.drive(streams, starts_at, codec))
@@ -235,7 +244,9 @@ impl WorkerSetup<'_> {
                 (None, mine)
             }
         };
+
         tokio::time::sleep_until(starts_at.into()).await;
+
         let window = MeasuredWindow { from, until, by_due: matches!(plan.pace, Pace::Open { .. }) };
         let state = WorkerState {
             orders: OrderSource::new(number, workers, orders),
@@ -251,16 +262,19 @@ impl WorkerSetup<'_> {
             until,
             plan.stop.clone(),
         ));
+
         let mut connections = Vec::new();
         for (number, opened) in streams {
             let generator = StepGenerator::new(plan.workload.clone(), number as u64);
             let connection = LoadConnection::new(worker.clone(), opened, codec, generator);
             connections.push(tokio::task::spawn_local(connection.run()));
         }
+
         let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {
             let worker = worker.clone();
             tokio::task::spawn_local(async move { worker.run_clock().await })
         });
+
         for connection in connections {
             connection.await.expect("a connection does not panic");
         }
@@ -271,6 +285,7 @@ impl WorkerSetup<'_> {
                 return Err(LoadTestError::Server(message));
             }
         }
+
         let worker = Rc::into_inner(worker).expect("its connections have ended");
         let state = worker.into_state();
         Ok((state.orders.into_stripe(), state.recorder.finish()))

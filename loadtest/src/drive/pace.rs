@@ -53,6 +53,7 @@ impl Pacer {
             Pace::Closed => None,
             Pace::Open { rate } => Some(Duration::from_secs_f64(workers as f64 / rate)),
         };
+
         // Stagger the workers, so that they do not all send at the same time.
         let offset = interval
             .map_or(Duration::ZERO, |interval| interval.mul_f64(worker as f64 / workers as f64));
@@ -105,10 +106,12 @@ impl Pacer {
         let Some(interval) = self.interval else {
             return 0;
         };
+
         let end = self.until.map_or(now, |until| until.min(now));
         let Some(passed) = end.checked_duration_since(self.from) else {
             return 0;
         };
+
         let passed = passed.as_nanos();
         let due = passed / interval.as_nanos().max(1) + 1;
         u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.started)

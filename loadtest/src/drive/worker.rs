@@ -108,6 +108,7 @@ impl LoadWorker {
         responses: &[ResponseStatus],
     ) -> StepResult {
         let mut state = self.state.borrow_mut();
+
         // A request without a response is still counted. It ends when its connection is lost.
         let ended = now.unwrap_or_else(Instant::now);
         let kind = match *step {
@@ -121,6 +122,7 @@ impl LoadWorker {
             _ => step.kind(),
         };
         state.recorder.on_responses(kind, started, ended, responses);
+
         let mut step_result = StepResult::Refused;
         for (index, response) in responses.iter().enumerate() {
             step_result = if response.is_success() {
@@ -142,6 +144,7 @@ impl LoadWorker {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
         // Read the timerfd as a pipe, because tokio's generic `AsyncFd` wrapper is unsafe to call.
         let timer_in = Receiver::from_file_unchecked(File::from(timer.try_clone()?))?;
+
         loop {
             let now = Instant::now();
             let next = {
@@ -156,14 +159,17 @@ impl LoadWorker {
                 // free.
                 state.pacer.next_after(now)
             };
+
             if self.is_over() {
                 break;
             }
+
             let ahead =
                 next.map_or(DUE_CHECK_INTERVAL_MAX, |due| due.saturating_duration_since(now));
             let ahead = ahead.clamp(DUE_RESOLUTION, DUE_CHECK_INTERVAL_MAX);
             wait(&timer, &timer_in, ahead).await?;
         }
+
         // Wake the remaining idle connections, so that they see that the run is over.
         for idle in self.state().idle.drain(..) {
             idle.notify_one();
@@ -179,6 +185,7 @@ async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Resu
         it_value: Timespec { tv_sec: 0, tv_nsec: i64::from(ahead.subsec_nanos()) },
     };
     timerfd_settime(timer, TimerfdTimerFlags::empty(), &once)?;
+
     loop {
         timer_in.readable().await?;
         let mut expirations = [0; 8];
@@ -199,6 +206,7 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
     } else {
         RequestResult::Refused
     };
+
     let denied = entry.grab() == GrabResult::Granted && response.denies_order();
     match step {
         LoadStep::Grab { .. }
@@ -218,6 +226,7 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
     if denied {
         entry.on_grab(GrabResult::Contradicted);
     }
+
     // Responses arrive in request order, so the entry reflects only this and earlier requests.
     let is_stale = response.state.is_some_and(|state| {
         (entry.cancel() == RequestResult::Done && state != OrderState::Returned)
