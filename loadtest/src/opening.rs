@@ -38,11 +38,13 @@ impl<P: ProgressObserver> ProgressObserver for SaleOpener<'_, P> {
         let path = format!("/v1/promotions/{}", self.run.promotion(OPENING_PROMOTION));
         let changed = self.runtime.block_on(self.node.patch(&path, &change));
         self.result = changed.map(drop);
+
         if Instant::now() > from {
             eprintln!(
                 "the start time was set too late, which delays the sale; use a longer warm-up"
             );
         }
+
         self.progress.on_start(from);
     }
 
@@ -72,8 +74,10 @@ impl OpeningSummary {
             let p99_us = of_kind(kind).map(|kind| kind.latency.value_at_quantile(0.99));
             p99_us.map_or(f64::NAN, |us| us as f64 / 1000.0)
         };
+
         let all_units = of_kind(RequestKind::RushGrant)
             .filter(|grants| grants.latency.len() == u64::from(workload.quantity));
+
         (workload.name == WorkloadKind::Opening).then(|| Self {
             sold_out_after_ms: all_units.map_or(f64::NAN, |all| all.last.as_secs_f64() * 1000.0),
             grant_p99_ms: p99_ms(RequestKind::RushGrant),

@@ -43,6 +43,7 @@ pub fn preload_qiang(
         pipeline: 1,
         ..plan_of_grabs(measured, orders)
     };
+
     let result = run(runtime, nodes, &plan, None, progress)?;
     result.findings.differences.require_none()?;
     check(&result.load, orders)
@@ -77,6 +78,7 @@ pub fn check(load: &DriveResult, orders: u64) -> Result<(), LoadTestError> {
     if responses.of(ResponseCode::GRANTED) == orders {
         return Ok(());
     }
+
     let counts = responses.by_frequency().into_iter();
     let counts: Vec<String> =
         counts.map(|(code, count)| format!("{count} {}", code.as_str())).collect();

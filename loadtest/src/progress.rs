@@ -58,6 +58,7 @@ impl ProgressObserver for RunProgress {
             bar.set_message(last.map_or_else(|| "warming up".to_owned(), |point| text(&point)));
             return;
         }
+
         if let Some(point) = last.filter(|point| point.second >= self.line_after) {
             self.line_after = point.second + LINE_EVERY_SECONDS;
             eprintln!("second {}: {}", point.second, text(&point));

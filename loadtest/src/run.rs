@@ -70,12 +70,15 @@ pub fn measure(
     let sample = || {
         monitored.and_then(|w| Some((ProcessUsage::of_all(w.pids)?, disk_written_bytes(w.data))))
     };
+
     let (own_before, before) = (ProcessUsage::own(), sample());
     let load = drive()?;
     let (own_after, after) = (ProcessUsage::own(), sample());
+
     let own = own_before.zip(own_after);
     let client_cpu_seconds =
         own.map_or(f64::NAN, |(before, after)| after.cpu_seconds - before.cpu_seconds);
+
     let used = before.zip(after).map(|(before, after)| ServerUsage {
         cpu_seconds: after.0.cpu_seconds - before.0.cpu_seconds,
         disk_bytes: after.1.zip(before.1).map(|(after, before)| after - before),
@@ -105,11 +108,13 @@ pub fn run(
         // The first target gets the grabs.
         plan.targets.sort_by_key(|at| at.target != *leader.address());
     }
+
     let plan = &plan;
     run_with(runtime, nodes, plan, monitored, |run| {
         if plan.workload.name != WorkloadKind::Opening {
             return drive_api(run, plan, progress);
         }
+
         let mut opener = SaleOpener { runtime, node: &nodes[0], run, progress, result: Ok(()) };
         let load = drive_api(run, plan, &mut opener)?;
         opener.result.map(|()| load)
@@ -126,6 +131,7 @@ fn drive_api(
     if plan.targets[0].target.is_redis() {
         return drive(plan, &|_| CommandCodec::new(run, workload()), progress);
     }
+
     if plan.workload.name.imitates_libraries() {
         let codec = |endpoint: &Endpoint| {
             let authorization = endpoint.credentials.authorization();
@@ -133,6 +139,7 @@ fn drive_api(
         };
         return drive(plan, &codec, progress);
     }
+
     let codec = |endpoint: &Endpoint| {
         let http = HttpCodec::new(run, workload(), endpoint.target.as_str());
         http.authorized(endpoint.credentials.authorization())
@@ -155,7 +162,9 @@ pub fn run_with(
     runtime.block_on(sale::check_ready(nodes))?;
     let cursors = runtime.block_on(audit::Cursors::at_end(&nodes[0]));
     runtime.block_on(sale::create(&nodes[0], &run, &plan.workload))?;
+
     let (load, client_cpu_seconds, server) = measure(monitored, || drive(run))?;
+
     let client = audit::ClientView { run: &run, workload: &plan.workload, ledger: &load.ledger };
     let findings = runtime.block_on(async {
         let node = sale::first_ready(nodes).await?;

@@ -153,6 +153,7 @@ async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadTestErr
     let refund = json!({"refund": true});
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
     let view: Value = serde_json::from_slice(&view).unwrap_or_default();
+
     let units = PromotionCounters::from_view(&view);
     let is_empty = units.is_none_or(|units| units.held + units.confirmed == 0);
     // Older nodes do not send `done`.

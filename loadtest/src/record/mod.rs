@@ -153,6 +153,7 @@ impl Measurements {
                 mine.last = mine.last.max(other.last);
             }
         }
+
         self.requests_total += other.requests_total;
         self.responses_total += other.responses_total;
         self.connections_lost += other.connections_lost;
@@ -205,14 +206,17 @@ impl MeasurementRecorder {
     ) {
         self.record.requests_total += 1;
         self.record.responses_total += responses.len() as u64;
+
         let counts_at = if self.window.by_due { started } else { now };
         if !self.window.contains(counts_at) {
             return;
         }
+
         let number = (counts_at - self.window.from).as_secs() as usize;
         if number != self.second.number {
             self.flush_second(number);
         }
+
         let latency_us = micros(now - started);
         let record = self.record.kind(kind);
         record.latency.saturating_record(latency_us);

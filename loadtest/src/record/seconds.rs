@@ -61,6 +61,7 @@ impl TimeSeries {
         if self.0.len() <= second.number {
             self.0.resize_with(second.number + 1, || None);
         }
+
         match &mut self.0[second.number] {
             Some(all) => {
                 all.latency.add(&second.latency).expect("equal bounds");

@@ -26,8 +26,10 @@ pub fn page(summary: &RunSummary) -> String {
     if !refused.is_empty() {
         plots.push(("Refusals by code", plot::refusals(&refused)));
     }
+
     let plots = plots.into_iter().map(|(title, svg)| format!("<h2>{title}</h2>\n{svg}\n"));
     let plots = plots.collect::<Vec<_>>().concat();
+
     let title = escaped(&format!("{} {}", summary.run, summary.at));
     let findings = summary.audit.first.iter();
     let findings = findings.map(|finding| format!("<li>{}</li>\n", escaped(finding)));
@@ -35,6 +37,7 @@ pub fn page(summary: &RunSummary) -> String {
     if !findings.is_empty() {
         findings = format!("<h2>Differences</h2>\n<ul>\n{findings}</ul>\n");
     }
+
     let figures = escaped(&report(summary));
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\

@@ -62,13 +62,16 @@ pub(super) fn distribution(summary: &RunSummary) -> String {
             .filter(|(_, quantile)| *quantile < 1.0)
             .map(|(us, quantile)| (nines(*quantile), *us as f64 / 1000.0))
             .collect();
+
         let right = points.iter().map(|(x, _)| *x).fold(1.0, f64::max);
         let top = points.iter().map(|(_, y)| *y).fold(0.001, f64::max) * 1.1;
+
         let mut chart = ChartBuilder::on(area)
             .margin(10)
             .x_label_area_size(34)
             .y_label_area_size(70)
             .build_cartesian_2d(0.0..right, 0.0..top)?;
+
         let label = |x: &f64| {
             let share = 100.0 * (1.0 - 10_f64.powf(-x));
             format!("{}", (share * 10_000.0).round() / 10_000.0)
@@ -81,6 +84,7 @@ pub(super) fn distribution(summary: &RunSummary) -> String {
             .y_desc("ms")
             .light_line_style(TRANSPARENT)
             .draw()?;
+
         chart.draw_series(LineSeries::new(points, BLUE_LINE.stroke_width(2)))?;
         Ok(())
     })
@@ -91,11 +95,13 @@ pub(super) fn refusals(refused: &[CodeCount]) -> String {
     plot(|area| {
         let most = refused.iter().map(|code_count| code_count.count).max();
         let right = most.unwrap_or(1) as f64 * 1.15;
+
         let mut chart = ChartBuilder::on(area)
             .margin(10)
             .x_label_area_size(34)
             .y_label_area_size(10)
             .build_cartesian_2d(0.0..right, 0.0..refused.len() as f64)?;
+
         chart
             .configure_mesh()
             .disable_y_mesh()
@@ -104,6 +110,7 @@ pub(super) fn refusals(refused: &[CodeCount]) -> String {
             .x_desc("answers")
             .light_line_style(TRANSPARENT)
             .draw()?;
+
         let rows = refused.iter().rev().enumerate();
         for (row, code_count) in rows {
             let bottom = row as f64;
@@ -121,6 +128,7 @@ fn over_time(area: &Area<'_>, lines: &[PlotLine], unit: &str) -> DrawResult {
     let points = || lines.iter().flat_map(|line| &line.points);
     let right = points().map(|(x, _)| *x).fold(1.0, f64::max);
     let top = points().map(|(_, y)| *y).fold(0.001, f64::max) * 1.1;
+
     let mut chart = ChartBuilder::on(area)
         .margin(10)
         .x_label_area_size(34)
@@ -134,6 +142,7 @@ fn over_time(area: &Area<'_>, lines: &[PlotLine], unit: &str) -> DrawResult {
         .y_label_formatter(&|y| short(*y))
         .light_line_style(TRANSPARENT)
         .draw()?;
+
     for line in lines {
         let colour = line.colour;
         let series = LineSeries::new(line.points.iter().copied(), colour.stroke_width(2));
@@ -142,6 +151,7 @@ fn over_time(area: &Area<'_>, lines: &[PlotLine], unit: &str) -> DrawResult {
             .label(line.name)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour.stroke_width(2)));
     }
+
     chart
         .configure_series_labels()
         .position(SeriesLabelPosition::UpperRight)
@@ -158,6 +168,7 @@ fn short(number: f64) -> String {
         size if size >= 1e4 => (number / 1e3, "k"),
         _ => (number, ""),
     };
+
     // Keep at most three decimals, without trailing zeros.
     let text = format!("{scaled:.3}");
     let text = text.trim_end_matches('0').trim_end_matches('.');

@@ -159,6 +159,7 @@ impl RunSummary {
         let responses = record.responses();
         let unanswered = responses.of(crate::client::ResponseCode::NO_ANSWER);
         let per_second = |count| rate(count, measured);
+
         Self {
             run: result.run.to_string(),
             at: jiff::Timestamp::now().to_string(),
@@ -245,6 +246,7 @@ fn distribution(latency: &hdrhistogram::Histogram<u64>) -> Vec<(u64, f64)> {
     let steps = latency.iter_quantiles(TICKS_PER_HALF);
     let mut points: Vec<(u64, f64)> =
         steps.map(|step| (step.value_iterated_to(), step.quantile())).collect();
+
     // Many high quantiles have the same latency. Keep only the highest quantile for each latency.
     points.reverse();
     points.dedup_by_key(|(us, _)| *us);

@@ -15,12 +15,14 @@ pub fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
     table.set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(columns.iter().map(|name| name.trim_start_matches('>')));
     table.add_rows(rows.iter().cloned());
+
     for (column, name) in table.column_iter_mut().zip(columns) {
         column.set_padding((0, GAP));
         if name.starts_with('>') {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
+
     let text = table.to_string();
     let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
     lines.join("\n")
@@ -54,6 +56,7 @@ pub fn report(summary: &RunSummary) -> String {
     if let Some(broken) = &summary.broken {
         parts.push(format!("a response was invalid: {broken}"));
     }
+
     let audit = &summary.audit;
     parts.push(if audit.differences == 0 {
         format!(
@@ -71,6 +74,7 @@ fn overview(summary: &RunSummary) -> String {
         None => "closed loop".to_owned(),
         Some(rate) => format!("open loop, {} requests/s due", thousands(rate)),
     };
+
     let orders = &summary.orders;
     let rows = [
         ("run", summary.run.clone()),
@@ -113,6 +117,7 @@ fn overview(summary: &RunSummary) -> String {
         ("connections lost", summary.connections_lost.to_string()),
         ("own cost", format!("{:.1} µs of CPU per request", summary.client_cpu_us_per_request)),
     ];
+
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines = rows.iter().map(|(name, value)| format!("{name:width$}   {value}"));
     lines.collect::<Vec<_>>().join("\n")
@@ -131,6 +136,7 @@ fn kinds(summary: &RunSummary) -> String {
             ms(latency.max_us),
         ]
     };
+
     let mut rows: Vec<_> = summary
         .kinds
         .iter()
@@ -140,6 +146,7 @@ fn kinds(summary: &RunSummary) -> String {
         let requests = summary.kinds.iter().map(|kind| kind.requests).sum();
         rows.push(row("all", requests, &summary.latency));
     }
+
     let columns = ["REQUEST", ">COUNT", ">MEAN MS", ">P50", ">P90", ">P99", ">P99.9", ">MAX"];
     table(&columns, &rows)
 }

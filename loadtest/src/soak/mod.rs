@@ -81,9 +81,11 @@ impl Soak {
             .iter()
             .map(|at| AdminClient::new((*at).into(), &Credentials::default()))
             .collect();
+
         let mut curves = CURVES.map(|(name, slack)| Curve { name, slack, values: Vec::new() });
         let mut shop = SoakShop::new(&nodes, self.rate);
         let mut failures_left = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
+
         print(&line("minute", CURVES.map(|(name, _)| name.to_owned())))?;
         for minute in 1..=self.minutes {
             let mut values = [0.0; CURVES.len()];
@@ -96,11 +98,13 @@ impl Soak {
             }
             print(&line(&minute.to_string(), values.map(|value| format!("{value:.0}"))))?;
         }
+
         let cpu_seconds = ProcessUsage::of_all(&pids).ok_or_else(node_exited)?.cpu_seconds;
         print(&format!(
             "{} orders; the nodes used {cpu_seconds:.0} s of CPU time; {} orders were settled",
             shop.granted, shop.settled
         ))?;
+
         verify(env, &nodes[0])?;
         check_growth(&curves)?;
         print("every curve levels off, and the counters equal the flows")
@@ -122,6 +126,7 @@ async fn sell_until_next_sample(
         if env.stop.load(Ordering::Relaxed) {
             return Err(interrupted());
         }
+
         if let Err(error) = shop.run_round().await {
             eprintln!("a round failed: {error}");
             *failures_left = failures_left.checked_sub(1).ok_or(error)?;
@@ -144,6 +149,7 @@ async fn sample_usage(
         let page = node.get("/metrics").await?;
         let page = String::from_utf8_lossy(&page);
         let orders = metric(&page, "qiang_shard_orders")?;
+
         let entries = |folder: &str| {
             let entries = std::fs::read_dir(format!("/proc/{pid}/{folder}"));
             entries.map(|entries| entries.count() as f64).map_err(|_| node_exited())
@@ -157,6 +163,7 @@ async fn sample_usage(
             entries("task")?,
             entries("fd")?,
         ];
+
         for (highest, value) in highest.iter_mut().zip(values) {
             *highest = highest.max(value);
         }
@@ -182,6 +189,7 @@ fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadTestError> {
     let output = command.args(["flows", "verify", "--server", &server]).output();
     let output =
         output.map_err(|error| LoadTestError::Server(format!("cannot start qiang: {error}")))?;
+
     if output.status.success() {
         return Ok(());
     }
@@ -195,6 +203,7 @@ fn check_growth(curves: &[Curve]) -> Result<(), LoadTestError> {
         let (earlier, later) = curve.growth(settling)?;
         Some(format!("{} from {earlier:.0} to {later:.0}", curve.name))
     };
+
     let growing: Vec<String> = curves.iter().filter_map(growth).collect();
     if growing.is_empty() {
         Ok(())

@@ -64,6 +64,7 @@ impl<'a> SoakShop<'a> {
             let rounds = seconds * ROUNDS_PER_SECOND;
             round.is_multiple_of(rounds).then(|| node(round / rounds))
         };
+
         if let Some(node) = every(10) {
             configure(node).await?;
             let node = node.clone();
@@ -73,12 +74,15 @@ impl<'a> SoakShop<'a> {
         if let Some(node) = every(15) {
             node.post("/v1/cluster/snapshot", &json!({})).await?;
         }
+
         self.create_promotions(node(round)).await?;
         self.sell(node(round)).await?;
         self.read(node(round)).await?;
+
         if let Some(old) = round.checked_sub(ON_SALE_ROUNDS) {
             node(round).delete(&format!("/v1/promotions/sale-{old}")).await?;
         }
+
         self.rounds += 1;
         Ok(())
     }
@@ -92,12 +96,14 @@ impl<'a> SoakShop<'a> {
             "limits": {"per_pin": 1, "per_ip": 5},
             "payment_timeout_ms": PAY_WITHIN_MS,
         });
+
         let ends_at = Timestamp::now() + SignedDuration::from_secs(10);
         let unsold = json!({
             "promotion_id": format!("unsold-{}", ends_at.as_millisecond()),
             "quantity": 1,
             "ends_at": format!("{ends_at:.3}"),
         });
+
         node.post("/v1/promotions", &sale).await?;
         node.post("/v1/promotions", &unsold).await.map(drop)
     }
@@ -111,15 +117,18 @@ impl<'a> SoakShop<'a> {
             let path = format!("/v1/orders/order-{}/{verb}", self.orders);
             node.post(&path, &body).await?;
         }
+
         let mut grabs: Vec<Value> = (2..self.orders_per_round).map(|_| self.next_grab()).collect();
         let (reserves, _) = grabs.split_at_mut(self.orders_per_round as usize / 2);
         for reserve in &mut *reserves {
             (reserve["replace"], reserve["revision"]) = (json!(true), json!(1));
         }
+
         let settle =
             |it: &Value| json!({"settle": {"order_id": it["order_id"], "items": it["items"]}});
         // The step shares no factor with `CARTS_ONE_IN`, so some carts are paid and some expire.
         let settles = reserves.iter().step_by(3).map(settle).collect();
+
         let granted = br#""outcome":"granted""#;
         self.granted += send_batch(node, "/v1/grabs/batch", "grabs", grabs, granted).await?;
         let sold = br#""unsold":[]"#;
@@ -161,6 +170,7 @@ async fn send_batch(
     success: &[u8],
 ) -> Result<u64, LoadTestError> {
     let response = node.post(path, &json!({field: elements})).await?;
+
     let succeeded = memchr::memmem::find_iter(&response, success).count();
     if succeeded < elements.len() {
         let (address, sent) = (node.address(), elements.len());
@@ -174,6 +184,7 @@ async fn send_batch(
 /// Stores a new version of the cluster configuration, with the shortest retention.
 async fn configure(node: &AdminClient) -> Result<(), LoadTestError> {
     let config = node.get_json("/v1/config").await?;
+
     let version = config["version"].as_u64().unwrap_or_default();
     let next = json!({
         "version": version,

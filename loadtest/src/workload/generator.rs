@@ -106,6 +106,7 @@ impl StepGenerator {
             }
             return Some(step);
         }
+
         match self.workload.name {
             WorkloadKind::Batch | WorkloadKind::Library => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
@@ -157,6 +158,7 @@ impl StepGenerator {
             let ahead = false;
             LoadStep::Cancel { order, item, ahead }
         };
+
         let steps = [LoadStep::Grab { order }, close, LoadStep::ReadOrder { order, promotion }];
         self.queued.extend(steps.map(|step| (step, 0)));
         LoadStep::ReadPromotion { promotion }
@@ -202,6 +204,7 @@ impl StepGenerator {
             }
             _ => {}
         }
+
         Some(LoadStep::Grab { order: orders.begin()? })
     }
 
@@ -239,6 +242,7 @@ impl StepGenerator {
             }
             _ => return,
         };
+
         let mut index = 0;
         for alike in responses.chunk_by(|one, next| is_due(*one) == is_due(*next)) {
             if is_due(alike[0]) {

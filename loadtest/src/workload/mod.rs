@@ -231,6 +231,7 @@ impl Workload {
             promotion: rng.below(u64::from(self.promotions)) as u32,
             quantity: 1 + rng.below(most) as u32,
         };
+
         match self.name {
             WorkloadKind::Mixed => OrderItems::from_slice(&[any(2)]),
             WorkloadKind::Cart => self.cart(order),
@@ -256,6 +257,7 @@ impl Workload {
         let (least, most) = self.cart_items;
         let wanted = least + rng.below(u64::from(most - least + 1)) as u32;
         let wanted = wanted.min(self.promotions) as usize;
+
         let mut items = OrderItems::new();
         while items.len() < wanted {
             let promotion = rng.below(u64::from(self.promotions)) as u32;
@@ -320,6 +322,7 @@ impl Workload {
                 "payment_timeout_ms": PAYMENT_MS,
             });
         }
+
         let expires = self.expires(promotion);
         let mut request = json!({
             "promotion_id": run.promotion(promotion),
@@ -329,6 +332,7 @@ impl Workload {
             "rate": {"window_ms": 60_000, "attempts": ATTEMPTS},
             "payment_timeout_ms": if expires { EXPIRING_PAYMENT_MS } else { PAYMENT_MS },
         });
+
         match (self.name, promotion) {
             (WorkloadKind::Opening, OPENING_PROMOTION) => request["starts_at"] = NOT_YET.into(),
             (WorkloadKind::Opening, _) => request["quantity"] = PLENTY.into(),
