@@ -22,9 +22,11 @@ const BODY: &[u8] = br#"{"order_id":"o-1234567-1234567","outcome":"granted","rep
 
 /// Prints the listen address, then serves until the process is killed.
 pub fn serve() -> Result<(), LoadTestError> {
-    let runtime = Builder::new_multi_thread().enable_all().build();
-    let served = runtime.and_then(|runtime| runtime.block_on(accept()));
-    served.map_err(|error| LoadTestError::Server(format!("the bare HTTP server failed: {error}")))
+    Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .and_then(|runtime| runtime.block_on(accept()))
+        .map_err(|error| LoadTestError::Server(format!("the bare HTTP server failed: {error}")))
 }
 
 async fn accept() -> std::io::Result<()> {
@@ -49,7 +51,9 @@ async fn run_connection(stream: TcpStream) {
 async fn response(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     drop(request.into_body().collect().await);
 
-    let response = Response::builder().header(CONTENT_TYPE, "application/json");
-    let body = Full::new(Bytes::from_static(BODY));
-    Ok(response.body(body).expect("the header is valid"))
+    let response = Response::builder()
+        .header(CONTENT_TYPE, "application/json")
+        .body(Full::new(Bytes::from_static(BODY)))
+        .expect("the header is valid");
+    Ok(response)
 }

@@ -98,10 +98,13 @@ impl<'a> InstructionCounter<'a> {
 
         let path = self.directory.join(format!("callgrind.{number}"));
         let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let total = text.lines().find_map(|line| line.strip_prefix("totals: "));
-        let total = total.and_then(|total| total.parse().ok()).ok_or_else(|| {
-            LoadTestError::Server(format!("callgrind wrote no total to {}", path.display()))
-        })?;
+        let total = text
+            .lines()
+            .find_map(|line| line.strip_prefix("totals: "))
+            .and_then(|total| total.parse().ok())
+            .ok_or_else(|| {
+                LoadTestError::Server(format!("callgrind wrote no total to {}", path.display()))
+            })?;
         Ok((total, took))
     }
 

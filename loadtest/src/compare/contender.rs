@@ -112,10 +112,13 @@ impl Contender {
             let target = TargetAddress::from(address).for_redis();
             vec![target.with_tls(secrets.tls.is_some())]
         };
-        let (mut nodes, mut scripts_at, mut demo_pids) = (Vec::new(), None, None);
-        let (mut postgres, mut tigerbeetle) = (None, None);
-        let mut replicas = Vec::new();
 
+        let mut nodes = Vec::new();
+        let mut scripts_at = None;
+        let mut demo_pids = None;
+        let mut postgres = None;
+        let mut tigerbeetle = None;
+        let mut replicas = Vec::new();
         let targets = match self {
             Contender::OneNodeInCallgrind => {
                 let command = callgrind::command(qiang, servers.dir());
@@ -125,7 +128,10 @@ impl Contender {
             Contender::OneNode | Contender::OneNodeViaScript | Contender::OneNodeViaCommands => {
                 let (node, redis) = start_one(&mut servers, env, Command::new(qiang), &secrets)?;
                 nodes.push(node);
-                scripts_at = (self == Contender::OneNodeViaScript).then_some(redis);
+                if self == Contender::OneNodeViaScript {
+                    scripts_at = Some(redis);
+                }
+
                 match self {
                     Contender::OneNode => vec![nodes[0].address().clone()],
                     _ => redis_at(redis),
@@ -134,15 +140,22 @@ impl Contender {
             Contender::ThreeNodes | Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
                 let count = if self == Contender::ThreeNodes { 3 } else { 4 };
                 let (addresses, pids) = start_demo(&mut servers, env, qiang, count, None, &[])?;
-                let node =
-                    |at: &SocketAddr| AdminClient::new((*at).into(), &Credentials::default());
-                nodes.extend(addresses.iter().map(node));
+                nodes.extend(
+                    addresses.iter().map(|address| {
+                        AdminClient::new((*address).into(), &Credentials::default())
+                    }),
+                );
                 demo_pids = Some(pids);
+
                 let http = addresses.into_iter().map(Into::into);
                 match self {
                     Contender::ThreeNodes => http.take(1).collect(),
                     Contender::FourNodes { target_count } => http.take(target_count).collect(),
-                    _ => redis_at(*scripts_at.insert(redis_of_demo(&servers)?)),
+                    _ => {
+                        let redis = redis_of_demo(&servers)?;
+                        scripts_at = Some(redis);
+                        redis_at(redis)
+                    }
                 }
             }
             Contender::TwoSites => {
@@ -160,8 +173,8 @@ impl Contender {
                 vec![server.address.into()]
             }
             Contender::TigerBeetle { sessions } => {
-                let setup = env.tigerbeetle.as_ref();
-                let setup = setup.expect("without TigerBeetle, its rows are skipped");
+                let setup =
+                    env.tigerbeetle.as_ref().expect("without TigerBeetle, its rows are skipped");
                 tigerbeetle = Some(setup.start(&mut servers, env, sessions)?);
                 Vec::new()
             }
@@ -184,10 +197,10 @@ impl Contender {
 }
 
 fn start_bare(servers: &mut Servers) -> Result<SocketAddr, LoadTestError> {
-    let own = std::env::current_exe().map_err(|error| {
+    let program = std::env::current_exe().map_err(|error| {
         LoadTestError::Server(format!("cannot find the path of qiang-load: {error}"))
     })?;
-    servers.start(Command::new(own).arg("answer"))?;
+    servers.start(Command::new(program).arg("answer"))?;
     let dir = servers.dir().to_owned();
 
     servers.wait("the bare server", || first_output_line(&dir)?.trim().parse().ok())

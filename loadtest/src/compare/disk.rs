@@ -39,8 +39,7 @@ pub fn probe(directory: &Path) -> Result<DiskLatency, LoadTestError> {
 
 /// Waits until the file system of `directory` has written all its changes, including deletions.
 pub fn sync(directory: &Path) -> Result<(), LoadTestError> {
-    let synced = File::open(directory).and_then(|opened| Ok(rustix::fs::syncfs(opened)?));
-    synced.map_err(|error| {
+    File::open(directory).and_then(|handle| Ok(rustix::fs::syncfs(handle)?)).map_err(|error| {
         let directory = directory.display();
         LoadTestError::Server(format!("cannot sync the disk of {directory}: {error}"))
     })
@@ -71,10 +70,10 @@ fn median(
     let started = Instant::now();
     let mut times = Vec::new();
     while started.elapsed() < PROBE_DURATION {
-        let one = Instant::now();
+        let write_started = Instant::now();
         write(file, times.len() as u64)?;
         file.sync_data()?;
-        times.push(one.elapsed().as_micros() as u64);
+        times.push(write_started.elapsed().as_micros() as u64);
     }
 
     times.sort_unstable();

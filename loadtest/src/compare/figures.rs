@@ -60,23 +60,23 @@ impl Figures {
         let ms = |us: u64| us as f64 / 1000.0;
         let responses = record.responses();
 
-        let served = [
+        let served_codes = [
             ResponseCode::GRANTED,
             ResponseCode::REPLAYED,
             ResponseCode::OK,
             ResponseCode::SOLD_OUT,
             ResponseCode::of(b"not_started"),
         ];
-        let served: u64 = served.into_iter().map(|code| responses.of(code)).sum();
+        let served: u64 = served_codes.into_iter().map(|code| responses.of(code)).sum();
         let completed = match sample.plan.workload.name {
             WorkloadKind::Purchase => responses.of(ResponseCode::OK),
             _ => served,
         };
         let rate = rate(completed, sample.load.measured);
 
-        let each = |all: f64| all / record.responses_total as f64;
+        let per_response = |total: f64| total / record.responses_total as f64;
         let server = |figure: fn(&ServerUsage) -> f64| {
-            sample.server.as_ref().map_or(f64::NAN, |used| each(figure(used)))
+            sample.server.as_ref().map_or(f64::NAN, |usage| per_response(figure(usage)))
         };
 
         Self {
@@ -90,9 +90,9 @@ impl Figures {
             p50_ms: ms(latency.value_at_quantile(0.5)),
             p99_ms: ms(latency.value_at_quantile(0.99)),
             max_ms: ms(latency.max()),
-            server_cpu_us: server(|used| used.cpu_seconds * 1e6),
-            client_cpu_us: each(sample.client_cpu_seconds * 1e6),
-            written_bytes: server(|used| used.disk_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
+            server_cpu_us: server(|usage| usage.cpu_seconds * 1e6),
+            client_cpu_us: per_response(sample.client_cpu_seconds * 1e6),
+            written_bytes: server(|usage| usage.disk_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
             record_bytes: f64::NAN,
             stored_bytes: f64::NAN,
             disk: sample.disk,
@@ -117,8 +117,7 @@ impl MinMedianMax {
         let mut sorted: Vec<f64> = numbers.filter(|number| !number.is_nan()).collect();
         sorted.sort_by(f64::total_cmp);
         let (Some(&min), Some(&max)) = (sorted.first(), sorted.last()) else {
-            let nothing = f64::NAN;
-            return Self { min: nothing, median: nothing, max: nothing };
+            return Self { min: f64::NAN, median: f64::NAN, max: f64::NAN };
         };
 
         let half = sorted.len() / 2;

@@ -102,7 +102,7 @@ fn pipelined() -> Vec<ComparisonRow> {
     };
 
     let node = x16(on_one_node(WorkloadKind::Spread, 64));
-    let one = vec![
+    let one_node_cases = vec![
         node,
         REDIS_FULL.beside(node),
         node.on(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
@@ -112,7 +112,7 @@ fn pipelined() -> Vec<ComparisonRow> {
     ];
 
     let cluster = x16(on_four_nodes(64));
-    let four = vec![
+    let four_node_cases = vec![
         cluster,
         REDIS_REPLICATED.beside(cluster),
         cluster.on("qiang, four nodes, the first by the script", Contender::FourNodesViaScript),
@@ -124,13 +124,13 @@ fn pipelined() -> Vec<ComparisonRow> {
         row(
             "grabs-x16",
             "Grabs of 1,000 promotions over 64 connections, 16 pipelined, one node",
-            one,
+            one_node_cases,
             5.0,
         ),
         row(
             "cluster-x16",
             "Grabs of 1,000 promotions over 64 connections, 16 pipelined, four nodes on this machine",
-            four,
+            four_node_cases,
             3.0,
         ),
     ]
@@ -202,17 +202,17 @@ fn two_sites() -> [ComparisonRow; 2] {
 }
 
 fn sold_out() -> Vec<ComparisonRow> {
-    let alone = on_one_node(WorkloadKind::Stampede, 64);
-    let pipelined = x16(alone);
+    let unpipelined = on_one_node(WorkloadKind::Stampede, 64);
+    let pipelined = x16(unpipelined);
     vec![
         ComparisonRow {
             name: "sold-out-64",
             title: "Stampede on 100 units over 64 connections, one per request, one node",
             method: MeasureMethod::Rate,
             cases: vec![
-                alone,
-                alone.on("bare hyper", Contender::Bare),
-                REDIS_MINIMAL.beside(alone),
+                unpipelined,
+                unpipelined.on("bare hyper", Contender::Bare),
+                REDIS_MINIMAL.beside(unpipelined),
             ],
             goals: vec![Goal::MinRatio { of: 0, to: 1, least: 0.8 }],
         },

@@ -8,7 +8,7 @@ use super::contender::{BenchEnv, Contender};
 use super::cores::Cores;
 use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
-use super::running::{RunningContender, Sample};
+use super::running::RunningContender;
 use super::snapshots::SnapshotWatch;
 use super::{ComparisonPlan, Effort, disk, postgres};
 use crate::drive::{LoadPlan, Pace, RunLimit};
@@ -66,8 +66,10 @@ fn start(
     case: &Case,
     cores: Cores,
 ) -> Result<RunningContender, LoadTestError> {
-    let baseline = comparison.baseline.as_ref().filter(|_| case.is_baseline);
-    let qiang = baseline.unwrap_or(&env.qiang);
+    let qiang = match &comparison.baseline {
+        Some(baseline) if case.is_baseline => baseline,
+        _ => &env.qiang,
+    };
     let running = cores.run(|| case.contender.start(env, qiang, case.protection))?;
 
     if let Some(orders) = comparison.preload {
@@ -108,57 +110,86 @@ fn measure(
             figures.value = figures.server_cpu_us;
             Ok(figures)
         }
-        MeasureMethod::Memory => {
-            let plan = by_orders(plan, effort.orders);
-            // A first run fills fixed-size buffers and caches, so that they are not counted.
-            running.sample(env, &plan)?;
-            let sample = running.sample(env, &plan)?;
-
-            let mut figures = Figures::of(&sample);
-            figures.value = sample
-                .server
-                .map_or(f64::NAN, |used| used.resident_bytes as f64 / effort.orders as f64);
-            Ok(figures)
-        }
-        MeasureMethod::Written => {
-            let plan = by_orders(plan, effort.orders);
-            let logged = || match case.contender {
-                Contender::OneNode => running.metric(env, RECORD_BYTES),
-                _ => Ok(f64::NAN),
-            };
-
-            let before = logged()?;
-            let sample: Sample = running.sample(env, &plan)?;
-
-            let mut figures = Figures::of(&sample);
-            figures.record_bytes = (logged()? - before) / effort.orders as f64;
-            figures.stored_bytes = running.stored_bytes() as f64 / effort.orders as f64;
-            figures.value = figures.written_bytes;
-            Ok(figures)
-        }
+        MeasureMethod::Memory => measure_memory(env, running, plan, effort.orders),
+        MeasureMethod::Written => measure_writes(env, running, plan, effort.orders),
         MeasureMethod::SellOut => {
-            (plan.warm_up, plan.limit) = (opening::PHASE, RunLimit::Duration(opening::PHASE));
+            plan.warm_up = opening::PHASE;
+            plan.limit = RunLimit::Duration(opening::PHASE);
+
             let mut figures = Figures::of(&running.sample(env, &plan)?);
-            figures.value = figures.opening.map_or(f64::NAN, |it| it.sold_out_after_ms);
+            figures.value = figures.opening.map_or(f64::NAN, |summary| summary.sold_out_after_ms);
             Ok(figures)
         }
         MeasureMethod::Instructions => {
-            let plan = by_orders(plan, effort.orders.min(COUNTED_ORDERS_MAX));
-            let (sample, instructions, profile) = running.count_instructions(env, &plan)?;
-
-            if let Some(directory) = &comparison.profile_dir {
-                let suffix = if case.is_baseline { "-baseline" } else { "" };
-                let kept = directory.join(format!("{}{suffix}.callgrind", row.name));
-                std::fs::copy(profile, &kept).map_err(|error| {
-                    LoadTestError::Server(format!("cannot write {}: {error}", kept.display()))
-                })?;
-            }
-
-            let mut figures = Figures::of(&sample);
-            figures.value = instructions / sample.load.record.responses_total as f64;
-            Ok(figures)
+            measure_instructions(env, comparison, row, case, running, plan)
         }
     }
+}
+
+/// Measures the resident memory of each of `orders` orders.
+fn measure_memory(
+    env: &BenchEnv,
+    running: &RunningContender,
+    plan: LoadPlan,
+    orders: u64,
+) -> Result<Figures, LoadTestError> {
+    let plan = by_orders(plan, orders);
+    // A first run fills fixed-size buffers and caches, so that they are not counted.
+    running.sample(env, &plan)?;
+    let sample = running.sample(env, &plan)?;
+
+    let mut figures = Figures::of(&sample);
+    figures.value =
+        sample.server.map_or(f64::NAN, |usage| usage.resident_bytes as f64 / orders as f64);
+    Ok(figures)
+}
+
+/// Measures the bytes that each of `orders` orders writes to the disk.
+fn measure_writes(
+    env: &BenchEnv,
+    running: &RunningContender,
+    plan: LoadPlan,
+    orders: u64,
+) -> Result<Figures, LoadTestError> {
+    let plan = by_orders(plan, orders);
+    let logged_bytes = || match running.contender {
+        Contender::OneNode => running.metric(env, RECORD_BYTES),
+        _ => Ok(f64::NAN),
+    };
+
+    let before = logged_bytes()?;
+    let sample = running.sample(env, &plan)?;
+
+    let mut figures = Figures::of(&sample);
+    figures.record_bytes = (logged_bytes()? - before) / orders as f64;
+    figures.stored_bytes = running.stored_bytes() as f64 / orders as f64;
+    figures.value = figures.written_bytes;
+    Ok(figures)
+}
+
+/// Counts the instructions per response, and keeps the profile if the user has asked for it.
+fn measure_instructions(
+    env: &BenchEnv,
+    comparison: &ComparisonPlan,
+    row: &ComparisonRow,
+    case: &Case,
+    running: &RunningContender,
+    plan: LoadPlan,
+) -> Result<Figures, LoadTestError> {
+    let plan = by_orders(plan, comparison.effort.orders.min(COUNTED_ORDERS_MAX));
+    let (sample, instructions, profile) = running.count_instructions(env, &plan)?;
+
+    if let Some(directory) = &comparison.profile_dir {
+        let suffix = if case.is_baseline { "-baseline" } else { "" };
+        let destination = directory.join(format!("{}{suffix}.callgrind", row.name));
+        std::fs::copy(profile, &destination).map_err(|error| {
+            LoadTestError::Server(format!("cannot write {}: {error}", destination.display()))
+        })?;
+    }
+
+    let mut figures = Figures::of(&sample);
+    figures.value = instructions / sample.load.record.responses_total as f64;
+    Ok(figures)
 }
 
 /// The number of connections with the highest rate in short trials. Unlike qiang and Redis, a
@@ -178,15 +209,17 @@ fn best_connections(
         RunLimit::Orders(orders) => (connections * plan.pipeline) as u64 <= orders,
     };
 
-    let mut best = (0.0, 1);
+    let mut best_rate = 0.0;
+    let mut best_count = 1;
     for connections in postgres::CONNECTIONS.into_iter().filter(is_busy) {
         let trial = LoadPlan { connections, warm_up: plan.warm_up / 4, limit, ..plan.clone() };
         let rate = Figures::of(&running.sample(env, &trial)?).rate;
-        if rate > best.0 {
-            best = (rate, connections);
+        if rate > best_rate {
+            best_rate = rate;
+            best_count = connections;
         }
     }
-    Ok(best.1)
+    Ok(best_count)
 }
 
 /// The pace for `rate` requests or purchases per second. A batch of purchases takes two requests.
@@ -204,9 +237,12 @@ fn by_orders(plan: LoadPlan, orders: u64) -> LoadPlan {
 
 fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
     const SEED: u64 = 1;
-    let (mut workload, mut pipeline) = (Workload::new(case.workload, SEED), case.pipeline);
+
+    let mut workload = Workload::new(case.workload, SEED);
+    let mut pipeline = case.pipeline;
     if case.workload == WorkloadKind::Purchase {
-        (workload.batch, pipeline) = (pipeline as u32, 1);
+        workload.batch = pipeline as u32;
+        pipeline = 1;
     }
 
     LoadPlan {

@@ -133,10 +133,11 @@ pub fn compare(
     }
     let installed = installed_peers(&plan, observer);
 
-    let counts = |row: &ComparisonRow| row.cases[0].contender == Contender::OneNodeInCallgrind;
-    if plan.rows.iter().any(counts) && !callgrind::is_installed() {
+    let counts_instructions =
+        |row: &ComparisonRow| row.cases[0].contender == Contender::OneNodeInCallgrind;
+    if plan.rows.iter().any(counts_instructions) && !callgrind::is_installed() {
         observer.on_note(callgrind::HOW_TO_INSTALL);
-        plan.rows.retain(|row| !counts(row));
+        plan.rows.retain(|row| !counts_instructions(row));
     }
 
     let has_sites = |row: &ComparisonRow| row.cases[0].contender == Contender::TwoSites;
@@ -152,9 +153,14 @@ pub fn compare(
         plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
     };
     let is_sustained = |row: &&ComparisonRow| row.method == MeasureMethod::SustainedRate;
-    let rows = plan.rows.iter().chain(plan.rows.iter().filter(is_sustained));
-    let cases = rows.flat_map(|row| &row.cases);
-    observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
+    let case_count = plan
+        .rows
+        .iter()
+        .chain(plan.rows.iter().filter(is_sustained))
+        .flat_map(|row| &row.cases)
+        .filter(|case| is_measured(case))
+        .count();
+    observer.on_plan(case_count * plan.effort.rounds);
 
     let mut compared = Vec::new();
     for row in &plan.rows {
@@ -201,8 +207,8 @@ fn compare_row(
             }
 
             let figures = measured.map_err(|error| match error {
-                LoadTestError::Audit(found) => {
-                    LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))
+                LoadTestError::Audit(differences) => {
+                    LoadTestError::Audit(format!("{}: {}: {differences}", row.name, case.name()))
                 }
                 error => error,
             })?;
@@ -248,7 +254,9 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
 
         let version = program.version();
         observer.on_note(version.as_deref().unwrap_or(program.how_to_install()));
-        installed.extend(version.map(|_| program));
+        if version.is_some() {
+            installed.push(program);
+        }
     }
     installed
 }

@@ -117,7 +117,8 @@ pub fn start_in_two_sites(
 
     let mut nodes: Vec<AdminClient> = Vec::new();
     for (id, dc) in (1..).zip(["a", "a", "b", "b"]) {
-        let (http, peer) = (address(2 * id - 2), address(2 * id - 1));
+        let http = address(2 * id - 2);
+        let peer = address(2 * id - 1);
         let advertised = match dc {
             "a" => peer.to_string(),
             _ => servers.long_link_to(peer)?.to_string(),
@@ -165,9 +166,7 @@ pub fn start_in_two_sites(
 /// The Redis address of a running demo's first node.
 pub fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadTestError> {
     let output = first_json_line(servers.dir()).unwrap_or_default();
-    let address = output["nodes"][0]["redis"].as_str();
-    let address = address.and_then(|address| address.parse().ok());
-    address.ok_or_else(|| {
+    output["nodes"][0]["redis"].as_str().and_then(|address| address.parse().ok()).ok_or_else(|| {
         LoadTestError::Server(format!("the output of qiang demo has no Redis port: {output}"))
     })
 }

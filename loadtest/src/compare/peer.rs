@@ -59,11 +59,17 @@ impl PeerProgram {
 /// A command for one of PostgreSQL's programs, from `PATH` or else from Debian's newest version.
 pub fn postgres_command(program: &str) -> Command {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let versions = std::fs::read_dir(POSTGRES_VERSIONS).into_iter().flatten();
-    let newest = versions.flatten().map(|one| one.path().join("bin")).max();
+    let newest = std::fs::read_dir(POSTGRES_VERSIONS)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|version| version.path().join("bin"))
+        .max();
 
-    let folders = std::env::split_paths(&path).chain(newest);
-    let mut candidates = folders.map(|folder| folder.join(program));
-    let found = candidates.find(|candidate| candidate.is_file());
-    Command::new(found.unwrap_or_else(|| PathBuf::from(program)))
+    let file = std::env::split_paths(&path)
+        .chain(newest)
+        .map(|folder| folder.join(program))
+        .find(|candidate| candidate.is_file())
+        .unwrap_or_else(|| PathBuf::from(program));
+    Command::new(file)
 }

@@ -119,7 +119,8 @@ impl Postgres {
         let run = RunId::now();
         let workload =
             &Arc::new(Workload { quantity: units_for(plan), ..Workload::clone(&plan.workload) });
-        let (id, units) = (run.promotion(0), workload.quantity);
+        let id = run.promotion(0);
+        let units = workload.quantity;
 
         let (statement, create, remaining) = match self.design {
             SqlDesign::SkipLocked => (
@@ -134,13 +135,18 @@ impl Postgres {
             ),
         };
 
-        let (clear, analyze) = ("TRUNCATE units, stock", "VACUUM ANALYZE units, stock");
-        self.query(&[clear, &create, analyze, "CHECKPOINT"])?;
+        self.query(&[
+            "TRUNCATE units, stock",
+            &create,
+            "VACUUM ANALYZE units, stock",
+            "CHECKPOINT",
+        ])?;
 
         let codec = |_: &Endpoint| PostgresCodec::new(run, Arc::clone(workload), statement);
         let measured = measure(Some(monitored), || {
             let load = drive(plan, &codec, &mut RunProgress::hidden(plan.limit))?;
-            self.query(&[WAIT_FOR_DISCONNECTS]).map(|_| load)
+            self.query(&[WAIT_FOR_DISCONNECTS])?;
+            Ok(load)
         })?;
         if measured.0.record.responses().of(ResponseCode::SOLD_OUT) > 0 {
             return Err(LoadTestError::Server(format!(
@@ -189,8 +195,7 @@ impl Postgres {
 fn units_for(plan: &LoadPlan) -> u32 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let timed = |duration: Duration| {
-        let all = (plan.warm_up + duration).mul_f64(UNITS_PER_CORE_SECOND * cores as f64);
-        all.as_secs()
+        (plan.warm_up + duration).mul_f64(UNITS_PER_CORE_SECOND * cores as f64).as_secs()
     };
 
     let units = match plan.limit {

@@ -64,25 +64,31 @@ pub struct ComparedRow {
 impl ComparedRow {
     /// Aggregates the samples of each case in a row.
     pub(super) fn new(row: &ComparisonRow, samples: Vec<Vec<Figures>>) -> Self {
-        let cases = row.cases.iter().zip(samples).filter_map(|(case, samples)| {
-            (!samples.is_empty()).then(|| ComparedCase {
+        let cases: Vec<ComparedCase> = row
+            .cases
+            .iter()
+            .zip(samples)
+            .filter(|(_, samples)| !samples.is_empty())
+            .map(|(case, samples)| ComparedCase {
                 label: case.name(),
                 figure: MinMedianMax::of(samples.iter().map(|figures| figures.value)),
                 samples,
             })
-        });
-        let cases: Vec<ComparedCase> = cases.collect();
+            .collect();
 
         let find = |number: usize| {
             let label = row.cases[number].name();
             cases.iter().find(|case| case.label == label)
         };
 
-        let peers = (0..row.cases.len()).filter(|case| row.cases[*case].contender.is_peer());
-        let fastest = peers
-            .filter_map(find)
-            .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
-            .filter(|_| row.method.is_rate());
+        let fastest = if row.method.is_rate() {
+            (0..row.cases.len())
+                .filter(|case| row.cases[*case].contender.is_peer())
+                .filter_map(find)
+                .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
+        } else {
+            None
+        };
 
         let goals = row.goals.iter().filter_map(|goal| evaluate_goal(*goal, find));
         Self {
@@ -153,10 +159,28 @@ pub fn tables(compared: &[ComparedRow]) -> String {
 }
 
 fn row_table(row: &ComparedRow) -> String {
-    let median = |case: &ComparedCase, figure: fn(&Figures) -> f64| {
-        number(MinMedianMax::of(case.samples.iter().map(figure)).median)
-    };
+    let mut text = format!("{}: {}\n{}", row.row, row.title, cases_table(row));
 
+    if row.unit == MeasureMethod::Written.unit() {
+        text.extend(row.cases.iter().map(sizes_line));
+    }
+    if row.unit == MeasureMethod::SellOut.unit() {
+        text.extend(row.cases.iter().map(opening_line));
+    }
+    text.extend(row.cases.iter().filter_map(failures_line));
+    text.extend(row.fastest_peer.as_ref().map(|peer| fastest_peer_line(&row.cases[0], peer)));
+
+    if !row.goals.is_empty() {
+        let goals: Vec<Vec<String>> = row.goals.iter().map(goal).collect();
+        let columns = ["TO REACH", ">TARGET", ">REACHED", ">MIN", ">MAX", ""];
+        text.push('\n');
+        text.push_str(&table(&columns, &goals));
+    }
+
+    text
+}
+
+fn cases_table(row: &ComparedRow) -> String {
     let first = row.cases.first().map_or(f64::NAN, |case| case.figure.median);
     let cases: Vec<Vec<String>> = row
         .cases
@@ -195,51 +219,36 @@ fn row_table(row: &ComparedRow) -> String {
         ">GROWING µS",
         ">RECYCLED µS",
     ];
-    let mut text = format!("{}: {}\n{}", row.row, row.title, table(&columns, &cases));
+    table(&columns, &cases)
+}
 
-    if row.unit == MeasureMethod::Written.unit() {
-        let sizes = row.cases.iter().map(|case| {
-            let record = median(case, |figures| figures.record_bytes);
-            let stored = median(case, |figures| figures.stored_bytes);
-            format!(
-                "\n{}: record {record} bytes, files at the end {stored} bytes a grab",
-                case.label
-            )
-        });
-        text.extend(sizes);
-    }
+/// Formats the median of a figure over a case's rounds.
+fn median(case: &ComparedCase, figure: fn(&Figures) -> f64) -> String {
+    number(MinMedianMax::of(case.samples.iter().map(figure)).median)
+}
 
-    if row.unit == MeasureMethod::SellOut.unit() {
-        text.extend(row.cases.iter().map(opening_line));
-    }
+fn sizes_line(case: &ComparedCase) -> String {
+    let record = median(case, |figures| figures.record_bytes);
+    let stored = median(case, |figures| figures.stored_bytes);
+    format!("\n{}: record {record} bytes, files at the end {stored} bytes a grab", case.label)
+}
 
-    let failures = row.cases.iter().filter_map(|case| {
-        let failed: u64 = case.samples.iter().map(|figures| figures.failed).sum();
-        (failed > 0).then(|| format!("\n{}: {failed} failed responses are not counted", case.label))
-    });
-    text.extend(failures);
+fn failures_line(case: &ComparedCase) -> Option<String> {
+    let failed: u64 = case.samples.iter().map(|figures| figures.failed).sum();
+    (failed > 0).then(|| format!("\n{}: {failed} failed responses are not counted", case.label))
+}
 
-    text.extend(row.fastest_peer.as_ref().map(|peer| {
-        format!(
-            "\n{}: {}. Fastest peer, {}: {}. Ratio: {} ({} to {})",
-            row.cases[0].label,
-            number(first),
-            peer.label,
-            number(peer.figure.median),
-            number(peer.ratio.median),
-            number(peer.ratio.min),
-            number(peer.ratio.max),
-        )
-    }));
-
-    if !row.goals.is_empty() {
-        let goals: Vec<Vec<String>> = row.goals.iter().map(goal).collect();
-        let columns = ["TO REACH", ">TARGET", ">REACHED", ">MIN", ">MAX", ""];
-        text.push('\n');
-        text.push_str(&table(&columns, &goals));
-    }
-
-    text
+fn fastest_peer_line(first: &ComparedCase, peer: &FastestPeer) -> String {
+    format!(
+        "\n{}: {}. Fastest peer, {}: {}. Ratio: {} ({} to {})",
+        first.label,
+        number(first.figure.median),
+        peer.label,
+        number(peer.figure.median),
+        number(peer.ratio.median),
+        number(peer.ratio.min),
+        number(peer.ratio.max),
+    )
 }
 
 /// The result of one round of purchases. A median over the rounds would hide a slow one.
@@ -268,7 +277,7 @@ pub(super) fn purchase_round(figures: &Figures) -> String {
 }
 
 fn median_connections(case: &ComparedCase) -> String {
-    let connections = case.samples.iter().map(|one| one.connections as f64);
+    let connections = case.samples.iter().map(|figures| figures.connections as f64);
     thousands(MinMedianMax::of(connections).median)
 }
 

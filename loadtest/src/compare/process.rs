@@ -96,8 +96,8 @@ impl Servers {
 
         // The user's `QIANG_*` variables must not affect the measurement.
         for (name, _) in std::env::vars_os() {
-            let is_own = command.get_envs().any(|(own, _)| own == name);
-            if name.as_encoded_bytes().starts_with(b"QIANG_") && !is_own {
+            let is_set_by_caller = command.get_envs().any(|(key, _)| key == name);
+            if name.as_encoded_bytes().starts_with(b"QIANG_") && !is_set_by_caller {
                 command.env_remove(name);
             }
         }
@@ -140,16 +140,16 @@ impl Servers {
         self.children.iter().map(Child::id).collect()
     }
 
-    /// Polls `up` until it returns a value.
+    /// Polls `probe` until it returns a value.
     ///
     /// # Errors
     /// A server exited, the timeout passed, or the comparison was interrupted.
     pub fn wait<T>(
         &mut self,
         what: &str,
-        up: impl FnMut() -> Option<T>,
+        probe: impl FnMut() -> Option<T>,
     ) -> Result<T, LoadTestError> {
-        self.wait_up_to(START_TIMEOUT, what, up)
+        self.wait_up_to(START_TIMEOUT, what, probe)
     }
 
     /// Like [`Self::wait`], with another timeout.
@@ -157,18 +157,21 @@ impl Servers {
         &mut self,
         timeout: Duration,
         what: &str,
-        mut up: impl FnMut() -> Option<T>,
+        mut probe: impl FnMut() -> Option<T>,
     ) -> Result<T, LoadTestError> {
         let deadline = Instant::now() + timeout;
         loop {
-            if let Some(up) = up() {
-                return Ok(up);
+            if let Some(value) = probe() {
+                return Ok(value);
             }
 
-            let ended = self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
-            let why = if self.stop.load(Ordering::Relaxed) {
+            let has_exited =
+                self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
+            if self.stop.load(Ordering::Relaxed) {
                 return Err(interrupted());
-            } else if ended {
+            }
+
+            let why = if has_exited {
                 "the process exited".to_owned()
             } else if Instant::now() > deadline {
                 format!("not ready after {} s", timeout.as_secs())
@@ -185,12 +188,14 @@ impl Servers {
     }
 
     fn captured_output(&self) -> String {
-        let logs = (0..self.children.len()).map(|number| {
-            let log = fs::read(self.dir().join(format!("log-{number}"))).unwrap_or_default();
-            let from = log.len().saturating_sub(SHOWN_BYTES);
-            String::from_utf8_lossy(&log[from..]).into_owned()
-        });
-        logs.collect::<Vec<_>>().join("\n")
+        (0..self.children.len())
+            .map(|number| {
+                let log = fs::read(self.dir().join(format!("log-{number}"))).unwrap_or_default();
+                let from = log.len().saturating_sub(SHOWN_BYTES);
+                String::from_utf8_lossy(&log[from..]).into_owned()
+            })
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
     /// The total size of all files in the temporary directory, in bytes.
@@ -251,7 +256,9 @@ pub fn output_of(command: &mut Command) -> Result<String, LoadTestError> {
         Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
         Err(error) => error.to_string(),
     };
-    let (program, why) = (command.get_program().display(), why.trim());
+
+    let program = command.get_program().display();
+    let why = why.trim();
     Err(LoadTestError::Server(format!("{program} failed: {why}")))
 }
 
@@ -261,8 +268,10 @@ pub fn interrupted() -> LoadTestError {
 }
 
 fn bytes_below(directory: &Path) -> u64 {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
         .filter_map(|entry| {
             let kind = entry.file_type().ok()?;
             if kind.is_dir() {
@@ -281,6 +290,7 @@ pub fn free_ports(count: u16) -> u16 {
     const FIRST: u16 = 12_000;
     const COUNT: u16 = 16_000;
     static NEXT: AtomicU16 = AtomicU16::new(0);
+
     let start = (std::process::id().wrapping_mul(211) % u32::from(COUNT)) as u16;
     loop {
         let step = NEXT.fetch_add(count, Ordering::Relaxed);

@@ -21,9 +21,9 @@ use crate::workload::WorkloadKind::Purchase;
 /// The rows, in the order of the report.
 pub fn rows() -> [ComparisonRow; 2] {
     let leader = Contender::FourNodes { target_count: 1 };
-    let near = Case { pipeline: 16, ..case("qiang, four nodes", leader, Purchase, 64) };
+    let one_site = Case { pipeline: 16, ..case("qiang, four nodes", leader, Purchase, 64) };
     // A purchase takes at least 22 ms, so these 4,096 callers can make 186,000 per second.
-    let far = Case {
+    let two_sites = Case {
         pipeline: 32,
         protection: Protection::TlsAndToken,
         ..case("qiang, 2 + 2 nodes", Contender::TwoSites, Purchase, 128)
@@ -36,10 +36,10 @@ pub fn rows() -> [ComparisonRow; 2] {
             title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes, real syncs, loopback network",
             method: MeasureMethod::Rate,
             cases: vec![
-                near,
-                VALKEY_HOLD_REPLICATED.beside(near),
-                VALKEY_HOLD_ASYNCHRONOUS.beside(near),
-                VALKEY_BATCH_REPLICATED.beside(near),
+                one_site,
+                VALKEY_HOLD_REPLICATED.beside(one_site),
+                VALKEY_HOLD_ASYNCHRONOUS.beside(one_site),
+                VALKEY_BATCH_REPLICATED.beside(one_site),
             ],
             goals: vec![ahead_of(1, 2.0), ahead_of(3, 1.0)],
         },
@@ -47,7 +47,11 @@ pub fn rows() -> [ComparisonRow; 2] {
             name: "headline",
             title: "Purchases of one promotion by 4,096 callers, TLS, simulated 10 ms round trip, simulated 1 ms sync",
             method: MeasureMethod::SustainedRate,
-            cases: vec![far, VALKEY_HOLD_TWO_SITES.beside(far), VALKEY_BATCH_TWO_SITES.beside(far)],
+            cases: vec![
+                two_sites,
+                VALKEY_HOLD_TWO_SITES.beside(two_sites),
+                VALKEY_BATCH_TWO_SITES.beside(two_sites),
+            ],
             goals: vec![ahead_of(2, 1.0)],
         },
     ]
@@ -55,12 +59,15 @@ pub fn rows() -> [ComparisonRow; 2] {
 
 /// The row that follows a sustained rate: the latencies at half the slowest case's median rate.
 pub fn at_half_rate(row: &ComparisonRow, rates: &ComparedRow) -> Option<ComparisonRow> {
-    let medians = rates.cases.iter().map(|case| case.figure.median);
-    let slowest = medians.min_by(f64::total_cmp)?;
+    if row.method != MeasureMethod::SustainedRate {
+        return None;
+    }
+
+    let slowest = rates.cases.iter().map(|case| case.figure.median).min_by(f64::total_cmp)?;
     #[expect(clippy::cast_sign_loss, reason = "the value is at least 1")]
     let rate = (slowest / 2.0).max(1.0) as u32;
 
-    (row.method == MeasureMethod::SustainedRate).then(|| ComparisonRow {
+    Some(ComparisonRow {
         name: "headline-p99",
         title: "Latency of a reserve or a settle at half the slowest system's rate, open loop, simulated network and syncs",
         method: MeasureMethod::Latency { rate },

@@ -75,9 +75,10 @@ pub fn start(
 ) -> Result<RedisPorts, LoadTestError> {
     let first = free_ports(2 + settings.replicas);
     let tls_port = first + 1 + settings.replicas;
-    let load_port = secrets.tls.as_ref().map_or(first, |_| tls_port);
+    let load_port = if secrets.tls.is_some() { tls_port } else { first };
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let slow_sync = settings.has_two_sites.then(|| build_slow_sync(servers.dir())).transpose()?;
+    let slow_sync =
+        if settings.has_two_sites { Some(build_slow_sync(servers.dir())?) } else { None };
 
     for number in 0..=settings.replicas {
         let mut command = settings.program.command();
@@ -117,8 +118,10 @@ pub fn start(
     }
 
     servers.wait(&format!("{:?}", settings.program), || {
-        let setup = SetupConnection::connect(address(first), secrets.client_token.as_deref());
-        let output = setup.ok()?.call(&[b"INFO", b"replication"]).ok()?;
+        let output = SetupConnection::connect(address(first), secrets.client_token.as_deref())
+            .ok()?
+            .call(&[b"INFO", b"replication"])
+            .ok()?;
         let online = output.matches("state=online").count();
         (online == usize::from(settings.replicas)).then_some(())
     })?;

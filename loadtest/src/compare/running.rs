@@ -95,10 +95,12 @@ impl RunningContender {
     /// each other after the pause.
     pub fn pause(self) -> Option<Self> {
         let is_one_process = self.pids.len() == 1 && self.postgres.is_none();
-        is_one_process.then(|| {
-            self.servers.signal(Signal::STOP);
-            self
-        })
+        if !is_one_process {
+            return None;
+        }
+
+        self.servers.signal(Signal::STOP);
+        Some(self)
     }
 
     /// Continues a paused server, and waits until it is ready.
@@ -145,8 +147,11 @@ impl RunningContender {
         if plan.workload.name == WorkloadKind::Rush {
             targets.extend_from_slice(&self.replicas);
         }
-        let targets = targets.iter().map(|target| Endpoint::new(target, &credentials));
-        Ok(LoadPlan { targets: targets.collect::<Result<_, _>>()?, ..plan.clone() })
+        let targets = targets
+            .iter()
+            .map(|target| Endpoint::new(target, &credentials))
+            .collect::<Result<_, _>>()?;
+        Ok(LoadPlan { targets, ..plan.clone() })
     }
 
     /// `progress` observes only a load on qiang, Redis or Valkey.
@@ -164,7 +169,8 @@ impl RunningContender {
             _ if let Some(cluster) = &self.tigerbeetle => cluster.drive(plan, self.monitored())?,
             (Contender::Redis(settings), _) => self.drive_peer(settings, plan, progress)?,
             (Contender::Bare, _) => {
-                let (run, host) = (RunId::now(), self.targets[0].as_str());
+                let run = RunId::now();
+                let host = self.targets[0].as_str();
                 let codec = |_: &Endpoint| {
                     HttpCodec::new(run, Arc::clone(&plan.workload), host).without_order_id_check()
                 };
@@ -197,11 +203,13 @@ impl RunningContender {
         commands: impl FnOnce(&mut SetupConnection) -> std::io::Result<T>,
     ) -> Result<T, LoadTestError> {
         let address = self.scripts_at.expect("the contender runs scripts");
-        let setup = SetupConnection::connect(address, self.secrets.client_token.as_deref());
-        let result = setup.and_then(|mut setup| commands(&mut setup));
-        result.map_err(|error| {
-            LoadTestError::Server(format!("a command to the Redis port {address} failed: {error}"))
-        })
+        SetupConnection::connect(address, self.secrets.client_token.as_deref())
+            .and_then(|mut setup| commands(&mut setup))
+            .map_err(|error| {
+                LoadTestError::Server(format!(
+                    "a command to the Redis port {address} failed: {error}"
+                ))
+            })
     }
 
     fn drive_peer(
@@ -210,7 +218,9 @@ impl RunningContender {
         plan: &LoadPlan,
         progress: &mut impl ProgressObserver,
     ) -> Result<MeasuredLoad, LoadTestError> {
-        let (run, script, workload) = (RunId::now(), settings.script, &plan.workload);
+        let run = RunId::now();
+        let script = settings.script;
+        let workload = &plan.workload;
         let scripts = self.with_setup(|setup| {
             let scripts = setup.prepare(script, run, workload)?;
             setup.wait_for_replicas(settings.replicas)?;
@@ -240,7 +250,8 @@ impl RunningContender {
         plan: &LoadPlan,
         progress: &mut impl ProgressObserver,
     ) -> Result<MeasuredLoad, LoadTestError> {
-        let (runtime, monitored) = (&env.runtime, Some(self.monitored()));
+        let runtime = &env.runtime;
+        let monitored = Some(self.monitored());
         let result = if self.scripts_at.is_some() {
             let scripts = self.with_setup(SetupConnection::load_published)?;
             run_with(runtime, &self.nodes, plan, monitored, |run| {
@@ -266,11 +277,11 @@ impl RunningContender {
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
 
-        let value =
-            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        value.ok_or_else(|| {
-            LoadTestError::Server(format!("{} has no metric {name}", node.address()))
-        })
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+            .ok_or_else(|| {
+                LoadTestError::Server(format!("{} has no metric {name}", node.address()))
+            })
     }
 
     /// The directory of each server's snapshots, for a contender in two sites.
@@ -279,8 +290,7 @@ impl RunningContender {
             Contender::Redis(_) => format!("redis-{index}/appendonlydir"),
             _ => format!("node-{}/snapshots/0", index + 1),
         };
-        let directories = (0..self.pids.len()).map(directory);
-        directories.map(|at| self.servers.dir().join(at)).collect()
+        (0..self.pids.len()).map(|index| self.servers.dir().join(directory(index))).collect()
     }
 
     /// The total size of the contender's files, in bytes.

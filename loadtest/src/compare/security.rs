@@ -45,13 +45,15 @@ impl ServerSecrets {
     /// Creates the secrets that `protection` needs, with their files in `directory`.
     pub fn create(protection: Protection, directory: &Path) -> Result<Self, LoadTestError> {
         let create = || -> Result<Self, Box<dyn Error>> {
-            let has_token = protection == Protection::TlsAndToken;
-            let has_tls = protection != Protection::None;
-            Ok(Self {
-                tls: has_tls.then(|| certificate(directory)).transpose()?,
-                client_token: has_token.then(token).transpose()?,
-                admin_token: has_token.then(token).transpose()?,
-            })
+            let mut secrets = Self::default();
+            if protection != Protection::None {
+                secrets.tls = Some(certificate(directory)?);
+            }
+            if protection == Protection::TlsAndToken {
+                secrets.client_token = Some(token()?);
+                secrets.admin_token = Some(token()?);
+            }
+            Ok(secrets)
         };
 
         create().map_err(|error| {
@@ -78,8 +80,7 @@ fn certificate(directory: &Path) -> Result<ServerCertificate, Box<dyn Error>> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // OpenSSL treats a certificate as self-signed if its issuer has the same name.
-    let name = &mut params.distinguished_name;
-    name.push(DnType::CommonName, "qiang-load CA");
+    params.distinguished_name.push(DnType::CommonName, "qiang-load CA");
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
 
     let key = KeyPair::generate()?;
@@ -99,9 +100,10 @@ fn certificate(directory: &Path) -> Result<ServerCertificate, Box<dyn Error>> {
 /// 64 hexadecimal digits, like the output of `openssl rand -hex 32`.
 fn token() -> Result<String, Box<dyn Error>> {
     let mut halves = [[0; 16]; 2];
-    let random = ring::default_provider().secure_random;
-    let filled = random.fill(halves.as_flattened_mut());
-    filled.map_err(|_| "the system's random number generator failed")?;
+    ring::default_provider()
+        .secure_random
+        .fill(halves.as_flattened_mut())
+        .map_err(|_| "the system's random number generator failed")?;
 
     let [high, low] = halves.map(u128::from_le_bytes);
     Ok(format!("{high:032x}{low:032x}"))

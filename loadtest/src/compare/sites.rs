@@ -35,10 +35,10 @@ pub fn build_slow_sync(directory: &Path) -> Result<PathBuf, LoadTestError> {
         }
 
         std::fs::write(&source, include_str!("slow_sync.c"))?;
-
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
-        let output = compiler.args([&library, &source]).output()?;
+        let output = Command::new("cc")
+            .args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"])
+            .args([&library, &source])
+            .output()?;
         if !output.status.success() {
             return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
         }
@@ -58,7 +58,8 @@ pub struct LongLink {
 impl LongLink {
     pub fn to(server: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (address, alive) = (listener.local_addr()?, Arc::new(()));
+        let address = listener.local_addr()?;
+        let alive = Arc::new(());
         let owner = Arc::downgrade(&alive);
 
         thread::spawn(move || {

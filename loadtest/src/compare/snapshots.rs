@@ -63,8 +63,14 @@ impl SnapshotWatch {
 
     /// Looks for new files. Returns whether the load may end.
     fn poll(&mut self, elapsed: Duration) -> bool {
-        let entries = self.directories.iter().flat_map(std::fs::read_dir).flatten();
-        let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        let mut files: Vec<PathBuf> = self
+            .directories
+            .iter()
+            .flat_map(std::fs::read_dir)
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .collect();
         let old_files = self.old_files.get_or_insert_with(|| files.clone());
         files.retain(|file| !old_files.contains(file));
 

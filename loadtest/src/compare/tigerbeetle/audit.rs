@@ -77,9 +77,12 @@ impl StoredTransfers {
             }
         }
 
-        let orders = client.ledger.orders();
-        let paid = orders.filter(|(_, entry)| entry.confirm() == RequestResult::Done);
-        let paid = i64::try_from(paid.count()).unwrap_or(i64::MAX);
+        let paid = client
+            .ledger
+            .orders()
+            .filter(|(_, entry)| entry.confirm() == RequestResult::Done)
+            .count();
+        let paid = i64::try_from(paid).unwrap_or(i64::MAX);
         if self.sold != paid {
             differences.push(Difference::NotAsAcknowledged {
                 promotion: client.run.promotion(0),

@@ -38,14 +38,15 @@ impl Buyers {
         library: &Path,
         stop: Arc<AtomicBool>,
     ) -> Result<Self, LoadTestError> {
-        let (source, program) = (directory.join("buyers.c"), directory.join("buyers"));
+        let source = directory.join("buyers.c");
+        let program = directory.join("buyers");
         fs::write(&source, SOURCE).map_err(|error| {
             LoadTestError::Server(format!("cannot write {}: {error}", source.display()))
         })?;
 
         let mut compiler = Command::new("cc");
-        compiler.args(["-O2", "-pthread", "-o"]);
-        output_of(compiler.args([&program, &source]).arg("-ldl")).map_err(|error| {
+        compiler.args(["-O2", "-pthread", "-o"]).args([&program, &source]).arg("-ldl");
+        output_of(&mut compiler).map_err(|error| {
             LoadTestError::Server(format!(
                 "cannot build the load for TigerBeetle, which needs a C compiler (apt-get install gcc): {error}"
             ))
@@ -76,13 +77,13 @@ impl Buyers {
             .map_err(failed)?;
 
         let output = child.stdout.take().expect("the output is piped");
-        let read = self.read_lines(output, on_line);
-        if read.is_err() {
+        let read_result = self.read_lines(output, on_line);
+        if read_result.is_err() {
             drop(child.kill());
         }
 
         let status = child.wait().map_err(failed)?;
-        read?;
+        read_result?;
 
         if status.success() {
             return Ok(());
@@ -99,11 +100,11 @@ impl Buyers {
             LoadTestError::Server(format!("cannot read the results of TigerBeetle: {what}"))
         };
 
-        let (mut output, mut line) = (BufReader::new(output), String::new());
+        let mut output = BufReader::new(output);
+        let mut line = String::new();
         while !self.stop.load(Ordering::Relaxed) {
             line.clear();
-            let read = output.read_line(&mut line);
-            read.map_err(|error| invalid(error.to_string()))?;
+            output.read_line(&mut line).map_err(|error| invalid(error.to_string()))?;
 
             // Only a program that has failed ends within a line, and its exit status says why.
             let Some(line) = line.strip_suffix('\n') else {
@@ -112,9 +113,11 @@ impl Buyers {
 
             let mut words = line.split(' ');
             let word = words.next().unwrap_or_default();
-            let numbers: Option<SmallVec<[u64; 4]>> = words.map(|it| it.parse().ok()).collect();
-            let accepted = numbers.and_then(|numbers| on_line(word, &numbers));
-            accepted.ok_or_else(|| invalid(format!("unexpected line {line:?}")))?;
+            let numbers: Option<SmallVec<[u64; 4]>> =
+                words.map(|number| number.parse().ok()).collect();
+            numbers
+                .and_then(|numbers| on_line(word, &numbers))
+                .ok_or_else(|| invalid(format!("unexpected line {line:?}")))?;
         }
         Err(interrupted())
     }

@@ -36,12 +36,12 @@ impl LoadRecorder {
             by_due: false,
         };
 
-        let (past, seconds) = channel();
+        let (sender, seconds) = channel();
         Self {
             start,
             window,
             last_response: start,
-            recorder: MeasurementRecorder::new(window, past),
+            recorder: MeasurementRecorder::new(window, sender),
             seconds,
             ledger: WorkerLedger::new(0, 1),
             responses: Vec::new(),
@@ -69,8 +69,8 @@ impl LoadRecorder {
             }
         }
 
-        let [sent, answered] =
-            [sent_us, answered_us].map(|us| self.start + Duration::from_micros(us));
+        let sent = self.start + Duration::from_micros(sent_us);
+        let answered = self.start + Duration::from_micros(answered_us);
         self.last_response = self.last_response.max(answered);
         self.responses.clear();
         self.responses.resize(count as usize, ResponseStatus::new(200, code));

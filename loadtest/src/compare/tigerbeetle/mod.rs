@@ -59,8 +59,7 @@ impl TigerBeetleSetup {
     pub fn new(binary: &Path, library: &Path) -> Result<Self, LoadTestError> {
         // The system would look for a bare file name in its own directories.
         let file = |path: &Path, what: &str| {
-            let found = std::path::absolute(path).ok().filter(|path| path.is_file());
-            found.ok_or_else(|| {
+            std::path::absolute(path).ok().filter(|path| path.is_file()).ok_or_else(|| {
                 let path = path.display();
                 LoadTestError::Usage(format!("{path} is not a file: pass the path of {what}"))
             })
@@ -80,7 +79,9 @@ impl TigerBeetleSetup {
         let buyers = Buyers::build(servers.dir(), &self.library, Arc::clone(&env.stop))?;
         buyers.run(&["check"], |_, _| None)?;
 
-        let (version, cache) = (version_of(&self.binary)?, self.cache_option()?);
+        let version = version_of(&self.binary)?;
+        let cache = self.cache_option()?;
+
         let cluster = TigerBeetle {
             addresses: self.start_replicas(&mut servers, 1, &[])?,
             buyers,
