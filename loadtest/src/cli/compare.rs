@@ -155,7 +155,8 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
 pub(super) fn default_directory() -> PathBuf {
     const TMPFS: i128 = 0x0102_1994;
     let directory = std::env::temp_dir();
-    let is_memory = rustix::fs::statfs(&directory).is_ok_and(|at| i128::from(at.f_type) == TMPFS);
+    let is_memory =
+        rustix::fs::statfs(&directory).is_ok_and(|stats| i128::from(stats.f_type) == TMPFS);
     if is_memory { PathBuf::from("/var/tmp") } else { directory }
 }
 
@@ -171,13 +172,13 @@ fn effort(args: &CompareArgs) -> Effort {
 }
 
 fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
-    let chosen = |row: &ComparisonRow| {
+    let is_chosen = |row: &ComparisonRow| {
         let selects = |name: &String| {
             name == row.name || (ROW_GROUPS.contains(&name.as_str()) && row.name.starts_with(name))
         };
         args.only.is_empty() || args.only.iter().any(selects)
     };
-    rows().into_iter().filter(chosen).collect()
+    rows().into_iter().filter(is_chosen).collect()
 }
 
 /// Returns the qiang binary that the user specified, or searches the default locations.
@@ -194,13 +195,16 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadTestErr
         };
     }
 
-    let beside = std::env::current_exe().ok();
-    let beside = beside.and_then(|own| Some(own.parent()?.join("qiang")));
+    let sibling =
+        std::env::current_exe().ok().and_then(|program| Some(program.parent()?.join("qiang")));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let in_path = std::env::split_paths(&path).map(|folder| folder.join("qiang"));
-    let candidates = std::iter::once(PathBuf::from("target/release/qiang"));
-    let mut candidates = candidates.chain(beside).chain(in_path);
-    candidates.find(|candidate| candidate.is_file()).ok_or_else(|| {
+
+    let binary = std::iter::once(PathBuf::from("target/release/qiang"))
+        .chain(sibling)
+        .chain(in_path)
+        .find(|candidate| candidate.is_file());
+    binary.ok_or_else(|| {
         LoadTestError::Usage(
             "cannot find the qiang binary: run ./dev optimize, then pass --qiang target/optimized/qiang"
                 .to_owned(),

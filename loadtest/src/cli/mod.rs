@@ -64,14 +64,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
 
     raise_open_file_limit();
-    let done = match cli.command {
+    let result = match cli.command {
         LoadCommand::Run(args) => run::run(&args),
         LoadCommand::Compare(args) => compare::run(&args),
         LoadCommand::Soak(args) => soak::run(&args),
         LoadCommand::BareServer => crate::compare::serve_bare(),
     };
 
-    match done {
+    match result {
         Ok(()) | Err(LoadTestError::StdoutClosed) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

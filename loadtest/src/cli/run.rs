@@ -132,8 +132,8 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     let credentials = credentials(args)?;
     let plan = plan(args, &credentials)?;
-    let node = |target: &TargetAddress| AdminClient::new(target.clone(), &credentials);
-    let nodes: Vec<AdminClient> = args.targets.iter().map(node).collect();
+    let nodes: Vec<AdminClient> =
+        args.targets.iter().map(|target| AdminClient::new(target.clone(), &credentials)).collect();
     let runtime = runtime()?;
     stop_on_interrupt(&runtime, Arc::clone(&plan.stop));
 
@@ -150,7 +150,8 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     progress.end();
     let result = result?;
 
-    let targets: Vec<String> = plan.targets.iter().map(|at| at.target.to_string()).collect();
+    let targets: Vec<String> =
+        plan.targets.iter().map(|endpoint| endpoint.target.to_string()).collect();
     let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
@@ -232,11 +233,14 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     } else {
         &args.redis
     };
-    let targets = targets.iter().map(|target| Endpoint::new(target, credentials));
+    let targets = targets
+        .iter()
+        .map(|target| Endpoint::new(target, credentials))
+        .collect::<Result<_, _>>()?;
 
     Ok(LoadPlan {
         workload: Arc::new(workload),
-        targets: targets.collect::<Result<_, _>>()?,
+        targets,
         connections: connections as usize,
         pipeline: args.pipeline as usize,
         pace: args.rate.map_or(Pace::Closed, |rate| Pace::Open { rate }),
@@ -265,8 +269,10 @@ fn credentials(args: &RunArgs) -> Result<Credentials, LoadTestError> {
 
 /// The runtime for admin requests and the audit. Each load worker has its own runtime.
 pub(super) fn runtime() -> Result<Runtime, LoadTestError> {
-    let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    built
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
         .map_err(|error| LoadTestError::Server(format!("cannot create the async runtime: {error}")))
 }
 
