@@ -51,8 +51,7 @@ impl TargetAddress {
     /// The same address, for the Redis protocol.
     #[must_use]
     pub fn for_redis(self) -> Self {
-        let is_redis = true;
-        Self { is_redis, ..self }
+        Self { is_redis: true, ..self }
     }
 
     /// The same address, with or without TLS.
@@ -93,8 +92,7 @@ impl TargetAddress {
     /// # Errors
     /// [`LoadTestError::Connect`] if the host name cannot be resolved.
     pub fn resolve(&self) -> Result<SocketAddr, LoadTestError> {
-        let found = self.as_str().to_socket_addrs().map(|mut found| found.next());
-        match found {
+        match self.as_str().to_socket_addrs().map(|mut addresses| addresses.next()) {
             Ok(Some(address)) => Ok(address),
             Ok(None) => Err(LoadTestError::Connect(format!(
                 "cannot resolve {self}: the host name has no address"

@@ -131,8 +131,11 @@ impl AdminClient {
 
         let address = &self.address;
         let exchange = async {
-            let sent = self.http.request(request).await;
-            let response = sent.map_err(|error| self.request_error(path, &error))?;
+            let response = self
+                .http
+                .request(request)
+                .await
+                .map_err(|error| self.request_error(path, &error))?;
             let status = response.status();
             let body = response.into_body().collect().await.map_err(|error| {
                 LoadTestError::Server(format!(
@@ -142,11 +145,13 @@ impl AdminClient {
             Ok::<_, LoadTestError>((status, body.to_bytes()))
         };
 
-        let completed = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
-        let (status, body) = completed.map_err(|_| {
-            let seconds = RESPONSE_TIMEOUT.as_secs();
-            LoadTestError::Server(format!("{address} did not respond to {path} within {seconds} s"))
-        })??;
+        let (status, body) =
+            tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| {
+                let seconds = RESPONSE_TIMEOUT.as_secs();
+                LoadTestError::Server(format!(
+                    "{address} did not respond to {path} within {seconds} s"
+                ))
+            })??;
 
         if status.is_success() {
             Ok(body)

@@ -33,10 +33,10 @@ pub(super) fn read_batch(
         let result = &body[from..starts.peek().copied().unwrap_or(body.len())];
 
         let (digits, rest) = result.split_at(STATUS_DIGITS.min(result.len()));
-        let digits = std::str::from_utf8(digits).ok();
-        let status: u16 = digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
-            BadResponse("the status of a batch result is not a number".to_owned())
-        })?;
+        let status: u16 =
+            std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or_else(
+                || BadResponse("the status of a batch result is not a number".to_owned()),
+            )?;
 
         let response = if status == 200 {
             order.clear();

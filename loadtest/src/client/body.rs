@@ -47,8 +47,10 @@ impl BodyReader {
             | LoadStep::Cancel { order, .. }
             | LoadStep::ReadOrder { order, .. } => {
                 self.run.push_order(order, &mut self.id);
-                let state = self.fields.state(body);
-                let state = state.ok_or_else(|| self.mismatch("the state of order", body))?;
+                let state = self
+                    .fields
+                    .state(body)
+                    .ok_or_else(|| self.mismatch("the state of order", body))?;
                 (ORDER, "order", ResponseStatus::of_order(state))
             }
             LoadStep::ReadPromotion { promotion } => {
@@ -68,7 +70,8 @@ impl BodyReader {
     }
 
     fn mismatch(&self, expected: &str, body: &[u8]) -> BadResponse {
-        let (id, body) = (self.id.escape_ascii(), String::from_utf8_lossy(body));
+        let id = self.id.escape_ascii();
+        let body = String::from_utf8_lossy(body);
         BadResponse(format!("expected {expected} {id}, but received: {body}"))
     }
 }

@@ -45,8 +45,11 @@ impl Credentials {
         };
 
         // Windows editors put an invisible byte-order mark at the start of a file.
-        let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+        let token = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .find(|line| !line.is_empty() && !line.starts_with('#'));
 
         let mut value = HeaderValue::from_str(&format!("{BEARER}{}", token.unwrap_or_default()))
             .map_err(|_| {

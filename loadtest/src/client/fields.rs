@@ -74,7 +74,7 @@ impl FieldFinder {
 
 /// Whether `text` starts with `before`, followed by the id and a quote.
 pub(super) fn starts_with_id(text: &[u8], before: &[u8], id: &[u8]) -> bool {
-    let rest = text.strip_prefix(before);
-    let rest = rest.and_then(|rest| rest.strip_prefix(id));
-    rest.is_some_and(|rest| rest.first() == Some(&b'"'))
+    text.strip_prefix(before)
+        .and_then(|rest| rest.strip_prefix(id))
+        .is_some_and(|rest| rest.first() == Some(&b'"'))
 }

@@ -32,9 +32,9 @@ pub(super) struct HeadParser {
 impl HeadParser {
     /// Parses the head at the start of `input`. Returns `None` if it is incomplete.
     pub(super) fn parse(&mut self, input: &[u8]) -> Result<Option<ResponseHead>, BadResponse> {
-        let mut known = self.known.iter();
-        let found = known.find(|(bytes, _)| !bytes.is_empty() && input.starts_with(bytes));
-        if let Some((_, head)) = found {
+        let known_head =
+            self.known.iter().find(|(bytes, _)| !bytes.is_empty() && input.starts_with(bytes));
+        if let Some((_, head)) = known_head {
             return Ok(Some(*head));
         }
 

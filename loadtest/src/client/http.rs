@@ -85,10 +85,10 @@ impl HttpCodec {
         push_ip(self.workload.ip(order), out);
         out.extend_from_slice(b"\",\"channel\":\"app\",\"items\":");
 
-        let mut between = b'[';
+        let mut separator = b'[';
         for OrderItem { promotion, quantity } in self.workload.items(order) {
-            out.push(between);
-            between = b',';
+            out.push(separator);
+            separator = b',';
             out.extend_from_slice(b"{\"promotion_id\":\"");
             self.run.push_promotion(promotion, out);
             out.extend_from_slice(b"\",\"quantity\":");
@@ -120,10 +120,10 @@ impl Codec for HttpCodec {
                 out,
                 |this, out| {
                     out.extend_from_slice(b"{\"grabs\":");
-                    let mut between = b'[';
+                    let mut separator = b'[';
                     for index in 0..u64::from(count) {
-                        out.push(between);
-                        between = b',';
+                        out.push(separator);
+                        separator = b',';
                         this.push_grab(first + index * stride, out);
                     }
                     out.extend_from_slice(b"]}");

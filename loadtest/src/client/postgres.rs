@@ -50,7 +50,8 @@ impl Codec for PostgresCodec {
             unreachable!("compare sends only grabs to PostgreSQL");
         };
 
-        if !std::mem::replace(&mut self.is_prepared, true) {
+        if !self.is_prepared {
+            self.is_prepared = true;
             push_sized(4, out, |out| out.extend_from_slice(STARTUP));
             push_message(b'P', out, |out| {
                 out.extend([b"grab\0", self.statement.as_bytes(), b"\0", PARAMETER_TYPES].concat());
@@ -73,7 +74,8 @@ impl Codec for PostgresCodec {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let (mut rest, mut completed) = (input, None);
+        let mut rest = input;
+        let mut completed = None;
         while let Some((kind, body)) = take_message(&mut rest) {
             match (kind, body, completed) {
                 (b'C', b"INSERT 0 1\0", _) => {

@@ -85,7 +85,8 @@ impl<'a> RespReply<'a> {
         let Some(newline) = input.iter().position(|byte| *byte == b'\n') else {
             return Ok(None);
         };
-        let (line, end) = (&input[..newline], newline + 1);
+        let line = &input[..newline];
+        let end = newline + 1;
 
         let invalid = || BadResponse(format!("unsupported Redis reply: {}", line.escape_ascii()));
         let reply = match line {
@@ -96,8 +97,9 @@ impl<'a> RespReply<'a> {
             [b'*', digits @ .., b'\r'] => (Self::Array(integer(digits).ok_or_else(invalid)?), end),
             b"$-1\r" => (Self::Nil, end),
             [b'$', digits @ .., b'\r'] => {
-                let length = integer(digits).and_then(|length| u32::try_from(length).ok());
-                let length = length.ok_or_else(invalid)? as usize;
+                let length = integer(digits)
+                    .and_then(|length| u32::try_from(length).ok())
+                    .ok_or_else(invalid)? as usize;
                 let Some(content) = input.get(end..end + length + 2) else {
                     return Ok(None);
                 };

@@ -81,8 +81,10 @@ impl ResponseCode {
 
     /// Looks up a code by name.
     pub fn of(name: &[u8]) -> Self {
-        let at = NAMES.iter().position(|known| known.as_bytes() == name);
-        at.map_or(Self::OTHER, |at| ResponseCode(at as u8))
+        NAMES
+            .iter()
+            .position(|known| known.as_bytes() == name)
+            .map_or(Self::OTHER, |index| ResponseCode(index as u8))
     }
 
     /// The code's name.
@@ -141,8 +143,7 @@ impl ResponseStatus {
 
     /// A result that shows no order.
     pub const fn new(status: u16, code: ResponseCode) -> Self {
-        let state = None;
-        Self { status, code, state }
+        Self { status, code, state: None }
     }
 
     /// A success that shows an order in `state`.
@@ -155,8 +156,7 @@ impl ResponseStatus {
     pub(super) fn of_redis_error(message: &[u8]) -> Self {
         let word = &message[..memchr::memchr(b' ', message).unwrap_or(message.len())];
         let is_named = |code: &ResponseCode| code.as_str().as_bytes().eq_ignore_ascii_case(word);
-        let code = ResponseCode::all().find(is_named);
-        let code = code.unwrap_or(ResponseCode::REDIS_ERROR);
+        let code = ResponseCode::all().find(is_named).unwrap_or(ResponseCode::REDIS_ERROR);
 
         let status = match code.as_str() {
             "internal" | "redis_error" => 500,

@@ -230,7 +230,9 @@ impl ScriptCodec {
     ) -> Result<Option<usize>, BadResponse> {
         let unfit =
             |reply: RespReply<'_>| BadResponse(format!("{reply:?} is no reply to {step:?}"));
-        let (count, mut end) = (step.responses(), 0);
+        let count = step.responses();
+        let mut end = 0;
+
         if self.script == RedisScript::HoldBatch {
             match RespReply::parse(input)? {
                 None => return Ok(None),
@@ -261,8 +263,8 @@ impl ScriptCodec {
 
     fn now(&mut self) -> u64 {
         if self.commands_until_refresh == 0 {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH);
-            self.seconds = since.map_or(0, |since| since.as_secs());
+            self.seconds =
+                SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
             self.commands_until_refresh = 256;
         }
 
@@ -273,7 +275,9 @@ impl ScriptCodec {
 
 impl Codec for ScriptCodec {
     fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
-        let (run, takes_batches) = (self.run, self.script == RedisScript::HoldBatch);
+        let run = self.run;
+        let takes_batches = self.script == RedisScript::HoldBatch;
+
         match *step {
             LoadStep::Reserve { orders } if takes_batches => self.push_hold_batch(orders, out),
             LoadStep::Settle { orders, .. } if takes_batches => {
@@ -339,14 +343,13 @@ impl Codec for ScriptCodec {
 
         if let Some(wanted) = self.replicas {
             if self.received + 1 == self.round {
-                let Some((waited, length)) = RespReply::parse(&input[end..])? else {
+                let Some((wait_reply, length)) = RespReply::parse(&input[end..])? else {
                     responses.truncate(first);
                     return Ok(None);
                 };
                 end += length;
 
-                let is_replicated =
-                    matches!(waited, RespReply::Integer(have) if have >= wanted.cast_signed());
+                let is_replicated = matches!(wait_reply, RespReply::Integer(count) if count >= wanted.cast_signed());
                 for response in &mut responses[first..] {
                     if response.is_success() && !is_replicated {
                         *response = ResponseStatus::new(504, ResponseCode::NOT_REPLICATED);

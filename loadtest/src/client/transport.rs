@@ -51,11 +51,12 @@ impl Endpoint {
 
     /// Opens a connection. In the Redis protocol, it also sends the token.
     pub(crate) async fn connect(&self) -> Result<Transport, LoadTestError> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
-        let connected = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        connected.map_err(|error| {
-            LoadTestError::Connect(format!("cannot connect to {}: {error}", self.target))
-        })
+        tokio::time::timeout(CONNECT_TIMEOUT, self.open())
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            .map_err(|error| {
+                LoadTestError::Connect(format!("cannot connect to {}: {error}", self.target))
+            })
     }
 
     async fn open(&self) -> io::Result<Transport> {
@@ -63,10 +64,10 @@ impl Endpoint {
         socket.set_nodelay(true)?;
 
         let (socket, tls) = if self.target.is_tls() {
-            let name = ServerName::try_from(self.target.host().to_owned());
+            let name =
+                ServerName::try_from(self.target.host().to_owned()).map_err(io::Error::other)?;
             let connector = TlsConnector::from(Arc::clone(self.credentials.tls()));
-            let stream = connector.connect(name.map_err(io::Error::other)?, socket);
-            let (socket, mut tls) = stream.await?.into_inner();
+            let (socket, mut tls) = connector.connect(name, socket).await?.into_inner();
             // The pipeline depth already limits the unsent bytes.
             tls.set_buffer_limit(None);
             (socket, Some(Box::new(tls)))
