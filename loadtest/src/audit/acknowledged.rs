@@ -35,8 +35,9 @@ impl AcknowledgedUnits {
         let mut promotions = vec![[UnitRange::default(); 3]; client.workload.promotions as usize];
         let is_done = |result| result == RequestResult::Done;
         for (order, entry) in client.ledger.orders() {
-            let (grab, confirm, cancel) =
-                (entry.grab().as_request(), entry.confirm(), entry.cancel());
+            let grab = entry.grab().as_request();
+            let confirm = entry.confirm();
+            let cancel = entry.cancel();
             if !grab.is_possible() {
                 continue;
             }
@@ -50,12 +51,11 @@ impl AcknowledgedUnits {
             }
         }
 
-        let run = *client.run;
-        Self { run, promotions }
+        Self { run: *client.run, promotions }
     }
 
     /// Reports every counter that is outside its range. `reported` is indexed by promotion number.
-    pub(super) fn check(&self, reported: &[PromotionCounters], found: &mut Differences) {
+    pub(super) fn check(&self, reported: &[PromotionCounters], differences: &mut Differences) {
         for (number, (ranges, reported)) in (0..).zip(self.promotions.iter().zip(reported)) {
             let counters = [
                 ("granted", reported.granted),
@@ -66,7 +66,7 @@ impl AcknowledgedUnits {
                 (*ranges).into_iter().zip(counters)
             {
                 if !(least..=most).contains(&reported) {
-                    found.push(Difference::NotAsAcknowledged {
+                    differences.push(Difference::NotAsAcknowledged {
                         promotion: self.run.promotion(number),
                         counter,
                         reported,
@@ -109,13 +109,13 @@ mod tests {
         });
         let reported =
             PromotionCounters { confirmed, granted, returned, ..PromotionCounters::default() };
-        let mut found = Differences::default();
-        acknowledged.check(&[reported], &mut found);
+        let mut differences = Differences::default();
+        acknowledged.check(&[reported], &mut differences);
         let counter = |difference: &Difference| match difference {
             Difference::NotAsAcknowledged { counter, .. } => *counter,
             other => panic!("{other}"),
         };
-        found.first().iter().map(counter).collect()
+        differences.first().iter().map(counter).collect()
     }
 
     #[test]

@@ -73,8 +73,11 @@ impl Cursors {
     /// The end of the log, so that an audit need not read the flows of earlier sales. If the node
     /// cannot tell, for example because it has no change feed, it is the start of the log.
     pub async fn at_end(node: &AdminClient) -> Self {
-        let page = node.get_json("/v1/changes?after=now").await.ok();
-        let end = page.and_then(|page| Some(page["next"].as_str()?.to_owned()));
+        let end = node
+            .get_json("/v1/changes?after=now")
+            .await
+            .ok()
+            .and_then(|page| Some(page["next"].as_str()?.to_owned()));
         Cursors(std::array::from_fn(|_| end.clone()))
     }
 
@@ -98,8 +101,7 @@ impl Cursors {
         replay: &mut FlowReplay<'_>,
     ) -> Result<bool, LoadTestError> {
         let slot = &mut self.0[usize::from(shard)];
-        let after = slot.as_deref().map(|cursor| format!("&after={cursor}"));
-        let after = after.unwrap_or_default();
+        let after = slot.as_deref().map(|cursor| format!("&after={cursor}")).unwrap_or_default();
         let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}");
         let body = node.get(&path).await?;
 

@@ -125,16 +125,16 @@ impl<'a> FlowReplay<'a> {
         flow: &AuditedFlow<'_>,
         apply: fn(&mut Self, &AuditedFlow<'_>, u64, LedgerEntry),
     ) {
-        let number = flow.order_id.and_then(|id| self.client.run.parse_order(id));
-        let Some(number) = number else {
+        let Some(number) = flow.order_id.and_then(|id| self.client.run.parse_order(id)) else {
             return;
         };
 
         let entry = self.client.ledger.entry(number);
         if number >= self.orders.len() as u64 || is_unsent(entry) {
-            let order = self.client.run.order(number);
-            let cursor = flow.cursor.to_owned();
-            self.differences.push(Difference::NeverSent { order, cursor });
+            self.differences.push(Difference::NeverSent {
+                order: self.client.run.order(number),
+                cursor: flow.cursor.to_owned(),
+            });
             return;
         }
 
@@ -142,8 +142,8 @@ impl<'a> FlowReplay<'a> {
     }
 
     fn on_granted(&mut self, flow: &AuditedFlow<'_>, number: u64, _: LedgerEntry) {
-        let cart = flow.cart.is_some();
-        if cart {
+        let is_cart = flow.cart.is_some();
+        if is_cart {
             let cart = self.carts.entry(number).or_default();
             for item in &flow.items {
                 if let Some(promotion) = self.client.run.parse_promotion(item.promotion_id) {
@@ -154,7 +154,7 @@ impl<'a> FlowReplay<'a> {
             self.check_content(flow, number, &flow.items);
         }
 
-        let to = if cart { PartState::Tentative } else { PartState::Held };
+        let to = if is_cart { PartState::Tentative } else { PartState::Held };
         self.step(flow, number, "granted", to);
         self.change_all(flow, |counters, units| {
             counters.remaining -= units;
@@ -178,9 +178,10 @@ impl<'a> FlowReplay<'a> {
 
     fn on_confirmed(&mut self, flow: &AuditedFlow<'_>, number: u64, entry: LedgerEntry) {
         if entry.confirm() == RequestResult::Unsent {
-            let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
-            let difference = Difference::UnrequestedConfirm { order, cursor };
-            self.differences.push(difference);
+            self.differences.push(Difference::UnrequestedConfirm {
+                order: self.client.run.order(number),
+                cursor: flow.cursor.to_owned(),
+            });
         }
 
         self.step(flow, number, "confirmed", PartState::Confirmed);
@@ -267,8 +268,10 @@ impl<'a> FlowReplay<'a> {
     }
 
     fn granted_twice(&mut self, flow: &AuditedFlow<'_>, number: u64) {
-        let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
-        self.differences.push(Difference::GrantedTwice { order, cursor });
+        self.differences.push(Difference::GrantedTwice {
+            order: self.client.run.order(number),
+            cursor: flow.cursor.to_owned(),
+        });
     }
 
     fn state(&self, number: u64, shard: u16) -> PartState {
@@ -280,7 +283,7 @@ impl<'a> FlowReplay<'a> {
 
     fn change_all(&mut self, flow: &AuditedFlow<'_>, change: impl Fn(&mut PromotionCounters, i64)) {
         for item in &flow.items {
-            self.change(item.promotion_id, flow, |c| change(c, item.quantity));
+            self.change(item.promotion_id, flow, |counters| change(counters, item.quantity));
         }
     }
 
@@ -291,10 +294,14 @@ impl<'a> FlowReplay<'a> {
         flow: &AuditedFlow<'_>,
         change: impl FnOnce(&mut PromotionCounters),
     ) {
-        let number = self.client.run.parse_promotion(id);
-        let found = number.and_then(|number| self.promotions.get_mut(number as usize)?.as_mut());
-        let (promotion, cursor) = (id.to_owned(), flow.cursor.to_owned());
-        let Some(counters) = found else {
+        let counters = self
+            .client
+            .run
+            .parse_promotion(id)
+            .and_then(|number| self.promotions.get_mut(number as usize)?.as_mut());
+        let promotion = id.to_owned();
+        let cursor = flow.cursor.to_owned();
+        let Some(counters) = counters else {
             self.differences.push(Difference::UnknownPromotion { promotion, cursor });
             return;
         };
@@ -308,7 +315,7 @@ impl<'a> FlowReplay<'a> {
 
     fn check_content(&mut self, flow: &AuditedFlow<'_>, number: u64, granted: &[AuditedItem<'_>]) {
         let requested = self.client.workload.items(number);
-        let same = requested.len() == granted.len()
+        let is_as_requested = requested.len() == granted.len()
             && requested.iter().all(|requested| {
                 granted.iter().any(|granted| {
                     let promotion = self.client.run.parse_promotion(granted.promotion_id);
@@ -316,20 +323,27 @@ impl<'a> FlowReplay<'a> {
                         && granted.quantity == i64::from(requested.quantity)
                 })
             });
-        if same {
+        if is_as_requested {
             return;
         }
 
-        let requested = requested.iter().map(|item| {
-            let promotion = self.client.run.promotion(item.promotion);
-            format!("{promotion}:{}", item.quantity)
-        });
-        let requested = requested.collect::<Vec<_>>().join(" ");
-        let granted = granted.iter().map(|item| format!("{}:{}", item.promotion_id, item.quantity));
+        let requested = requested
+            .iter()
+            .map(|item| {
+                let promotion = self.client.run.promotion(item.promotion);
+                format!("{promotion}:{}", item.quantity)
+            })
+            .collect::<Vec<_>>()
+            .join(" ");
+        let granted = granted
+            .iter()
+            .map(|item| format!("{}:{}", item.promotion_id, item.quantity))
+            .collect::<Vec<_>>()
+            .join(" ");
         self.differences.push(Difference::WrongItems {
             order: self.client.run.order(number),
             requested,
-            granted: granted.collect::<Vec<_>>().join(" "),
+            granted,
             cursor: flow.cursor.to_owned(),
         });
     }
@@ -337,14 +351,14 @@ impl<'a> FlowReplay<'a> {
     /// Compares the replayed state with the client's ledger and with the counters that the server
     /// reports. `reported` is indexed by promotion number.
     pub fn check(&self, reported: &[PromotionCounters]) -> Differences {
-        let mut found = self.differences.clone();
+        let mut differences = self.differences.clone();
 
         for (number, entry) in self.client.ledger.orders() {
-            self.check_order(number, entry, &mut found);
+            self.check_order(number, entry, &mut differences);
         }
 
         for (number, cart) in &self.carts {
-            self.check_parts(*number, cart, &mut found);
+            self.check_parts(*number, cart, &mut differences);
         }
 
         for (number, reported) in reported.iter().enumerate() {
@@ -353,7 +367,7 @@ impl<'a> FlowReplay<'a> {
                 reported.named().into_iter().zip(replayed.named())
             {
                 if reported != replayed {
-                    found.push(Difference::CounterMismatch {
+                    differences.push(Difference::CounterMismatch {
                         promotion: self.client.run.promotion(number as u32),
                         counter,
                         reported,
@@ -362,27 +376,27 @@ impl<'a> FlowReplay<'a> {
                 }
             }
         }
-        found
+        differences
     }
 
-    fn check_order(&self, number: u64, entry: LedgerEntry, found: &mut Differences) {
+    fn check_order(&self, number: u64, entry: LedgerEntry, differences: &mut Differences) {
         let order = || self.client.run.order(number);
         let part = self.overall_state(number);
         match (entry.grab(), part.was_granted()) {
-            (GrabResult::Granted, false) => found.push(Difference::Lost(order())),
-            (GrabResult::Refused, true) => found.push(Difference::RefusedButGranted(order())),
-            (GrabResult::Contradicted, _) => found.push(Difference::Contradicted(order())),
+            (GrabResult::Granted, false) => differences.push(Difference::Lost(order())),
+            (GrabResult::Refused, true) => differences.push(Difference::RefusedButGranted(order())),
+            (GrabResult::Contradicted, _) => differences.push(Difference::Contradicted(order())),
             _ => {}
         }
 
         if entry.had_stale_read() {
-            found.push(Difference::StaleRead(order()));
+            differences.push(Difference::StaleRead(order()));
         }
         if entry.cancel() == RequestResult::Done && part.state() != PartState::Returned {
-            found.push(Difference::CancelLost(order()));
+            differences.push(Difference::CancelLost(order()));
         }
         if entry.confirm() == RequestResult::Done && !part.was_confirmed() {
-            found.push(Difference::ConfirmLost(order()));
+            differences.push(Difference::ConfirmLost(order()));
         }
     }
 
@@ -392,8 +406,7 @@ impl<'a> FlowReplay<'a> {
         match self.carts.get(&number) {
             None => self.orders[number as usize],
             Some(cart) if cart.sealed => {
-                let furthest = cart.parts.values().max_by_key(|part| part.state());
-                furthest.copied().unwrap_or_default()
+                cart.parts.values().max_by_key(|part| part.state()).copied().unwrap_or_default()
             }
             Some(_) => OrderOnShard::default(),
         }
@@ -401,9 +414,9 @@ impl<'a> FlowReplay<'a> {
 
     /// Checks that a multi-shard order has the same state on all its shards, and that these shards
     /// together hold all its items.
-    fn check_parts(&self, number: u64, cart: &MultiShardOrder, found: &mut Differences) {
+    fn check_parts(&self, number: u64, cart: &MultiShardOrder, differences: &mut Differences) {
         let mut states = cart.parts.values().map(|part| part.state());
-        let same = if cart.sealed {
+        let shards_agree = if cart.sealed {
             let requested = self.client.workload.items(number);
             let complete = requested.iter().all(|item| {
                 cart.units.get(&item.promotion).copied() == Some(i64::from(item.quantity))
@@ -413,18 +426,18 @@ impl<'a> FlowReplay<'a> {
         } else {
             states.all(|state| matches!(state, PartState::Nothing | PartState::Returned))
         };
-        if same {
+        if shards_agree {
             return;
         }
 
         let reported = cart
             .parts
             .iter()
-            .map(|(shard, part)| format!("shard {shard} {}", part.state().as_str()));
-        found.push(Difference::ShardsDisagree {
-            order: self.client.run.order(number),
-            reported: reported.collect::<Vec<_>>().join(", "),
-        });
+            .map(|(shard, part)| format!("shard {shard} {}", part.state().as_str()))
+            .collect::<Vec<_>>()
+            .join(", ");
+        differences
+            .push(Difference::ShardsDisagree { order: self.client.run.order(number), reported });
     }
 }
 

@@ -34,7 +34,8 @@ impl<'a> StoredOrders<'a> {
         let entry =
             number.map_or_else(LedgerEntry::default, |number| self.client.ledger.entry(number));
 
-        let (confirm, cancel) = (entry.confirm(), entry.cancel());
+        let confirm = entry.confirm();
+        let cancel = entry.cancel();
         let is_state_possible = match state {
             OrderState::Held => confirm != RequestResult::Done && cancel != RequestResult::Done,
             OrderState::Confirmed => confirm.is_possible() && cancel != RequestResult::Done,
@@ -92,7 +93,9 @@ impl<'a> StoredOrders<'a> {
 }
 
 fn wrong_record(order: String, stored: &str, entry: LedgerEntry) -> Difference {
-    let (grab, confirm, cancel) = (entry.grab(), entry.confirm(), entry.cancel());
+    let grab = entry.grab();
+    let confirm = entry.confirm();
+    let cancel = entry.cancel();
     Difference::WrongRecord {
         order,
         stored: stored.to_lowercase(),
