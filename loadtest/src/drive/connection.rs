@@ -220,9 +220,9 @@ impl<P: Codec> LoadConnection<P> {
         loop {
             // If the last request's buyer will disconnect, send nothing more for now. This limits
             // how many other requests the disconnect loses.
-            let full =
+            let is_full =
                 self.in_flight.len() >= self.worker.pipeline() || self.disconnects().is_some();
-            if full {
+            if is_full {
                 return PaceDecision::Wait;
             }
 
@@ -310,16 +310,16 @@ impl<P: Codec> LoadConnection<P> {
     fn fail_in_flight(&mut self) {
         while let Some(request) = self.in_flight.pop_front() {
             self.responses.clear();
-            let none = std::iter::repeat_n(ResponseStatus::NONE, request.step.responses());
-            self.responses.extend(none);
+            self.responses
+                .extend(std::iter::repeat_n(ResponseStatus::NONE, request.step.responses()));
             self.on_responses(&request, None);
         }
     }
 }
 
 /// Sends the queued requests and waits as long as a buyer with this behaviour does.
-async fn disconnect(how: Behaviour, stream: &mut Transport) {
-    if stream.flush().await.is_ok() && how == Behaviour::DropsResponse {
+async fn disconnect(behaviour: Behaviour, stream: &mut Transport) {
+    if stream.flush().await.is_ok() && behaviour == Behaviour::DropsResponse {
         let arrival = stream.socket().readable();
         drop(tokio::time::timeout(DROPPED_RESPONSE_TIMEOUT, arrival).await);
     }

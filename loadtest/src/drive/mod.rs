@@ -122,19 +122,25 @@ pub fn drive<P: Codec + 'static>(
     // The workers and this thread wait at the barrier twice: until all workers are connected, and
     // until the start time is set.
     let barrier = Barrier::new(plan.workers + 1);
-    let (past, seconds) = channel();
+    let (completed_seconds, seconds) = channel();
 
     thread::scope(|scope| {
         let mut workers = Vec::new();
         for number in 0..plan.workers {
-            let setup =
-                WorkerSetup { plan, number, start: &start, barrier: &barrier, past: past.clone() };
-            let run = move || setup.run(codec);
-            let named = thread::Builder::new().name(format!("load-{number}"));
-            let handle = named.spawn_scoped(scope, run);
-            workers.push(handle.expect("a worker thread can be spawned"));
+            let setup = WorkerSetup {
+                plan,
+                number,
+                start: &start,
+                barrier: &barrier,
+                completed_seconds: completed_seconds.clone(),
+            };
+            let handle = thread::Builder::new()
+                .name(format!("load-{number}"))
+                .spawn_scoped(scope, move || setup.run(codec))
+                .expect("a worker thread can be spawned");
+            workers.push(handle);
         }
-        drop(past);
+        drop(completed_seconds);
 
         barrier.wait();
         progress.on_connected();
@@ -144,14 +150,14 @@ pub fn drive<P: Codec + 'static>(
         barrier.wait();
         progress.on_start(from);
 
-        let mut all = TimeSeries::default();
+        let mut series = TimeSeries::default();
         loop {
             match seconds.recv_timeout(PROGRESS_INTERVAL) {
-                Ok(second) => all.add(second),
+                Ok(second) => series.add(second),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            progress.on_seconds(&all);
+            progress.on_seconds(&series);
         }
 
         let mut record: Option<Measurements> = None;
@@ -175,7 +181,7 @@ pub fn drive<P: Codec + 'static>(
         };
 
         progress.on_end();
-        Ok(DriveResult { ledger: RunLedger::new(stripes), record, seconds: all, measured })
+        Ok(DriveResult { ledger: RunLedger::new(stripes), record, seconds: series, measured })
     })
 }
 
@@ -185,7 +191,7 @@ struct WorkerSetup<'a> {
     number: usize,
     start: &'a OnceLock<Instant>,
     barrier: &'a Barrier,
-    past: Sender<SecondStats>,
+    completed_seconds: Sender<SecondStats>,
 }
 
 impl WorkerSetup<'_> {
@@ -193,8 +199,7 @@ impl WorkerSetup<'_> {
         self,
         codec: &impl Fn(&Endpoint) -> P,
     ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| {
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| {
             LoadTestError::Server(format!("cannot create a worker's async runtime: {error}"))
         });
 
@@ -235,13 +240,14 @@ impl WorkerSetup<'_> {
         codec: &impl Fn(&Endpoint) -> P,
     ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
         let plan = self.plan;
-        let (number, workers) = (self.number as u64, plan.workers as u64);
+        let number = self.number as u64;
+        let workers = plan.workers as u64;
         let from = starts_at + plan.warm_up;
         let (until, orders) = match plan.limit {
             RunLimit::Duration(duration) => (Some(from + duration), u64::MAX),
             RunLimit::Orders(orders) => {
-                let mine = orders / workers + u64::from(number < orders % workers);
-                (None, mine)
+                let share = orders / workers + u64::from(number < orders % workers);
+                (None, share)
             }
         };
 
@@ -250,7 +256,7 @@ impl WorkerSetup<'_> {
         let window = MeasuredWindow { from, until, by_due: matches!(plan.pace, Pace::Open { .. }) };
         let state = WorkerState {
             orders: OrderSource::new(number, workers, orders),
-            recorder: MeasurementRecorder::new(window, self.past),
+            recorder: MeasurementRecorder::new(window, self.completed_seconds),
             pacer: Pacer::new(plan.pace, number, workers, starts_at, until),
             idle: VecDeque::new(),
         };
@@ -270,10 +276,12 @@ impl WorkerSetup<'_> {
             connections.push(tokio::task::spawn_local(connection.run()));
         }
 
-        let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {
+        let clock = if matches!(plan.pace, Pace::Open { .. }) {
             let worker = worker.clone();
-            tokio::task::spawn_local(async move { worker.run_clock().await })
-        });
+            Some(tokio::task::spawn_local(async move { worker.run_clock().await }))
+        } else {
+            None
+        };
 
         for connection in connections {
             connection.await.expect("a connection does not panic");
@@ -286,8 +294,7 @@ impl WorkerSetup<'_> {
             }
         }
 
-        let worker = Rc::into_inner(worker).expect("its connections have ended");
-        let state = worker.into_state();
+        let state = Rc::into_inner(worker).expect("its connections have ended").into_state();
         Ok((state.orders.into_stripe(), state.recorder.finish()))
     }
 }

@@ -112,8 +112,7 @@ impl Pacer {
             return 0;
         };
 
-        let passed = passed.as_nanos();
-        let due = passed / interval.as_nanos().max(1) + 1;
+        let due = passed.as_nanos() / interval.as_nanos().max(1) + 1;
         u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.started)
     }
 }

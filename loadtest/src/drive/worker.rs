@@ -91,8 +91,8 @@ impl LoadWorker {
 
     /// Whether the run has ended or was stopped.
     pub(super) fn is_over(&self) -> bool {
-        let past = self.until.is_some_and(|until| Instant::now() >= until);
-        past || self.stop.load(Ordering::Relaxed)
+        let has_ended = self.until.is_some_and(|until| Instant::now() >= until);
+        has_ended || self.stop.load(Ordering::Relaxed)
     }
 
     pub(super) fn on_lost(&self, broken: Option<String>) {
@@ -164,10 +164,10 @@ impl LoadWorker {
                 break;
             }
 
-            let ahead =
-                next.map_or(DUE_CHECK_INTERVAL_MAX, |due| due.saturating_duration_since(now));
-            let ahead = ahead.clamp(DUE_RESOLUTION, DUE_CHECK_INTERVAL_MAX);
-            wait(&timer, &timer_in, ahead).await?;
+            let delay = next
+                .map_or(DUE_CHECK_INTERVAL_MAX, |due| due.saturating_duration_since(now))
+                .clamp(DUE_RESOLUTION, DUE_CHECK_INTERVAL_MAX);
+            wait(&timer, &timer_in, delay).await?;
         }
 
         // Wake the remaining idle connections, so that they see that the run is over.
@@ -179,10 +179,10 @@ impl LoadWorker {
 }
 
 /// Waits with microsecond resolution. tokio's timers only have millisecond resolution.
-async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Result<()> {
+async fn wait(timer: &OwnedFd, timer_in: &Receiver, delay: Duration) -> io::Result<()> {
     let once = Itimerspec {
         it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
-        it_value: Timespec { tv_sec: 0, tv_nsec: i64::from(ahead.subsec_nanos()) },
+        it_value: Timespec { tv_sec: 0, tv_nsec: i64::from(delay.subsec_nanos()) },
     };
     timerfd_settime(timer, TimerfdTimerFlags::empty(), &once)?;
 
