@@ -22,8 +22,8 @@ impl RunId {
     /// different machines could get the same id. The second then fails to create its promotions and
     /// stops before its first order.
     pub fn now() -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        let millis = since.map_or(0, |since| since.as_millis());
+        let millis =
+            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
         // The process id separates runs that start at the same time on one machine.
         let mixed = millis.wrapping_add(u128::from(std::process::id()) * 7919);
         Self::from_number(mixed as u64)
@@ -53,9 +53,9 @@ impl RunId {
         self.push(b"-", order, out);
     }
 
-    fn push(self, between: &[u8], number: u64, out: &mut Vec<u8>) {
+    fn push(self, separator: &[u8], number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.0);
-        out.extend_from_slice(between);
+        out.extend_from_slice(separator);
         push_number(number, out);
     }
 
@@ -71,15 +71,15 @@ impl RunId {
 
     /// Parses the number from a promotion id of this run. Returns `None` for any other id.
     pub fn parse_promotion(&self, name: &str) -> Option<u32> {
-        number(self.own(name)?.strip_prefix('p')?)
+        number(self.without_prefix(name)?.strip_prefix('p')?)
     }
 
     /// Parses the number from an order id of this run. Returns `None` for any other id.
     pub fn parse_order(&self, name: &str) -> Option<u64> {
-        number(self.own(name)?)
+        number(self.without_prefix(name)?)
     }
 
-    fn own(self, name: &str) -> Option<&str> {
+    fn without_prefix(self, name: &str) -> Option<&str> {
         name.strip_prefix(self.as_str())?.strip_prefix('-')
     }
 }

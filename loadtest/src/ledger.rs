@@ -89,7 +89,7 @@ impl LedgerEntry {
 
     /// Merges in the result of a grab attempt.
     pub fn on_grab(&mut self, latest: GrabResult) {
-        let all = match (self.grab(), latest) {
+        let merged = match (self.grab(), latest) {
             (GrabResult::Contradicted, _) | (_, GrabResult::Contradicted) => {
                 GrabResult::Contradicted
             }
@@ -98,7 +98,7 @@ impl LedgerEntry {
             (GrabResult::Refused, _) | (_, GrabResult::Refused) => GrabResult::Refused,
             (GrabResult::Unsent, GrabResult::Unsent) => GrabResult::Unsent,
         };
-        self.0 = (self.0 & !GRAB_MASK) | all as u8;
+        self.0 = (self.0 & !GRAB_MASK) | merged as u8;
     }
 
     /// Merges in the result of a confirm attempt.
@@ -126,13 +126,13 @@ impl LedgerEntry {
     }
 
     fn merge_result(&mut self, shift: u8, latest: RequestResult) {
-        let all = match (self.result_at(shift), latest) {
+        let merged = match (self.result_at(shift), latest) {
             (RequestResult::Done, _) | (_, RequestResult::Done) => RequestResult::Done,
             (RequestResult::Unknown, _) | (_, RequestResult::Unknown) => RequestResult::Unknown,
             (RequestResult::Refused, _) | (_, RequestResult::Refused) => RequestResult::Refused,
             (RequestResult::Unsent, RequestResult::Unsent) => RequestResult::Unsent,
         };
-        self.0 = (self.0 & !(RESULT_MASK << shift)) | ((all as u8) << shift);
+        self.0 = (self.0 & !(RESULT_MASK << shift)) | ((merged as u8) << shift);
     }
 }
 
@@ -189,8 +189,7 @@ impl RunLedger {
     pub fn entry(&self, order: u64) -> LedgerEntry {
         let workers = self.stripes.len() as u64;
         let stripe = &self.stripes[(order % workers) as usize];
-        let entry = stripe.entries.get((order / workers) as usize);
-        entry.copied().unwrap_or_default()
+        stripe.entries.get((order / workers) as usize).copied().unwrap_or_default()
     }
 
     /// All allocated orders with their entries.
@@ -203,8 +202,11 @@ impl RunLedger {
 
     /// An exclusive upper bound for the allocated order numbers.
     pub fn end(&self) -> u64 {
-        let ends = self.stripes.iter().map(|stripe| stripe.entries.len() as u64 * stripe.workers);
-        ends.max().unwrap_or(0)
+        self.stripes
+            .iter()
+            .map(|stripe| stripe.entries.len() as u64 * stripe.workers)
+            .max()
+            .unwrap_or(0)
     }
 }
 

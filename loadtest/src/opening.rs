@@ -36,8 +36,7 @@ impl<P: ProgressObserver> ProgressObserver for SaleOpener<'_, P> {
         let ahead = from.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
         let change = json!({"starts_at": (Timestamp::now() + ahead).to_string()});
         let path = format!("/v1/promotions/{}", self.run.promotion(OPENING_PROMOTION));
-        let changed = self.runtime.block_on(self.node.patch(&path, &change));
-        self.result = changed.map(drop);
+        self.result = self.runtime.block_on(self.node.patch(&path, &change)).map(drop);
 
         if Instant::now() > from {
             eprintln!(
@@ -69,6 +68,10 @@ pub struct OpeningSummary {
 impl OpeningSummary {
     /// Summarizes a run. `None` for any other workload.
     pub fn of(workload: &Workload, record: &Measurements) -> Option<Self> {
+        if workload.name != WorkloadKind::Opening {
+            return None;
+        }
+
         let of_kind = |kind: RequestKind| record.kinds[kind as usize].as_deref();
         let p99_ms = |kind| {
             let p99_us = of_kind(kind).map(|kind| kind.latency.value_at_quantile(0.99));
@@ -78,8 +81,9 @@ impl OpeningSummary {
         let all_units = of_kind(RequestKind::RushGrant)
             .filter(|grants| grants.latency.len() == u64::from(workload.quantity));
 
-        (workload.name == WorkloadKind::Opening).then(|| Self {
-            sold_out_after_ms: all_units.map_or(f64::NAN, |all| all.last.as_secs_f64() * 1000.0),
+        Some(Self {
+            sold_out_after_ms: all_units
+                .map_or(f64::NAN, |grants| grants.last.as_secs_f64() * 1000.0),
             grant_p99_ms: p99_ms(RequestKind::RushGrant),
             refusal_p99_ms: p99_ms(RequestKind::RushRefusal),
             confirm_p99_ms: p99_ms(RequestKind::Confirm),

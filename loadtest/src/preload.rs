@@ -79,9 +79,11 @@ pub fn check(load: &DriveResult, orders: u64) -> Result<(), LoadTestError> {
         return Ok(());
     }
 
-    let counts = responses.by_frequency().into_iter();
-    let counts: Vec<String> =
-        counts.map(|(code, count)| format!("{count} {}", code.as_str())).collect();
+    let counts: Vec<String> = responses
+        .by_frequency()
+        .into_iter()
+        .map(|(code, count)| format!("{count} {}", code.as_str()))
+        .collect();
     Err(LoadTestError::Server(format!(
         "cannot preload {orders} orders; the responses were: {}",
         counts.join(", ")

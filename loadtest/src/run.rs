@@ -68,24 +68,28 @@ pub fn measure(
     drive: impl FnOnce() -> Result<DriveResult, LoadTestError>,
 ) -> Result<MeasuredLoad, LoadTestError> {
     let sample = || {
-        monitored.and_then(|w| Some((ProcessUsage::of_all(w.pids)?, disk_written_bytes(w.data))))
+        monitored.and_then(|servers| {
+            Some((ProcessUsage::of_all(servers.pids)?, disk_written_bytes(servers.data)))
+        })
     };
 
-    let (own_before, before) = (ProcessUsage::own(), sample());
+    let client_before = ProcessUsage::own();
+    let before = sample();
     let load = drive()?;
-    let (own_after, after) = (ProcessUsage::own(), sample());
+    let client_after = ProcessUsage::own();
+    let after = sample();
 
-    let own = own_before.zip(own_after);
-    let client_cpu_seconds =
-        own.map_or(f64::NAN, |(before, after)| after.cpu_seconds - before.cpu_seconds);
+    let client_cpu_seconds = client_before
+        .zip(client_after)
+        .map_or(f64::NAN, |(before, after)| after.cpu_seconds - before.cpu_seconds);
 
-    let used = before.zip(after).map(|(before, after)| ServerUsage {
+    let usage = before.zip(after).map(|(before, after)| ServerUsage {
         cpu_seconds: after.0.cpu_seconds - before.0.cpu_seconds,
         disk_bytes: after.1.zip(before.1).map(|(after, before)| after - before),
         resident_bytes: after.0.resident_bytes.cast_signed()
             - before.0.resident_bytes.cast_signed(),
     });
-    Ok((load, client_cpu_seconds, used))
+    Ok((load, client_cpu_seconds, usage))
 }
 
 /// Checks the nodes, creates the promotions, runs the plan, and audits the result. The load uses
@@ -106,7 +110,7 @@ pub fn run(
         && let Some(leader) = runtime.block_on(sale::leader(nodes))
     {
         // The first target gets the grabs.
-        plan.targets.sort_by_key(|at| at.target != *leader.address());
+        plan.targets.sort_by_key(|endpoint| endpoint.target != *leader.address());
     }
 
     let plan = &plan;
@@ -141,8 +145,8 @@ fn drive_api(
     }
 
     let codec = |endpoint: &Endpoint| {
-        let http = HttpCodec::new(run, workload(), endpoint.target.as_str());
-        http.authorized(endpoint.credentials.authorization())
+        HttpCodec::new(run, workload(), endpoint.target.as_str())
+            .authorized(endpoint.credentials.authorization())
     };
     drive(plan, &codec, progress)
 }

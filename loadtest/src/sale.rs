@@ -81,22 +81,22 @@ pub async fn check_ready(nodes: &[AdminClient]) -> Result<(), LoadTestError> {
 /// # Errors
 /// No target is ready. Returns the error of the last one.
 pub async fn first_ready(nodes: &[AdminClient]) -> Result<&AdminClient, LoadTestError> {
-    let mut last = LoadTestError::Usage("no target was given".to_owned());
+    let mut last_error = LoadTestError::Usage("no target was given".to_owned());
     for node in nodes {
         match node.get("/readyz").await {
             Ok(_) => return Ok(node),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// The target that is the leader. `None` if no target reports that it leads.
 pub async fn leader(nodes: &[AdminClient]) -> Option<&AdminClient> {
     for node in nodes {
         let cluster = node.get_json("/v1/cluster").await.unwrap_or_default();
-        let own_id = &cluster["told_by"];
-        if own_id.is_u64() && *own_id == cluster["shards"][0]["leader"] {
+        let node_id = &cluster["told_by"];
+        if node_id.is_u64() && *node_id == cluster["shards"][0]["leader"] {
             return Some(node);
         }
     }
@@ -112,14 +112,14 @@ pub async fn create(
     run: &RunId,
     workload: &Workload,
 ) -> Result<(), LoadTestError> {
-    let all = stream::iter(0..workload.promotions);
-    all.map(|promotion| {
-        let create_request = workload.create_request(run, promotion);
-        async move { node.post("/v1/promotions", &create_request).await }
-    })
-    .buffer_unordered(CREATE_CONCURRENCY)
-    .try_for_each(|_| async { Ok(()) })
-    .await
+    stream::iter(0..workload.promotions)
+        .map(|promotion| {
+            let create_request = workload.create_request(run, promotion);
+            async move { node.post("/v1/promotions", &create_request).await }
+        })
+        .buffer_unordered(CREATE_CONCURRENCY)
+        .try_for_each(|_| async { Ok(()) })
+        .await
 }
 
 /// Cancels all orders of the run's promotions, including paid ones, and deletes the promotions.
@@ -131,20 +131,21 @@ pub async fn clean_up(
     run: &RunId,
     promotions: u32,
 ) -> Result<(), LoadTestError> {
-    let all = stream::iter(0..promotions).map(Ok);
-    all.try_for_each_concurrent(REMOVE_CONCURRENCY, |promotion| async move {
-        let path = format!("/v1/promotions/{}", run.promotion(promotion));
-        let mut failures = 0;
-        loop {
-            match remove_some(node, &path).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => failures = 0,
-                Err(error) if failures == RETRIES_MAX => return Err(error),
-                Err(_) => failures += 1,
+    stream::iter(0..promotions)
+        .map(Ok)
+        .try_for_each_concurrent(REMOVE_CONCURRENCY, |promotion| async move {
+            let path = format!("/v1/promotions/{}", run.promotion(promotion));
+            let mut failures = 0;
+            loop {
+                match remove_some(node, &path).await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => failures = 0,
+                    Err(error) if failures == RETRIES_MAX => return Err(error),
+                    Err(_) => failures += 1,
+                }
             }
-        }
-    })
-    .await
+        })
+        .await
 }
 
 /// Cancels as many orders as one `call-off` request can. If none remain, deletes the promotion and
@@ -160,7 +161,9 @@ async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadTestErr
     if !view["done"].as_bool().unwrap_or(is_empty) {
         return Ok(false);
     }
-    node.delete(path).await.map(|_| true)
+
+    node.delete(path).await?;
+    Ok(true)
 }
 
 /// Reads the counters of the run's promotions, ordered by promotion number.
@@ -172,18 +175,18 @@ pub async fn counters(
     run: &RunId,
     promotions: u32,
 ) -> Result<Vec<PromotionCounters>, LoadTestError> {
-    let all = stream::iter(0..promotions);
-    all.map(|promotion| async move {
-        let path = format!("/v1/promotions/{}", run.promotion(promotion));
-        let view = node.get_json(&path).await?;
-        PromotionCounters::from_view(&view).ok_or_else(|| {
-            let address = node.address();
-            LoadTestError::Server(format!(
-                "{address} returned a promotion without counters: {view}"
-            ))
+    stream::iter(0..promotions)
+        .map(|promotion| async move {
+            let path = format!("/v1/promotions/{}", run.promotion(promotion));
+            let view = node.get_json(&path).await?;
+            PromotionCounters::from_view(&view).ok_or_else(|| {
+                let address = node.address();
+                LoadTestError::Server(format!(
+                    "{address} returned a promotion without counters: {view}"
+                ))
+            })
         })
-    })
-    .buffered(CREATE_CONCURRENCY)
-    .try_collect()
-    .await
+        .buffered(CREATE_CONCURRENCY)
+        .try_collect()
+        .await
 }

@@ -69,8 +69,7 @@ impl ProcessUsage {
 /// from the end of the process name, which may contain spaces.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let rest = &stat[stat.rfind(')')? + 1..];
-    let times = rest.split_whitespace().skip(11).take(4);
-    times.map(|ticks| ticks.parse::<u64>().ok()).sum()
+    rest.split_whitespace().skip(11).take(4).map(|ticks| ticks.parse::<u64>().ok()).sum()
 }
 
 /// The number that follows `name` at the start of a line.

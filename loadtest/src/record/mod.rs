@@ -78,12 +78,12 @@ impl CodeCounts {
 
     /// The codes that occurred, most frequent first.
     pub fn by_frequency(&self) -> Vec<(ResponseCode, u64)> {
-        let mut found: Vec<_> = ResponseCode::all()
+        let mut counts: Vec<_> = ResponseCode::all()
             .map(|code| (code, self.of(code)))
             .filter(|(_, count)| *count > 0)
             .collect();
-        found.sort_by_key(|(code, count)| (std::cmp::Reverse(*count), *code));
-        found
+        counts.sort_by_key(|(code, count)| (std::cmp::Reverse(*count), *code));
+        counts
     }
 
     /// The total number of responses.
@@ -147,10 +147,10 @@ impl Measurements {
     pub fn merge(&mut self, other: Measurements) {
         for (kind, other) in RequestKind::ALL.into_iter().zip(other.kinds) {
             if let Some(other) = other {
-                let mine = self.kind(kind);
-                mine.latency.add(&other.latency).expect("equal bounds");
-                mine.responses.merge(&other.responses);
-                mine.last = mine.last.max(other.last);
+                let totals = self.kind(kind);
+                totals.latency.add(&other.latency).expect("equal bounds");
+                totals.responses.merge(&other.responses);
+                totals.last = totals.last.max(other.last);
             }
         }
 
@@ -186,14 +186,14 @@ pub struct MeasurementRecorder {
     window: MeasuredWindow,
     record: Measurements,
     second: SecondStats,
-    past: Sender<SecondStats>,
+    completed_seconds: Sender<SecondStats>,
 }
 
 impl MeasurementRecorder {
     /// Creates a recorder that sends the measurements of each completed second to the channel
-    /// `past`.
-    pub fn new(window: MeasuredWindow, past: Sender<SecondStats>) -> Self {
-        Self { window, record: Measurements::new(), second: SecondStats::new(0), past }
+    /// `completed_seconds`.
+    pub fn new(window: MeasuredWindow, completed_seconds: Sender<SecondStats>) -> Self {
+        Self { window, record: Measurements::new(), second: SecondStats::new(0), completed_seconds }
     }
 
     /// Records the results of a request that started at `started` and completed at `now`.
@@ -242,10 +242,10 @@ impl MeasurementRecorder {
     }
 
     fn flush_second(&mut self, next: usize) {
-        let past = std::mem::replace(&mut self.second, SecondStats::new(next));
+        let second = std::mem::replace(&mut self.second, SecondStats::new(next));
         // The receiver may be gone. The totals of the run do not depend on it.
-        if past.responses.total() > 0 {
-            drop(self.past.send(past));
+        if second.responses.total() > 0 {
+            drop(self.completed_seconds.send(second));
         }
     }
 }
@@ -268,8 +268,8 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let window = MeasuredWindow { from: at(100), until: Some(at(3_100)), by_due: false };
-        let (past, seconds) = std::sync::mpsc::channel();
-        let mut recorder = MeasurementRecorder::new(window, past);
+        let (completed_seconds, seconds) = std::sync::mpsc::channel();
+        let mut recorder = MeasurementRecorder::new(window, completed_seconds);
         for now in [50, 100, 1_099, 1_100, 3_099, 3_100] {
             recorder.on_responses(RequestKind::Grab, at(now - 10), at(now), &granted(1));
         }
@@ -300,12 +300,12 @@ mod tests {
     fn a_batch_has_one_latency_and_many_results() {
         let start = Instant::now();
         let window = MeasuredWindow { from: start, until: None, by_due: false };
-        let (past, _seconds) = std::sync::mpsc::channel();
-        let mut recorder = MeasurementRecorder::new(window, past.clone());
+        let (completed_seconds, _seconds) = std::sync::mpsc::channel();
+        let mut recorder = MeasurementRecorder::new(window, completed_seconds.clone());
         let later = start + Duration::from_micros(1_500);
         recorder.on_responses(RequestKind::Batch, start, later, &granted(1_000));
         let mut record = recorder.finish();
-        record.merge(MeasurementRecorder::new(window, past).finish());
+        record.merge(MeasurementRecorder::new(window, completed_seconds).finish());
         assert_eq!(record.latency().len(), 1);
         assert!((1_499..=1_501).contains(&record.latency().max()));
         assert_eq!(record.responses().by_frequency(), [(ResponseCode::GRANTED, 1_000)]);

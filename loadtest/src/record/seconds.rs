@@ -78,17 +78,18 @@ impl TimeSeries {
 
     /// The number of responses so far.
     pub fn responses(&self) -> u64 {
-        let seconds = self.0.iter().flatten();
-        seconds.map(|second| second.responses.total()).sum()
+        self.0.iter().flatten().map(|second| second.responses.total()).sum()
     }
 
     /// A summary of every second, including empty ones.
     pub fn points(&self) -> Vec<SecondSummary> {
-        let all = self.0.iter().enumerate();
-        all.map(|(number, second)| {
-            second.as_ref().map_or_else(|| point(&SecondStats::new(number)), point)
-        })
-        .collect()
+        self.0
+            .iter()
+            .enumerate()
+            .map(|(number, second)| {
+                second.as_ref().map_or_else(|| point(&SecondStats::new(number)), point)
+            })
+            .collect()
     }
 }
 

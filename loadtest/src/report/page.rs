@@ -27,13 +27,20 @@ pub fn page(summary: &RunSummary) -> String {
         plots.push(("Refusals by code", plot::refusals(&refused)));
     }
 
-    let plots = plots.into_iter().map(|(title, svg)| format!("<h2>{title}</h2>\n{svg}\n"));
-    let plots = plots.collect::<Vec<_>>().concat();
+    let plots = plots
+        .into_iter()
+        .map(|(title, svg)| format!("<h2>{title}</h2>\n{svg}\n"))
+        .collect::<Vec<_>>()
+        .concat();
 
     let title = escaped(&format!("{} {}", summary.run, summary.at));
-    let findings = summary.audit.first.iter();
-    let findings = findings.map(|finding| format!("<li>{}</li>\n", escaped(finding)));
-    let mut findings = findings.collect::<Vec<_>>().concat();
+    let mut findings = summary
+        .audit
+        .first
+        .iter()
+        .map(|finding| format!("<li>{}</li>\n", escaped(finding)))
+        .collect::<Vec<_>>()
+        .concat();
     if !findings.is_empty() {
         findings = format!("<h2>Differences</h2>\n<ul>\n{findings}</ul>\n");
     }

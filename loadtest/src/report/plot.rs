@@ -25,8 +25,7 @@ struct PlotLine {
 /// Plots responses per second over time.
 pub(super) fn throughput(summary: &RunSummary) -> String {
     let points = |value: fn(&crate::record::SecondSummary) -> u64| {
-        let seconds = summary.seconds.iter();
-        seconds.map(|point| (point.second as f64, value(point) as f64)).collect()
+        summary.seconds.iter().map(|point| (point.second as f64, value(point) as f64)).collect()
     };
     let lines = [
         PlotLine { name: "answers", colour: BLUE_LINE, points: points(|point| point.answers) },
@@ -38,8 +37,11 @@ pub(super) fn throughput(summary: &RunSummary) -> String {
 /// Plots latency over time.
 pub(super) fn latency(summary: &RunSummary) -> String {
     let points = |value: fn(&crate::record::SecondSummary) -> u64| {
-        let seconds = summary.seconds.iter();
-        seconds.map(|point| (point.second as f64, value(point) as f64 / 1000.0)).collect()
+        summary
+            .seconds
+            .iter()
+            .map(|point| (point.second as f64, value(point) as f64 / 1000.0))
+            .collect()
     };
     let lines = [
         PlotLine { name: "p50", colour: GREEN_LINE, points: points(|point| point.p50_us) },
@@ -111,8 +113,7 @@ pub(super) fn refusals(refused: &[CodeCount]) -> String {
             .light_line_style(TRANSPARENT)
             .draw()?;
 
-        let rows = refused.iter().rev().enumerate();
-        for (row, code_count) in rows {
+        for (row, code_count) in refused.iter().rev().enumerate() {
             let bottom = row as f64;
             let bar = [(0.0, bottom + 0.15), (code_count.count as f64, bottom + 0.85)];
             let text = format!("{}: {}", code_count.code, code_count.count);
@@ -179,12 +180,11 @@ fn plot(draw: impl FnOnce(&Area<'_>) -> DrawResult) -> String {
     let mut svg = String::new();
     {
         let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
-        let drawn = area
-            .fill(&WHITE)
+        area.fill(&WHITE)
             .map_err(Into::into)
             .and_then(|()| draw(&area))
-            .and_then(|()| area.present().map_err(Into::into));
-        drawn.expect("drawing into memory does not fail");
+            .and_then(|()| area.present().map_err(Into::into))
+            .expect("drawing into memory does not fail");
     }
     svg
 }

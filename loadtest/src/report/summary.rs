@@ -154,7 +154,8 @@ impl RunSummary {
     /// Summarizes a run.
     pub fn of(plan: &LoadPlan, targets: &[String], result: &RunResult) -> Self {
         let load = &result.load;
-        let (record, measured) = (&load.record, load.measured);
+        let record = &load.record;
+        let measured = load.measured;
         let latency = record.latency();
         let responses = record.responses();
         let unanswered = responses.of(crate::client::ResponseCode::NO_ANSWER);
@@ -195,23 +196,26 @@ impl RunSummary {
 }
 
 fn audit(findings: &Findings) -> AuditSummary {
-    let first = findings.differences.first().iter();
     AuditSummary {
         flows: findings.flows,
         differences: findings.differences.count(),
-        first: first.map(ToString::to_string).collect(),
+        first: findings.differences.first().iter().map(ToString::to_string).collect(),
         took_ms: findings.took.as_millis() as u64,
     }
 }
 
 fn code_counts(counts: &CodeCounts) -> Vec<CodeCount> {
-    let all = counts.by_frequency().into_iter();
-    all.map(|(code, count)| CodeCount { code: code.as_str(), count }).collect()
+    counts
+        .by_frequency()
+        .into_iter()
+        .map(|(code, count)| CodeCount { code: code.as_str(), count })
+        .collect()
 }
 
 fn kinds(result: &RunResult) -> Vec<KindSummary> {
-    let kinds = RequestKind::ALL.into_iter().zip(&result.load.record.kinds);
-    kinds
+    RequestKind::ALL
+        .into_iter()
+        .zip(&result.load.record.kinds)
         .filter_map(|(kind, record)| {
             let record = record.as_ref()?;
             Some(KindSummary {
@@ -243,9 +247,11 @@ fn orders(result: &RunResult) -> OrderCounts {
 /// Samples the histogram's quantiles at the resolution of a plot.
 fn distribution(latency: &hdrhistogram::Histogram<u64>) -> Vec<(u64, f64)> {
     const TICKS_PER_HALF: u32 = 8;
-    let steps = latency.iter_quantiles(TICKS_PER_HALF);
-    let mut points: Vec<(u64, f64)> =
-        steps.map(|step| (step.value_iterated_to(), step.quantile())).collect();
+
+    let mut points: Vec<(u64, f64)> = latency
+        .iter_quantiles(TICKS_PER_HALF)
+        .map(|step| (step.value_iterated_to(), step.quantile()))
+        .collect();
 
     // Many high quantiles have the same latency. Keep only the highest quantile for each latency.
     points.reverse();

@@ -70,7 +70,7 @@ pub fn report(summary: &RunSummary) -> String {
 }
 
 fn overview(summary: &RunSummary) -> String {
-    let loop_ = match summary.rate {
+    let pace = match summary.rate {
         None => "closed loop".to_owned(),
         Some(rate) => format!("open loop, {} requests/s due", thousands(rate)),
     };
@@ -92,7 +92,7 @@ fn overview(summary: &RunSummary) -> String {
         (
             "connections",
             format!(
-                "{} × {} to {}, {loop_}",
+                "{} × {} to {}, {pace}",
                 summary.connections,
                 summary.pipeline,
                 summary.targets.join(" ")
@@ -119,8 +119,10 @@ fn overview(summary: &RunSummary) -> String {
     ];
 
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    let lines = rows.iter().map(|(name, value)| format!("{name:width$}   {value}"));
-    lines.collect::<Vec<_>>().join("\n")
+    rows.iter()
+        .map(|(name, value)| format!("{name:width$}   {value}"))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn kinds(summary: &RunSummary) -> String {

@@ -79,7 +79,7 @@ impl Soak {
             start_demo(&mut servers, env, &env.qiang, 4, self.base_port, &SETTINGS)?;
         let nodes: Vec<AdminClient> = targets
             .iter()
-            .map(|at| AdminClient::new((*at).into(), &Credentials::default()))
+            .map(|target| AdminClient::new((*target).into(), &Credentials::default()))
             .collect();
 
         let mut curves = CURVES.map(|(name, slack)| Curve { name, slack, values: Vec::new() });
@@ -151,8 +151,9 @@ async fn sample_usage(
         let orders = metric(&page, "qiang_shard_orders")?;
 
         let entries = |folder: &str| {
-            let entries = std::fs::read_dir(format!("/proc/{pid}/{folder}"));
-            entries.map(|entries| entries.count() as f64).map_err(|_| node_exited())
+            std::fs::read_dir(format!("/proc/{pid}/{folder}"))
+                .map(|entries| entries.count() as f64)
+                .map_err(|_| node_exited())
         };
         let values = [
             metric(&page, "qiang_promotions_kept")?,
@@ -173,10 +174,11 @@ async fn sample_usage(
 
 /// The sum of a metric over all its labels.
 fn metric(page: &str, name: &str) -> Result<f64, LoadTestError> {
-    let lines = page.lines().filter(|line| line.split([' ', '{']).next() == Some(name));
-    let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-    let sum = values.reduce(|sum, value| sum + value);
-    sum.ok_or_else(|| LoadTestError::Server(format!("a node has no metric {name}")))
+    page.lines()
+        .filter(|line| line.split([' ', '{']).next() == Some(name))
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+        .reduce(|sum, value| sum + value)
+        .ok_or_else(|| LoadTestError::Server(format!("a node has no metric {name}")))
 }
 
 fn node_exited() -> LoadTestError {
@@ -185,10 +187,10 @@ fn node_exited() -> LoadTestError {
 
 fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadTestError> {
     let server = format!("http://{}", node.address());
-    let mut command = Command::new(&env.qiang);
-    let output = command.args(["flows", "verify", "--server", &server]).output();
-    let output =
-        output.map_err(|error| LoadTestError::Server(format!("cannot start qiang: {error}")))?;
+    let output = Command::new(&env.qiang)
+        .args(["flows", "verify", "--server", &server])
+        .output()
+        .map_err(|error| LoadTestError::Server(format!("cannot start qiang: {error}")))?;
 
     if output.status.success() {
         return Ok(());

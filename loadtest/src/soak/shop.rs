@@ -58,7 +58,8 @@ impl<'a> SoakShop<'a> {
     /// Sends the next round of requests to the next node. If the round fails, the next call repeats
     /// it.
     pub async fn run_round(&mut self) -> Result<(), LoadTestError> {
-        let (round, nodes) = (self.rounds, self.nodes);
+        let round = self.rounds;
+        let nodes = self.nodes;
         let node = |index: u64| &nodes[index as usize % nodes.len()];
         let every = |seconds: u64| {
             let rounds = seconds * ROUNDS_PER_SECOND;
@@ -121,11 +122,14 @@ impl<'a> SoakShop<'a> {
         let mut grabs: Vec<Value> = (2..self.orders_per_round).map(|_| self.next_grab()).collect();
         let (reserves, _) = grabs.split_at_mut(self.orders_per_round as usize / 2);
         for reserve in &mut *reserves {
-            (reserve["replace"], reserve["revision"]) = (json!(true), json!(1));
+            reserve["replace"] = json!(true);
+            reserve["revision"] = json!(1);
         }
 
-        let settle =
-            |it: &Value| json!({"settle": {"order_id": it["order_id"], "items": it["items"]}});
+        let settle = |grab: &Value| {
+            let order = json!({"order_id": grab["order_id"], "items": grab["items"]});
+            json!({"settle": order})
+        };
         // The step shares no factor with `CARTS_ONE_IN`, so some carts are paid and some expire.
         let settles = reserves.iter().step_by(3).map(settle).collect();
 
@@ -173,7 +177,8 @@ async fn send_batch(
 
     let succeeded = memchr::memmem::find_iter(&response, success).count();
     if succeeded < elements.len() {
-        let (address, sent) = (node.address(), elements.len());
+        let address = node.address();
+        let sent = elements.len();
         return Err(LoadTestError::Server(format!(
             "{succeeded} of {sent} {field} succeeded on {address}"
         )));

@@ -100,9 +100,9 @@ impl StepGenerator {
 
     /// The next request, or `None` when there are no more orders.
     pub fn next(&mut self, orders: &mut OrderSource) -> Option<LoadStep> {
-        if let Some((step, tried)) = self.queued.pop_front() {
+        if let Some((step, retries)) = self.queued.pop_front() {
             if let LoadStep::Repeat { order } = step {
-                self.retry_counts.push_back((order, tried));
+                self.retry_counts.push_back((order, retries));
             }
             return Some(step);
         }
@@ -110,13 +110,11 @@ impl StepGenerator {
         match self.workload.name {
             WorkloadKind::Batch | WorkloadKind::Library => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
-                let stride = orders.stride;
-                Some(LoadStep::Batch { first, count, stride })
+                Some(LoadStep::Batch { first, count, stride: orders.stride })
             }
             WorkloadKind::Purchase => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
-                let stride = orders.stride;
-                let orders = OrderRange { first, count, stride };
+                let orders = OrderRange { first, count, stride: orders.stride };
                 Some(LoadStep::Reserve { orders })
             }
             WorkloadKind::Mixed => self.next_mixed(orders),
@@ -155,8 +153,7 @@ impl StepGenerator {
         let close = if self.workload.is_paid(order) {
             LoadStep::Confirm { order, promotion }
         } else {
-            let ahead = false;
-            LoadStep::Cancel { order, item, ahead }
+            LoadStep::Cancel { order, item, ahead: false }
         };
 
         let steps = [LoadStep::Grab { order }, close, LoadStep::ReadOrder { order, promotion }];
@@ -218,10 +215,14 @@ impl StepGenerator {
         match *step {
             LoadStep::Grab { order } => self.on_grab(order, step_result),
             LoadStep::Repeat { order } => {
-                let at = self.retry_counts.iter().position(|(tried, _)| *tried == order);
-                let tried = at.and_then(|at| self.retry_counts.remove(at)).map_or(0, |t| t.1);
-                if step_result == StepResult::Unknown && tried < RETRIES_MAX {
-                    self.queued.push_back((LoadStep::Repeat { order }, tried + 1));
+                let retries = self
+                    .retry_counts
+                    .iter()
+                    .position(|(retried_order, _)| *retried_order == order)
+                    .and_then(|index| self.retry_counts.remove(index))
+                    .map_or(0, |(_, retries)| retries);
+                if step_result == StepResult::Unknown && retries < RETRIES_MAX {
+                    self.queued.push_back((LoadStep::Repeat { order }, retries + 1));
                 }
             }
             // This cancel was sent before the order's grab. Now send the grab.
@@ -244,13 +245,13 @@ impl StepGenerator {
         };
 
         let mut index = 0;
-        for alike in responses.chunk_by(|one, next| is_due(*one) == is_due(*next)) {
-            if is_due(alike[0]) {
+        for group in responses.chunk_by(|one, next| is_due(*one) == is_due(*next)) {
+            if is_due(group[0]) {
                 let orders =
-                    OrderRange { first: sent.order(index), count: alike.len() as u32, ..sent };
+                    OrderRange { first: sent.order(index), count: group.len() as u32, ..sent };
                 self.queued.push_back((LoadStep::Settle { orders, retries }, 0));
             }
-            index += alike.len();
+            index += group.len();
         }
     }
 

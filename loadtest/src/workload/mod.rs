@@ -227,13 +227,13 @@ impl Workload {
     /// The items of an order.
     pub fn items(&self, order: u64) -> OrderItems {
         let mut rng = SeededRng::new(self.seed, order);
-        let mut any = |most: u64| OrderItem {
+        let mut random_item = |most: u64| OrderItem {
             promotion: rng.below(u64::from(self.promotions)) as u32,
             quantity: 1 + rng.below(most) as u32,
         };
 
         match self.name {
-            WorkloadKind::Mixed => OrderItems::from_slice(&[any(2)]),
+            WorkloadKind::Mixed => OrderItems::from_slice(&[random_item(2)]),
             WorkloadKind::Cart => self.cart(order),
             WorkloadKind::Batch if self.is_among(order, CARTS, self.cart_percent) => {
                 self.cart(order)
@@ -245,10 +245,9 @@ impl Workload {
                 } else {
                     1 + SeededRng::new(self.seed, order).below(others) as u32
                 };
-                let quantity = 1;
-                OrderItems::from_slice(&[OrderItem { promotion, quantity }])
+                OrderItems::from_slice(&[OrderItem { promotion, quantity: 1 }])
             }
-            _ => OrderItems::from_slice(&[any(1)]),
+            _ => OrderItems::from_slice(&[random_item(1)]),
         }
     }
 
