@@ -349,7 +349,9 @@ impl Codec for ScriptCodec {
                 };
                 end += length;
 
-                let is_replicated = matches!(wait_reply, RespReply::Integer(count) if count >= wanted.cast_signed());
+                let wanted = wanted.cast_signed();
+                let is_replicated =
+                    matches!(wait_reply, RespReply::Integer(count) if count >= wanted);
                 for response in &mut responses[first..] {
                     if response.is_success() && !is_replicated {
                         *response = ResponseStatus::new(504, ResponseCode::NOT_REPLICATED);
