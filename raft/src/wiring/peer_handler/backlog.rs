@@ -82,6 +82,7 @@ impl Backlog {
             MessageKind::Shard => (None, READS_MAX),
             _ => (None, REQUESTS_MAX),
         };
+
         Arrival {
             backlog: self,
             queue: (kind as u8, class, group),
@@ -127,6 +128,7 @@ impl Arrival<'_> {
         if size.requests >= self.requests_max || size.bytes >= BYTES_MAX {
             return None;
         }
+
         size.requests += 1;
         size.bytes += self.bytes;
         Some(Place { backlog: self.backlog.clone(), queue: self.queue, bytes: self.bytes })
@@ -139,6 +141,7 @@ impl Drop for Place {
         let size = queues.entry(self.queue).or_default();
         size.requests -= 1;
         size.bytes -= self.bytes;
+
         if size.requests == 0 {
             queues.remove(&self.queue);
         }

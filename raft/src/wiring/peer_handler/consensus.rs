@@ -22,17 +22,21 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
     let (group, request) = Append::decode(payload).map_err(|error| undecodable(&error))?;
     let (groups, id) = (node.groups(), GroupId(group));
     let is_first_contact = groups.raft(id).is_none();
+
     // Start the group first, because the check of the leader needs the group's membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
+
     let is_heartbeat = request.entries.is_empty();
     let appended = AppendResponse::from(raft.append_entries(request).await.map_err(error_text)?);
     if !matches!(appended, AppendResponse::HigherVote(_)) {
         groups.record_leader_contact(id);
     }
+
     if is_first_contact {
         groups.mark_initialized().await.map_err(error_text)?;
     }
+
     // A follower whose disk hangs keeps following, but must not count towards the leader's quorum.
     if is_heartbeat && matches!(appended, AppendResponse::Success) {
         let log = groups.store.log(id).map_err(error_text)?;
@@ -40,6 +44,7 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
             return Err("the disk has not synced the log in time".to_owned());
         }
     }
+
     Ok(appended)
 }
 
@@ -58,10 +63,13 @@ pub(super) async fn vote(
     let GroupMessage { group, what } = decode::<GroupMessage<RequestVote>>(payload)?;
     let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
     let what = what.into_request(raft.with_metrics(|metrics| metrics.vote));
+
     let candidate_index = what.last_log_id.map(|id| id.index);
     if pre && candidate_index < raft.with_metrics(|metrics| metrics.last_log_index) {
         *raft.shorter_log_met_at() = Some(Instant::now());
     }
+
+    // Refuse a candidate that fails this node's own checks, before Raft sees its request.
     let had_longer_log = node.groups().had_longer_log(GroupId(group), what.last_log_id);
     if had_longer_log.map_err(error_text)? {
         return Err(
@@ -69,6 +77,7 @@ pub(super) async fn vote(
         );
     }
     node.groups().check_vote(GroupId(group), &what)?;
+
     let voted = if pre {
         raft.election_hold.check_released().map_err(error_text)?;
         raft.pre_vote(what).await

@@ -69,6 +69,7 @@ impl Handler for PeerHandler {
             );
             return to.close();
         };
+
         let allowed = match kind {
             MessageKind::Introduce | MessageKind::Number | MessageKind::Discover => true,
             MessageKind::Recover => from.is_member && from.class == TrafficClass::Recovery,
@@ -82,9 +83,11 @@ impl Handler for PeerHandler {
             );
             return to.close();
         }
+
         let (node, transfers) = (self.node.clone(), self.transfers.clone());
         let arrival = self.backlog.arrival(kind, from.class, &payload);
         let from = from.from;
+
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
             MessageKind::Report => {
@@ -188,6 +191,7 @@ async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaResponse, St
     if !is_member(node, from) {
         return Ok(MetaResponse::NotLeader { leader: None });
     }
+
     Ok(node.inner.control.meta.handle_from(from, request).await)
 }
 
@@ -214,6 +218,7 @@ async fn discover(node: &Node, payload: &[u8]) -> Bytes {
             }
         }
     };
+
     let transport = &control.discovery.transport;
     transport.respond(payload, execute).await
 }
@@ -223,6 +228,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         Ok(request) => request,
         Err(error) => return reply::<()>(&Err(error)),
     };
+
     let is_draining = || node.status().is_draining();
     match request {
         ShardRequest::Members { group } => reply(&local_members(node.groups(), GroupId(group))),
@@ -275,6 +281,7 @@ async fn recover(node: &Node, payload: &[u8]) -> Bytes {
         Ok(request) => request,
         Err(error) => return reply::<()>(&Err(error)),
     };
+
     let survivor = &node.inner.control.survivor;
     match request {
         RecoverRequest::State => reply(&survivor.state().await),

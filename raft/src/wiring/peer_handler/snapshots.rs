@@ -72,6 +72,7 @@ pub(super) async fn receive_chunk(
     if what.offset == 0 {
         check_snapshot_sender(node.groups(), GroupId(group), from).await?;
     }
+
     let groups = node.groups().clone();
     let take = move || {
         let store = &groups.store;
@@ -82,15 +83,18 @@ pub(super) async fn receive_chunk(
             transfers.remove(&(from, group));
             return Err(io::Error::other("no space for a snapshot"));
         }
+
         let _claim = store.reserve().claim(needed_bytes);
         let dir = store.dir().join(INCOMING);
         write_chunk(&dir, &transfers, (from, group), &what)?;
+
         if GroupId(group) == SALES_GROUP {
             let bytes = what.offset + what.bytes.len() as u64;
             groups.snapshot_progress.on_received(bytes, store);
         }
         Ok(())
     };
+
     blocking(take).await.and_then(|taken| taken).map_err(error_text)
 }
 
@@ -101,6 +105,8 @@ fn write_chunk(
     chunk: &SnapshotChunk,
 ) -> io::Result<()> {
     let lock = || transfers.lock().unwrap_or_else(PoisonError::into_inner);
+
+    // The first chunk starts a new transfer, which replaces an earlier one of the same sender.
     if chunk.offset == 0 {
         std::fs::create_dir_all(dir)?;
         let path = dir.join(format!("{}-{}-{:x}.part", key.0, key.1, random_u64()));
@@ -110,10 +116,12 @@ fn write_chunk(
             Arc::new(IncomingSnapshot { path, index: chunk.index, written: Mutex::new(0) }),
         );
     }
+
     let transfer = lock().get(&key).cloned();
     let transfer = transfer
         .filter(|transfer| transfer.index == chunk.index)
         .ok_or_else(|| io::Error::other("no such snapshot is being received"))?;
+
     let mut written = transfer.written.lock().unwrap_or_else(PoisonError::into_inner);
     if *written != chunk.offset {
         return Err(io::Error::other(format!(
@@ -121,6 +129,7 @@ fn write_chunk(
             *written, chunk.offset
         )));
     }
+
     // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
     // Close the file again, because the last close of a deleted file does the work of deleting it.
     let appended = File::options().append(true).open(&transfer.path).and_then(|mut file| {
@@ -132,6 +141,7 @@ fn write_chunk(
         lock().remove(&key);
         return Err(error);
     }
+
     *written += chunk.bytes.len() as u64;
     Ok(())
 }
@@ -144,6 +154,7 @@ pub(super) async fn install(
     payload: &[u8],
 ) -> Result<SnapshotResponse<TypeConfig>, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<SnapshotInstall>>(payload)?;
+
     let received = {
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.remove(&(from, group))
@@ -153,19 +164,24 @@ pub(super) async fn install(
         transfer.index == what.index && *written == what.bytes
     };
     let received = received.filter(complete);
+
     let is_sales = GroupId(group) == SALES_GROUP;
     let mut latest =
         if is_sales { installations.sales.lock().await } else { installations.meta.lock().await };
     let request = (what.vote, what.meta.last_log_id);
+
+    // Without a complete file, only a repeat of the last successful request succeeds.
     let Some(received) = received else {
         let earlier = latest.as_ref().filter(|it| it.request == request);
         let earlier = earlier.ok_or("the snapshot was not received completely")?;
         return Ok(SnapshotResponse::new(earlier.response));
     };
+
     let installed = load(node, transfers, group, what, &received).await;
     if is_sales {
         node.groups().snapshot_progress.on_end();
     }
+
     let response = installed.as_ref().ok().map(|response| response.vote);
     *latest = response.map(|response| Installation { request, response });
     installed
@@ -182,19 +198,23 @@ async fn load(
     let last = what.meta.last_log_id;
     let raft = node.groups().get_or_start(GroupId(group)).await.map_err(error_text)?;
     node.groups().check_snapshot(GroupId(group), &what.vote, last)?;
+
     // Verify the file first, because Raft would stop the group on a damaged snapshot.
     let (snapshots, path) = (node.store().snapshots(GroupId(group)), received.path.clone());
     let verified = blocking(move || snapshots.verify(&path).map(drop)).await;
     verified.map_err(error_text)?.map_err(error_text)?;
+
     let snapshot = SnapshotFile { index: what.index, path: received.path.clone() };
     let snapshot = Snapshot { meta: what.meta, snapshot };
     let leader = what.vote;
     let installed = raft.install_full_snapshot(what.vote, snapshot).await.map_err(error_text)?;
+
     if installed.vote == leader {
         node.groups().record_leader_contact(GroupId(group));
         // Unfinished transfers from earlier leaders will never complete.
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.retain(|(_, other), _| *other != group);
     }
+
     Ok(installed)
 }

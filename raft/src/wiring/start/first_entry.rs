@@ -24,6 +24,7 @@ pub(super) async fn write_first_entries(store: &Store, founding: &Founding) -> i
         log_id: LogId { leader_id, index: 0 },
         payload: EntryPayload::Membership(membership.map_err(io::Error::other)?),
     };
+
     for group in GROUPS {
         let log = store.log(group).map_err(io::Error::other)?;
         let log_store = LogStore::new(log.clone());

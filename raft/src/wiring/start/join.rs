@@ -71,12 +71,14 @@ pub(super) async fn join(
 ) -> Result<Identity, StartError> {
     let node_id = new_node_id(options.node_id, random_u64());
     let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
+
     let joiner = Joiner::new(options, environment);
     let response = joiner.call_any(addresses, MessageKind::Introduce, &[]);
     let (address, who, introduction): (_, _, Introduction) = response.await?;
     if node_number(introduction.node_id) == options.node_id {
         return Err(StartError::SameNode { address, node_id: options.node_id });
     }
+
     tracing::info!(
         cluster = who.cluster_id,
         node = node_number(who.node_id),
@@ -120,6 +122,7 @@ impl<'a> Joiner<'a> {
             (address, response)
         });
         let mut calls: FuturesUnordered<_> = calls.collect();
+
         let mut refusal = (String::new(), io::Error::other("no address is given"));
         while let Some((address, response)) = calls.next().await {
             match response {
@@ -128,6 +131,7 @@ impl<'a> Joiner<'a> {
                 Err(error) => tracing::warn!(address, %error, "cannot join through this node"),
             }
         }
+
         let (address, source) = refusal;
         Err(StartError::Join { address, source })
     }
@@ -160,6 +164,7 @@ impl<'a> Joiner<'a> {
                 }
                 Err(error) => error,
             };
+
             closed = match error.kind() {
                 ErrorKind::PermissionDenied | ErrorKind::InvalidData => return Err(error),
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => closed + 1,
@@ -170,6 +175,7 @@ impl<'a> Joiner<'a> {
                     "it closes every connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither",
                 ));
             }
+
             if last_logged != error.to_string() {
                 last_logged = error.to_string();
                 tracing::warn!(address, %error, "cannot reach the node to join; waiting for it");

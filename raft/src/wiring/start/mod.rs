@@ -91,10 +91,12 @@ impl Node {
         migrate_old_logs(&store).await?;
         let known = known_state(&store, &options).await?;
         let founding = known_founding(&store).await?;
+
         let is_restored = known.cluster.restored_from.0.is_some();
         let is_new = !store.identity().has_history;
         let has_founded_alone = founding.as_ref().is_some_and(|it| it.voters.len() == 1)
             || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
+
         let policy = PolicyCell::new(policy);
         let read_view = ReadView::default();
         let lease = Lease::of(options.timing);
@@ -102,6 +104,7 @@ impl Node {
         let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
         // Any other new node has not seen its cluster serve, and its record would hide an outage.
         let is_first_start = is_new && has_founded_alone && !is_restored;
+
         let first = is_first_start.then(|| UptimeRecord::first(clock.now()));
         let record = UptimeRecord::load(store.dir()).or(first);
         let uptime = Uptime::new(record, clock.now(), options.timing);
@@ -114,15 +117,18 @@ impl Node {
             steady_time: time_updater.time(),
             uptime: uptime.clone(),
         };
+
         let doing = "start the threads of the shard actors";
         let threads = ShardThreads::start(options.shard_threads);
         let threads = threads.map_err(|source| StartError::System { doing, source })?;
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, sequencer) = start_sequencer(threads, &context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
+
         let on_disk = Observation::on_disk(&store, known.clone(), clock.now());
         let is_founder = founding.is_some() || !store.identity().joined;
         let lineage = Lineage::open(store.dir(), &options, shards.clone(), on_disk, is_founder);
+
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
         let Cluster { nodes, removed, .. } = &*known.cluster;
@@ -136,6 +142,7 @@ impl Node {
             Arc::new(raft_config(&options)),
             lease.clone(),
         ));
+
         let begun = async {
             // An existing directory was created by joining or by bootstrapping. So an interrupted
             // bootstrap may resume even if this start does not ask for one.
@@ -152,6 +159,7 @@ impl Node {
                 return Err(error);
             }
         };
+
         let compactor = run_compactor(
             groups.clone(),
             options.snapshot_entries,
@@ -160,6 +168,7 @@ impl Node {
             time_updater,
         );
         let tasks = vec![spawn(compactor)];
+
         let early = EarlyResponder {
             read_view: read_view.clone(),
             policy: policy.clone(),
@@ -167,6 +176,7 @@ impl Node {
             lease,
         };
         let router = Arc::new(Router::new(groups.clone(), early));
+
         let lineage = Arc::new(lineage);
         let confirmation = Arc::new(Confirmation::default());
         let any_reader = flows[0].clone();
@@ -178,6 +188,7 @@ impl Node {
             any_reader.log.clone(),
             options.version.clone(),
         ));
+
         let discovery = MemberDiscovery::new(groups.clone(), &options, environment.dial, founding);
         let context = ControlContext {
             groups: groups.clone(),
@@ -189,6 +200,7 @@ impl Node {
             discovery: Arc::new(discovery),
         };
         let (control, control_tasks) = ControlPlane::new(context, &options);
+
         let inner = NodeState {
             flows: FlowReads { groups: groups.clone(), readers: flows },
             feed: ChangeFeed { groups: groups.clone(), reader: any_reader.clone() },
@@ -222,6 +234,7 @@ impl Node {
             tasks: Mutex::new(tasks),
         };
         let node = Node { inner: Arc::new(inner) };
+
         if !is_restored && has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
@@ -235,6 +248,7 @@ impl Node {
         tasks.reconciler.apply_meta_state(&self.meta_state().borrow());
         self.add_task(spawn(tasks.reconciler.run()));
         self.add_task(spawn(control.heartbeats.clone().run()));
+
         let uptime = self.inner.uptime.clone();
         self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));
         self.add_task(spawn(run_lag_sampler(self.groups().clone())));
@@ -244,15 +258,18 @@ impl Node {
         if !is_simulated() {
             self.add_task(spawn(run_disk_monitor(self.groups().clone())));
         }
+
         self.add_task(spawn(self.groups().shards.clone().run_site_gate()));
         self.add_task(spawn(tasks.site_switcher.run()));
         self.add_task(spawn(tasks.divergence_monitor.run()));
+
         let event_log = EventLog {
             status: self.inner.status.clone(),
             uptime: self.inner.uptime.clone(),
             policy: self.inner.policy.clone(),
         };
         self.add_task(spawn(event_log.run()));
+
         self.add_task(spawn(run_acknowledgement_recorder(self.groups().clone())));
         let groups = self.groups().clone();
         self.add_task(spawn(Backfill { groups }.run()));
@@ -269,15 +286,18 @@ impl Node {
             task.abort();
         }
         self.inner.stopped.send_if_modified(|stopped| !std::mem::replace(stopped, true));
+
         self.inner.groups.stop_all().await;
         self.inner.groups.peers.close();
         self.inner.control.lineage.save(true).await;
+
         let sequencer = self.inner.sequencer.lock();
         let sequencer = sequencer.unwrap_or_else(PoisonError::into_inner).take();
         let groups = &self.inner.groups;
         if let Some(sequencer) = sequencer {
             stop_sequencer(&self.inner.stop, &groups.shards, sequencer).await;
         }
+
         let store = groups.store.clone();
         if let Err(error) = blocking(move || store.close()).await {
             tracing::error!(%error, "closing the store panicked");
@@ -294,11 +314,13 @@ async fn start_groups(
     founding: Option<&Founding>,
 ) -> Result<(), StartError> {
     groups.check_data_present()?;
+
     let identity = groups.store.identity();
     let bootstraps = may_bootstrap && !identity.joined && !identity.has_history;
     let founding = founding.filter(|_| !identity.has_history);
     let is_new_cluster = bootstraps || founding.is_some();
     let mut present = groups.stored_groups()?;
+
     if is_new_cluster && present.is_empty() {
         // A new cluster has no nodes of older versions. Record the newest format now, so that the
         // cluster need not upgrade while it serves requests.
@@ -308,24 +330,29 @@ async fn start_groups(
         let doing = "record the format of the data directory";
         active.map_err(|source| StartError::System { doing, source })?;
     }
+
     // Set the protocol before the groups start. The shards may write records as soon as their group
     // runs, for example to expire overdue orders.
     let protocol = groups.peers.credentials().active_protocol();
     groups.shards.upgrade_protocol(protocol);
+
     if let Some(founding) = founding {
         let written = write_first_entries(&groups.store, founding).await;
         let doing = "write the first log entries";
         written.map_err(|source| StartError::System { doing, source })?;
     }
+
     if is_new_cluster {
         present = GROUPS.into();
     }
     for group in &present {
         groups.start(*group).await?;
     }
+
     for group in &present {
         groups.lead_as_sole_voter(*group, bootstraps).await?;
     }
+
     if !present.is_empty() {
         groups.mark_initialized().await?;
     }

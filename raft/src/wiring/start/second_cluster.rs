@@ -88,6 +88,7 @@ impl ForeignCalls {
                 return call;
             }
         }
+
         // The node has been dropped.
         std::future::pending().await
     }
@@ -97,11 +98,13 @@ impl Node {
     /// Stops the groups, and marks the data directory so that no node starts on it again.
     async fn halt(&self, evidence: String) {
         self.groups().stop_all().await;
+
         let (dir, line) = (self.store().dir().to_owned(), evidence.clone());
         let marked = blocking(move || write_marker(&dir, &line)).await;
         if let Err(error) = marked.and_then(|marked| marked) {
             tracing::error!(%error, "cannot write the file `{MARKER_FILE}`; do not start this node again on this data directory");
         }
+
         self.inner.second_cluster.send_if_modified(|known| {
             *known = Some(evidence);
             true

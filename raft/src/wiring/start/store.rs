@@ -25,6 +25,7 @@ pub(super) async fn open_store(
         check_not_marked(store.dir())?;
         return Ok(store.clone());
     }
+
     let known = Identity::read(&options.data_dir)?;
     check_not_marked(&options.data_dir)?;
     if known.as_ref().is_some_and(|known| known.logs > 1) {
@@ -33,6 +34,7 @@ pub(super) async fn open_store(
         checked
             .map_err(|source| StartError::System { doing: "read the data directory", source })??;
     }
+
     let identity = match (known, &options.start_mode) {
         (Some(known), _) if node_number(known.node_id) == options.node_id => known,
         // The configured number differs from the stored one. Opening the store then fails, unless
@@ -48,6 +50,7 @@ pub(super) async fn open_store(
             return Err(StartError::NotBootstrapped { dir: options.data_dir.clone() });
         }
     };
+
     let (dir, storage) = (options.data_dir.clone(), options.storage.clone());
     let open = move || {
         // Delete partial snapshots that a killed process left behind.
@@ -57,6 +60,7 @@ pub(super) async fn open_store(
     let opened = blocking(open).await;
     let panicked = |source| StartError::System { doing: "open the store", source };
     let store = opened.map_err(panicked)??;
+
     check_id(&store)?;
     Ok(store)
 }
@@ -70,6 +74,7 @@ fn check_id(store: &Store) -> Result<(), StartError> {
     if !identity.joined || identity.has_history || node_number(node_id) != node_id {
         return Ok(());
     }
+
     let held = store.groups();
     if held.map_err(|error| group_error("of this node", &error))?.is_empty() {
         let dir = store.dir().to_owned();
@@ -106,11 +111,13 @@ pub(super) async fn known_state(
 ) -> Result<MetaState, StartError> {
     let known = MetaState::in_store(store).await;
     let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
+
     let active = known.protocol.max(protocol_of(store));
     let newest = *options.protocols.end();
     if active > newest {
         return Err(StartError::OlderProgram { active, newest });
     }
+
     let nodes = &known.cluster.nodes;
     let own = nodes.get(&store.identity().node_id);
     match own.map(|member| &member.info.dc) {
