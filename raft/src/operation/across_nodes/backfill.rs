@@ -79,10 +79,12 @@ impl Backfill {
             if !self.groups.shards.is_alive() {
                 continue;
             }
+
             for group in flow_groups(&self.groups.store) {
                 let Ok(log) = self.groups.store.log(group) else {
                     continue;
                 };
+
                 let gaps = gaps_of(&self.groups.store, &log);
                 let was_asked = |(known, at): &(Vec<Range<u64>>, Instant)| {
                     *known == gaps && at.elapsed() < RETRY_INTERVAL
@@ -90,6 +92,7 @@ impl Backfill {
                 if gaps.is_empty() || missing.get(&group).is_some_and(was_asked) {
                     continue;
                 }
+
                 if let Err(error) = self.fill_gaps(group, &log).await {
                     let group = name(group);
                     tracing::debug!(
@@ -98,6 +101,7 @@ impl Backfill {
                         "backfill of older flows failed; it will be retried"
                     );
                 }
+
                 let gaps = gaps_of(&self.groups.store, &log);
                 missing.insert(group, (gaps, Instant::now()));
             }
@@ -113,10 +117,12 @@ impl Backfill {
                 let Some(found) = find_entries(&self.groups, group, missing.clone()).await else {
                     break;
                 };
+
                 missing.start = found.first_index + found.values.len() as u64;
                 let log = log.clone();
                 let fill = move || log.fill(found.first_index, found.values);
                 blocking(fill).await.map_err(error_text)?.map_err(error_text)?;
+
                 // Throttle: leave at least half of the disk and network time to the sale.
                 tokio::time::sleep(begun.elapsed()).await;
             }
@@ -152,6 +158,7 @@ pub(crate) async fn find_entries(
         let Ok(Some(found)) = response.await else {
             continue;
         };
+
         let lies_within = |found: &EntryPage| {
             let end = found.first_index + found.values.len() as u64;
             missing.start <= found.first_index && end <= missing.end && !found.values.is_empty()
@@ -181,6 +188,7 @@ pub(crate) async fn local_entries(
     if groups.divergence(SALES_GROUP).is_diverged() {
         return Err("this node's log has diverged".to_owned());
     }
+
     let log = groups.store.log(group).map_err(error_text)?;
     let shards = groups.shard_group(group);
     let committed = match shards {
@@ -192,6 +200,7 @@ pub(crate) async fn local_entries(
         }
         None => u64::MAX,
     };
+
     let read = move || first_committed(&log, committed, range);
     blocking(read).await.map_err(error_text)?
 }
@@ -223,6 +232,7 @@ pub(crate) async fn removable_nodes(
     if group == META_GROUP {
         return leaving;
     }
+
     let mut free = leaving;
     for group in flow_groups(&groups.store) {
         free = removable_for_log(groups, cluster, group, free).await;
@@ -249,6 +259,7 @@ async fn removable_for_log(
     if 2 * answered <= staying.len() {
         return BTreeSet::new();
     }
+
     let mut free = BTreeSet::new();
     for node in leaving {
         let can_go = match fetch_log_ranges(groups, node, group).await {
@@ -304,6 +315,7 @@ fn first_committed(
     let Some(found) = found.find(|found| !found.is_empty()) else {
         return Ok(None);
     };
+
     let end = found.end.min(committed.saturating_add(1));
     let values = log.read(found.start, end, capacity(PAGE_BYTES));
     let values = values.map_err(error_text)?;

@@ -41,11 +41,13 @@ pub(crate) async fn read_entries(
     if !entries.is_empty() {
         return Ok(entries);
     }
+
     if let Some(found) = find_entries(groups, log.log.group(), from..log.end).await
         && found.first_index == from
     {
         return Ok(log.decode(from, found.values)?);
     }
+
     let missing = why_missing(groups, log, from).await;
     log.check_not_reset()?;
     Err(ReadFailure::Missing(missing))
@@ -68,5 +70,6 @@ async fn why_missing(groups: &Groups, log: &CommittedLog, from: u64) -> MissingE
             None => unreachable = Some(node),
         }
     }
+
     MissingEntry { resumes_at, unreachable }
 }

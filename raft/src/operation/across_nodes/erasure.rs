@@ -34,6 +34,7 @@ pub(crate) async fn wait_for_replay(groups: &Groups) -> Result<(), FlowError> {
         let wait = async { while !is_done() && applied.next().await {} };
         let _ = timeout(REPLAY_TIMEOUT, wait).await;
     }
+
     is_done().then_some(()).ok_or(FlowError::Unavailable)
 }
 
@@ -50,6 +51,7 @@ impl ChangeFeed {
         if !is_done() {
             return false;
         }
+
         // The list of erased accounts is published before the applied index, so that index may not
         // include the erasure yet. The erasure's own index is at least `through + 1`.
         let index = (through + 1).max(*shards.applied.borrow());

@@ -54,6 +54,7 @@ impl ChangeFeed {
         if !groups.is_log_readable() || !groups.shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
+
         match *groups.shards.applied.borrow() {
             // The node has not loaded its state yet, so it does not know where the feed starts.
             0 => Err(FlowError::Unavailable),
@@ -76,22 +77,26 @@ impl ChangeFeed {
         self.end()?;
         let current = self.committed_log();
         wait_for_replay(&self.groups).await?;
+
         let (mut from, mut has_lost_entries) = (next_entry(after), false);
         let mut chunk = loop {
             if from >= current.end {
                 let (entries, next) = (Vec::new(), before(current.end));
                 break FeedChunk { entries, next };
             }
+
             let (log_layout, logs) = self.logs_at(from, &current)?;
             if let Some(next) = self.skip_deleted_without_flows(&logs[0], from) {
                 from = next;
                 continue;
             }
+
             let missing = match self.read_chunk(log_layout, &logs, from).await {
                 Ok(chunk) => break chunk,
                 Err(ReadFailure::Failed(error)) => return Err(error),
                 Err(ReadFailure::Missing(missing)) => missing,
             };
+
             // Retention may have deleted the entries since the check above.
             if self.skip_deleted_without_flows(&logs[0], from).is_some() {
                 continue;
@@ -101,11 +106,13 @@ impl ChangeFeed {
             }
             (from, has_lost_entries) = (missing.resumes_at, true);
         };
+
         current.check_not_reset()?;
         if has_lost_entries && after > 0 {
             let oldest = before(from);
             return Err(FlowError::Forgotten { oldest });
         }
+
         // The reader may have got its cursor from a node that is ahead of this one.
         chunk.next = chunk.next.max(after);
         Ok(chunk)
@@ -126,6 +133,7 @@ impl ChangeFeed {
             end = from + entries.len() as u64;
             read.push((log.log.group().0, entries.into_iter()));
         }
+
         let (mut entries, erased_pins) = (Vec::new(), self.groups.shards.erased_pins());
         for index in from..end {
             let change_sets: SmallVec<_> = read
@@ -141,6 +149,7 @@ impl ChangeFeed {
                 });
             }
         }
+
         let next = before(end);
         Ok(FeedChunk { entries, next })
     }
@@ -157,6 +166,7 @@ impl ChangeFeed {
         let Some(old) = old.filter(|old| index <= old.last_index()) else {
             return Ok((layout_of(1)?, vec![current.clone()]));
         };
+
         let mut logs = Vec::new();
         for (number, end) in (0..).zip(&old.logs) {
             if index <= end.last_index {
@@ -165,6 +175,7 @@ impl ChangeFeed {
                 logs.push(current.legacy(log, end.last_index, &end.skipped_entries));
             }
         }
+
         Ok((layout_of(old.logs.len())?, logs))
     }
 

@@ -57,12 +57,14 @@ impl FlowReads {
         if known.is_some_and(|known| known != history) {
             return Err(FlowError::OtherHistory { history });
         }
+
         let page = self.read_flows(query, scan_limit, stop).await?;
         // If a recovery started a new history during the read, these flows could belong to the old
         // history or the new one.
         if self.groups.history() != history {
             return Err(FlowError::Unavailable);
         }
+
         Ok(FlowPage { history, flows: page.flows, scanned_to: page.scanned_to })
     }
 
@@ -85,6 +87,7 @@ impl FlowReads {
         if !self.groups.is_log_readable() {
             return Err(FlowError::Unavailable);
         }
+
         let read_after = |after| {
             let query = FlowQuery { after, ..query.clone() };
             self.stored_flows(query, scan_limit, &stop)
@@ -93,6 +96,7 @@ impl FlowReads {
             0 => from_oldest(read_after).await?,
             after => read_after(after.max(before(FIRST_ENTRY))).await?,
         };
+
         redact(&mut page.flows, &self.groups.shards.erased_pins());
         Ok(page)
     }
@@ -113,6 +117,7 @@ impl FlowReads {
         if !self.groups.shards.is_alive() {
             return self.remote_flows(query, scan_limit).await;
         }
+
         wait_for_replay(&self.groups).await?;
         let mut page = match reader.query(&query, scan_limit, stop).await {
             Err(own @ FlowError::Forgotten { .. }) => {
@@ -121,6 +126,7 @@ impl FlowReads {
             }
             page => page?,
         };
+
         let Some(gap) = page.gap.take() else {
             return Ok(page);
         };
@@ -130,6 +136,7 @@ impl FlowReads {
             wait: if page.flows.is_empty() { query.wait } else { Duration::ZERO },
             ..query
         };
+
         // Read the rest from another node. If the page were short, the client would assume that it
         // has reached the end of the feed.
         let later = self.remote_flows(rest, scan_limit).await;
@@ -138,6 +145,7 @@ impl FlowReads {
         let own = || reader.start(before(gap)).err();
         let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
         let later = later.map_err(failed)?;
+
         page.flows.extend(later.flows);
         page.scanned_to = later.scanned_to;
         Ok(page)
@@ -155,6 +163,7 @@ impl FlowReads {
         if hosted && reader.has_entry_after(query.after)? {
             return self.read_flows(query, scan_limit, stop).await;
         }
+
         // A node that has just started may have entries that it has not applied yet. The peer must
         // not conclude that they were deleted.
         Err(if reader.may_have_after(query.after) {
@@ -172,12 +181,14 @@ impl FlowReads {
         scan_limit: ScanLimit,
     ) -> Result<Page, FlowError> {
         let timeout = query.wait + REQUEST_TIMEOUT;
+
         if scan_limit == ScanLimit::Stop && self.groups.protocol_version() >= protocol::SCAN_LIMITS
         {
             let request = ShardRequest::PartialFlows { query };
             let (flows, scanned_to) = self.call_candidates(&request, timeout).await?;
             return Ok(Page::remote(flows, scanned_to));
         }
+
         let request = ShardRequest::Flows { query };
         let flows = self.call_candidates(&request, timeout).await?;
         Ok(Page::remote(flows, None))

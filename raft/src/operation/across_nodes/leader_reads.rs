@@ -54,8 +54,10 @@ impl LeaderReads {
             voters.collect::<Vec<u64>>()
         });
         let voters = voters.filter(|voters| !voters.is_empty());
+
         let since_contact = groups.since_leader_contact(SALES_GROUP);
         let follows = since_contact.is_some_and(|it| it < groups.timing.quorum_timeout());
+
         if voters.is_some_and(|voters| !groups.reaches_majority_of(&voters)) {
             LeaderContact::Lost
         } else if follows || groups.shards.leader() == Some(groups.node_id) {
@@ -79,6 +81,7 @@ impl LeaderReads {
         } else {
             fetch_report(&self.groups.peers, leader).await?
         };
+
         // All shards share one log, so the first shard stands for all.
         let sales = report.groups.first().filter(|_| report.fenced.is_none())?;
         let serves = sales.leads && sales.has_quorum && sales.deciding;
@@ -92,6 +95,7 @@ impl LeaderReads {
         if leader == self.groups.node_id {
             return self.find_as_leader(&lookup).await;
         }
+
         if self.groups.protocol_version() < protocol::SKU_LOOKUPS {
             return None;
         }
@@ -105,6 +109,8 @@ impl LeaderReads {
     pub(crate) async fn find_as_leader(&self, lookup: &SkuLookup) -> Option<SkuMatches> {
         let group = &self.groups.shards;
         let term = group.leader_term()?;
+
+        // Wait until the read view has every entry that a client may have seen.
         let revealed_index = group.revealed_index.load(Ordering::Acquire);
         let deadline = Instant::now() + REPORT_TIMEOUT;
         while group.read_view_index.load(Ordering::Acquire) < revealed_index {
@@ -113,6 +119,7 @@ impl LeaderReads {
             }
             sleep(READ_VIEW_POLL_INTERVAL).await;
         }
+
         let find = |sku_id: &String| {
             let mut ids = Vec::new();
             let read_view = &self.read_view;
@@ -120,6 +127,7 @@ impl LeaderReads {
             ids
         };
         let matches = lookup.sku_ids.iter().map(find).collect();
+
         // The lease is checked last, to prove that no other node was the leader during the read.
         self.router.is_confirmed_leader(term).then_some(matches)
     }

@@ -62,6 +62,7 @@ impl ReplicaReads {
             let states = self.call_for_states(node, ShardRequest::States).await?;
             return Some((states, None));
         }
+
         let request = ShardRequest::StatesPage { after };
         self.call_for_states(node, request).await
     }
@@ -92,6 +93,7 @@ impl ReplicaReads {
         if !shards.is_alive() || shards.permit.is_refused() {
             return None;
         }
+
         let (read_view, now) = (self.read_view.clone(), self.clock.now());
         let read = move || {
             let state_of = |promotion: Promotion| {
@@ -100,12 +102,14 @@ impl ReplicaReads {
             };
             let open = read_view.open_after(after).take(open_max);
             let mut states: States = open.map(state_of).collect();
+
             let next = states.get(open_max - 1).map(|(id, _)| id.clone());
             if next.is_none() {
                 states.extend(read_view.closed_last().map(state_of));
             }
             (states, next)
         };
+
         // Use a blocking thread: a scan of many promotions would delay the sequencer, which may
         // share the current thread.
         blocking(read).await.ok()

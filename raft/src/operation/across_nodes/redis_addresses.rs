@@ -43,11 +43,13 @@ impl RedisAddresses {
             if self.groups.protocol_version() < protocol::REDIS_ADDRESSES {
                 return (node, None);
             }
+
             let request = &ShardRequest::RedisAddress;
             let peers = &self.groups.peers;
             let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT);
             (node, response.await.unwrap_or(None))
         };
+
         join_all(self.groups.other_nodes().into_iter().map(ask)).await
     }
 }

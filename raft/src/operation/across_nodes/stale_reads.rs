@@ -52,6 +52,7 @@ impl ReplicaReads {
         if self.has_usable_replica() {
             return self.local_stale_read(promotion_id);
         }
+
         let voters = self.groups.cluster().voters().to_vec();
         let peers = &self.groups.peers;
         for node in voters {
@@ -89,6 +90,7 @@ impl ReplicaReads {
     pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         let group = &self.groups.shards;
         let raft = group.raft().filter(|_| self.has_usable_replica())?;
+
         let applied_index = group.read_view_index.load(Ordering::Acquire);
         let committed = raft
             .with_metrics(|metrics| metrics.local_committed.map_or(0, |committed| committed.index));
@@ -96,6 +98,7 @@ impl ReplicaReads {
             self.groups.since_leader_contact(SALES_GROUP).filter(|_| !raft.is_leader());
         let since_contact = since_contact
             .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
+
         let view = self.read_view.view(promotion_id);
         Some(StaleRead {
             waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),

@@ -67,11 +67,13 @@ impl Timelines {
         if index >= log.end {
             return Ok(LogChunk::End);
         }
+
         let legacy = self.reader.old.as_ref();
         if let Some(old) = legacy.filter(|old| index < old.next_index) {
             let (may_fill, next) = (false, old.next_index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
+
         // Check the list of gaps before reading the entries. In the opposite order, an entry that
         // is backfilled between the two steps would look permanently lost.
         let is_asked_for = log.log.gaps().iter().any(|gap| gap.contains(&index));
@@ -79,11 +81,13 @@ impl Timelines {
             Err(FlowError::Unavailable) => return Ok(LogChunk::End),
             entries => entries?,
         };
+
         if entries.is_empty() {
             let may_fill = is_asked_for && !candidate_nodes(&self.groups).is_empty();
             let next = log.resumes_after(index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
+
         let next = index + entries.len() as u64;
         let change_sets = entries.into_iter().filter_map(|entry| entry.change_set);
         let change_sets = change_sets.collect();
@@ -104,10 +108,12 @@ impl Timelines {
             if self.groups.protocol_version() < protocol::TIMELINE {
                 return (node, None);
             }
+
             let peers = &self.groups.peers;
             let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
             (node, response.unwrap_or(None))
         };
+
         join_all(self.groups.other_nodes().into_iter().map(ask)).await
     }
 

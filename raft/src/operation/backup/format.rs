@@ -162,6 +162,7 @@ impl<W: Write> Writer<W> {
             group_bytes: 0,
             all_bytes: 0,
         };
+
         writer.put(MAGIC)?;
         writer.put(&VERSION.to_le_bytes())?;
         writer.frame(FrameKind::Header, &codec::encode(header))?;
@@ -194,6 +195,7 @@ impl<W: Write> Writer<W> {
         if self.block.is_empty() {
             return Ok(());
         }
+
         let block = std::mem::take(&mut self.block);
         self.frame(FrameKind::Data, &block)?;
         self.group_bytes += block.len() as u64;
@@ -207,6 +209,7 @@ impl<W: Write> Writer<W> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(io::Error::other(format!("a frame of {length} bytes is too large")));
         }
+
         self.put(&[kind as u8])?;
         self.put(&length.to_le_bytes())?;
         self.put(payload)?;
@@ -277,21 +280,25 @@ impl<R: Read> Reader<R> {
             group_bytes: 0,
             all_bytes: 0,
         };
+
         let mut magic = [0; MAGIC.len()];
         reader.take_bytes(&mut magic)?;
         if &magic != MAGIC {
             return Err(BackupError::NotABackup);
         }
+
         let found = reader.take_u32()?;
         if found > VERSION {
             return Err(BackupError::Newer { found });
         }
+
         let (kind, payload) = reader.frame()?;
         if kind != FrameKind::Header {
             return Err(damaged("it does not begin with a header"));
         }
         let to_error = |error| damaged(format!("its header cannot be read: {error}"));
         reader.header = codec::decode(&payload).map_err(to_error)?;
+
         let named = || reader.header.cuts.iter().map(|cut| cut.group_id());
         let names_all = |log_layout| named().eq(groups_of(log_layout));
         if !reader.header.log_layout().is_some_and(names_all) {
@@ -319,6 +326,7 @@ impl<R: Read> Reader<R> {
             self.group_bytes = 0;
             return Ok(Some(*cut));
         }
+
         let (kind, payload) = self.frame()?;
         if kind != FrameKind::End || payload != self.all_bytes.to_le_bytes() {
             return Err(damaged("its end frame is missing or wrong"));
@@ -344,6 +352,7 @@ impl<R: Read> Reader<R> {
         let (kind, payload) = self.frame()?;
         self.taken = 0;
         self.block.clear();
+
         match kind {
             FrameKind::Data if !payload.is_empty() => {
                 self.group_bytes += payload.len() as u64;
@@ -377,6 +386,7 @@ impl<R: Read> Reader<R> {
                 )));
             }
         };
+
         let length = u32::from_le_bytes(length) as usize;
         if length > PAYLOAD_BYTES_MAX {
             return Err(damaged(format!(
@@ -384,9 +394,11 @@ impl<R: Read> Reader<R> {
                 self.position
             )));
         }
+
         let mut payload = std::mem::take(&mut self.block);
         payload.resize(length, 0);
         self.take_bytes(&mut payload)?;
+
         let expected = self.checksum;
         let mut found = [0; 4];
         self.fill(&mut found)?;
@@ -426,6 +438,7 @@ impl<R: Read> Reader<R> {
                 Err(error) => return Err(error.into()),
             }
         }
+
         bytes.is_empty().then_some(()).ok_or(BackupError::CutShort { bytes: self.position })
     }
 }
@@ -435,6 +448,7 @@ impl<R: Read> Read for Reader<R> {
         if buffer.is_empty() {
             return Ok(0);
         }
+
         while self.taken == self.block.len() {
             if !self.in_group {
                 return Ok(0);
@@ -444,6 +458,7 @@ impl<R: Read> Read for Reader<R> {
                 error => io::Error::new(io::ErrorKind::InvalidData, error),
             })?;
         }
+
         let given = buffer.len().min(self.block.len() - self.taken);
         buffer[..given].copy_from_slice(&self.block[self.taken..self.taken + given]);
         self.taken += given;

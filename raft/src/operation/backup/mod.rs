@@ -135,13 +135,16 @@ pub fn write_state(
         cuts: vec![cut(SALES_GROUP), cut(META_GROUP)],
     };
     let mut writer = Writer::begin(out, &header)?;
+
     state.save(&mut writer, &SingleThread)?;
     writer.end_group()?;
+
     let mut meta = MetaState::default();
     Arc::make_mut(&mut meta.versions).extend(config);
     Arc::make_mut(&mut meta.cluster).restored_from = Since(Some(history.to_owned()));
     writer.write_all(&meta.encode())?;
     writer.end_group()?;
+
     writer.finish().map(drop)
 }
 
@@ -169,6 +172,7 @@ pub fn verify(
 pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
     let mut sizes = Vec::new();
     verify(open(path)?, |bytes, _| sizes.push(bytes))?;
+
     let mut reader = Reader::begin(open(path)?)?;
     let mut groups = Vec::new();
     let mut meta = None;
@@ -176,6 +180,7 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
         let Some(cut) = reader.next_group()? else {
             break;
         };
+
         let group = name(cut.group_id());
         if cut.group_id() == META_GROUP {
             meta = Some(read_meta_state(&mut reader)?);
@@ -191,10 +196,12 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
         } else {
             groups.extend(inspect_shards(&mut reader, cut, bytes)?);
         }
+
         if reader.skip_group()? != bytes {
             return Err(undecodable(&group, &"extra data follows the state"));
         }
     }
+
     groups.sort_by_key(|(number, _)| *number);
     let groups = groups.into_iter().map(|(_, contents)| contents).collect();
     let meta = meta.ok_or_else(|| undecodable("meta", &"it is missing"))?;
@@ -215,12 +222,14 @@ fn inspect_shards(
     if head.shards != layout.shards_per_log() {
         return Err(undecodable(&group, &"it has the wrong number of shards"));
     }
+
     let mut shards = Vec::new();
     for (index, number) in layout.shards_of(cut.group).enumerate() {
         let mut input = reader.take(log_bytes);
         let range = index..index + 1;
         let part = Replica::load_shard_range(&head, range, &mut input, random_u64(), &SingleThread)
             .map_err(|error| undecodable(&group, &error))?;
+
         let contents = GroupContents {
             group: number.to_string(),
             cut,

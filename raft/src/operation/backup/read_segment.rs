@@ -43,9 +43,11 @@ impl Node {
         if !self.groups().is_log_readable() || !self.groups().shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
+
         // The leader's clock dates the next change, and may be in the earlier group of clocks.
         let now = self.status().earliest_now();
         let is_current = self.reach_leaders().await;
+
         let own = self.history();
         if own != history {
             // If this node has not caught up with the leaders, its own history id may be the
@@ -56,16 +58,19 @@ impl Node {
                 FlowError::Unavailable
             });
         }
+
         let log = self.feed().committed_log();
         let applied = log.end - 1;
         let mut entries = Vec::new();
         if after.index < applied {
             entries = self.segment_entries(&log, after.index + 1).await?;
         }
+
         // A recovery may have replaced the entries.
         if self.history() != own {
             return Err(FlowError::Unavailable);
         }
+
         let meta = self.groups().meta_state.borrow().clone();
         let mut configs = meta.versions.to_vec();
         configs.retain(|config| config.version > after.config_version);
@@ -77,6 +82,7 @@ impl Node {
             configs,
             entries,
         };
+
         let end = LogPosition { index: applied, config_version: meta.config_version() };
         // An empty segment from a node that is behind would wrongly suggest that nothing has
         // happened. The error makes the archiver try another node.
@@ -102,6 +108,7 @@ impl Node {
                 None => FlowError::Forgotten { oldest: before(missing.resumes_at) },
             },
         })?;
+
         let entries = entries.into_iter().map(|entry| {
             let log_id = decode_log_id(entry.index, &entry.stored)
                 .map_err(|error| FlowError::in_entry(entry.index, error))?;
@@ -127,10 +134,12 @@ impl Node {
                 Some(leader) => fetch_report(&self.groups().peers, leader).await,
                 None => None,
             };
+
             let led = report.as_ref().and_then(|report| report.groups.get(position));
             let Some(led) = led.filter(|led| led.leads && led.has_quorum && led.deciding) else {
                 return false;
             };
+
             let deadline = Instant::now() + CATCH_UP_WAIT;
             while self.status().group_statuses()[position].applied_index < led.last_index {
                 if Instant::now() >= deadline {

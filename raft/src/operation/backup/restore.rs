@@ -221,6 +221,7 @@ fn create_staged(
     let dir = staging.unfinished();
     let identity = Identity::new(cluster_id, options.node_id, 1);
     let store = Store::open(&dir, &identity, &options.storage)?;
+
     let finished = fill(&store).and_then(|()| {
         let begun = store.set_has_history();
         begun.map_err(|error| RestoreError::System {
@@ -229,6 +230,7 @@ fn create_staged(
             source: io::Error::other(error),
         })
     });
+
     store.close();
     finished?;
     staging.finish()?;
@@ -246,6 +248,7 @@ fn fill_store(
     if *reader.header() != contents.header {
         return Err(changed().into());
     }
+
     raise_format(store)?;
     let source_id = &contents.header.cluster_id;
     let mut of_old_logs = Vec::new();
@@ -326,6 +329,7 @@ fn single_node_state(
     let mut removed: BTreeSet<u64> = before.removed.clone();
     removed.extend(before.nodes.keys());
     removed.remove(&node_id);
+
     let member = Member { info: info.clone(), duty: Duty::Serves };
     let mut cluster = Cluster {
         revision: before.revision + 1,
@@ -338,6 +342,7 @@ fn single_node_state(
         placement: Placement::default(),
     };
     cluster.placement = plan(&cluster.nodes, &cluster.placement, &cluster.preferred_dc, None);
+
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
@@ -359,6 +364,7 @@ fn replaced(state: &MetaState, source_id: &str, cut: &Cut) -> Option<Replaced> {
     if !source_id.is_empty() {
         return state.lineage.replaced_by_child();
     }
+
     // The file was written from SQL tables, by `write_state`.
     let end = TablesEnd { history: state.cluster.restored_from.0.clone()?, index: cut.index };
     Some(Replaced { nonces: Vec::new(), rebuilt_from: Some(end) })
@@ -398,6 +404,7 @@ impl<'a> GroupStart<'a> {
         let membership = membership.map_err(io::Error::other)?;
         let stored = StoredMembership::new(Some(self.last), membership.clone());
         let meta = codec::encode(&(Some(self.last), &stored));
+
         let snapshots = store.snapshots(group);
         let mut writer = snapshots.create(self.cut.index, &meta).map_err(io::Error::other)?;
         write_state(&mut writer)?;
@@ -412,6 +419,7 @@ impl<'a> GroupStart<'a> {
             payload: EntryPayload::Membership(membership),
         };
         let vote: Vote<LeaderId<u64, u64>> = Vote { leader_id: self.leader, committed: false };
+
         let (done, written) = mpsc::channel();
         let appended = done.clone();
         log.save_vote(codec::encode(&vote).into(), Box::new(move |result| drop(done.send(result))));
@@ -420,6 +428,7 @@ impl<'a> GroupStart<'a> {
             vec![encode_entry(&entry)],
             Box::new(move |result| drop(appended.send(result))),
         );
+
         for result in [written.recv(), written.recv()] {
             result.map_err(io::Error::other)?.map_err(io::Error::other)?;
         }

@@ -84,11 +84,13 @@ fn read_groups<T, E: std::fmt::Display>(
     if reader.header().cuts.len() != 2 {
         return Err(damaged("it has several logs, so no segment can follow it"));
     }
+
     reader.next_group()?;
     let shards = read_shards(&mut reader).map_err(|error| undecodable("sales", &error))?;
     reader.next_group()?;
     let meta = read_meta_state(&mut reader)?;
     reader.next_group()?;
+
     Ok((reader.header().clone(), shards, meta))
 }
 
@@ -139,6 +141,7 @@ impl RollForward {
         let (header, replica, meta) = read_groups(path, |mut shards| {
             Replica::load(&mut shards, random_u64(), &SingleThread)
         })?;
+
         let cursor = *cursors_of(header.cuts[0].index).end();
         Ok(RollForward {
             source_id: header.cluster_id.clone(),
@@ -166,10 +169,12 @@ impl RollForward {
     /// The segment cannot be read, or does not continue the state.
     pub fn apply(&mut self, segment: &Segment) -> Result<(), BackupError> {
         segment.check_chain(self.cut.index, Some(self.replica.last_change_set))?;
+
         let change_sets = self.take_change_sets(segment)?;
         let applied = self.replica.apply_entries(&change_sets, &SingleThread);
         applied.map_err(|error| damaged(format!("log {error}")))?;
         self.replica.clear_dirty();
+
         if let Some(at) = last_event_at(&change_sets)? {
             self.at = at;
         }
@@ -195,6 +200,7 @@ impl RollForward {
             if index <= self.cut.index || self.has_reached_target {
                 continue;
             }
+
             if let RestoreTarget::Before(cursor) = self.target
                 && cursor <= *cursors_of(index).end()
             {
@@ -202,6 +208,7 @@ impl RollForward {
                 let first = first.map_err(|error| unreadable(index, &error))?;
                 self.target = RestoreTarget::Cursor(first - 1);
             }
+
             let mut change_set = entry.change_set.clone();
             let mut cursor = *cursors_of(index).end();
             match (self.target, &entry.change_set) {
@@ -227,6 +234,7 @@ impl RollForward {
                 (RestoreTarget::Cursor(last), _) => self.has_reached_target = last == cursor,
                 _ => {}
             }
+
             change_sets.extend(change_set.map(|change_set| (index, change_set)));
             self.cursor = cursor;
             // Advance the cut only past complete entries. A partly restored entry has lost some
@@ -251,6 +259,7 @@ impl RollForward {
         now: UnixMs,
     ) -> Result<RestoredPoint, RestoreError> {
         let is_config_uncertain = self.drop_later_configs();
+
         let (mut held_orders, mut overdue_orders) = (0, 0);
         for order in ShardSet::new(self.replica.shards()).all_orders() {
             if order.state == OrderState::Held {
@@ -258,6 +267,7 @@ impl RollForward {
                 overdue_orders += usize::from(order.pay_by <= now);
             }
         }
+
         let cuts = [self.cut, self.meta_cut];
         Ok(RestoredPoint {
             cluster_id: restore_state(
@@ -286,12 +296,14 @@ impl RollForward {
             RestoreTarget::Time(time) => time,
             RestoreTarget::Cursor(_) | RestoreTarget::Before(_) => self.at,
         };
+
         let versions = Arc::make_mut(&mut self.meta.versions);
         let first_later = versions
             .iter()
             .position(|config| config.version > self.base_config_version && config.at > until);
         let later = versions.split_off(first_later.unwrap_or(versions.len()));
         self.meta.trim_versions();
+
         let next = self.meta.config_version() + 1;
         later.first().is_some_and(|config| config.version != next)
     }
@@ -315,9 +327,11 @@ fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, Deco
     let Some(highest) = request_starts(change_set)?.len().checked_sub(2) else {
         return Ok(None);
     };
+
     let [low, high, ..] = last.to_le_bytes();
     let wanted = u16::from_le_bytes([low, high]);
     let position = u16::try_from(highest).map_or(wanted, |highest| wanted.min(highest));
+
     let part = change_set_until(change_set, position)?.encode_as_part_of(change_set)?;
     Ok(Some((part, last - u64::from(wanted - position))))
 }

@@ -53,11 +53,13 @@ pub(super) fn read(
             }
         }
     }
+
     visit(SalesItem::Head { index: shards.to.unwrap_or(0), promotions: promotions.offsets.len() })?;
     promotions.for_each(|view| visit(SalesItem::Promotion(view)))?;
     if !with_orders {
         return Ok(());
     }
+
     others.by_hash.sort_unstable();
     for state in shards.passes(&SingleThread)? {
         let replica = state?.replica;
@@ -103,6 +105,8 @@ impl<'a> Promotions<'a> {
                 *remaining = promotion.counters.remaining;
             }
         }
+
+        // The remaining stock of every pool is known now.
         for offset in &self.offsets {
             let mut view: PromotionView = self.views.get(*offset)?;
             let pools = view.promotion.terms.pools.iter();
@@ -145,6 +149,7 @@ impl<'a> OtherSubOrders<'a> {
         if first.cart.is_none() {
             return Ok(Order::join(first, []));
         }
+
         let wanted = self.hasher.hash_one(&first.order_id);
         let start = self.by_hash.partition_point(|(hash, _)| *hash < wanted);
         let found = self.by_hash[start..].iter();

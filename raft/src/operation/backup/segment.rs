@@ -129,11 +129,13 @@ impl Segment {
     /// The bytes of the segment's file.
     pub fn encode(&self) -> Vec<u8> {
         let payload = codec::encode(self);
+
         let mut bytes = Vec::with_capacity(HEAD_BYTES + payload.len() + CHECKSUM_BYTES);
         bytes.extend_from_slice(MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&(payload.len() as u64).to_le_bytes());
         bytes.extend_from_slice(&payload);
+
         let checksum = crc32c::crc32c(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
@@ -149,20 +151,24 @@ impl Segment {
         if magic != MAGIC {
             return Err(damaged("it does not begin like a log segment"));
         }
+
         let (version, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
         let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
         let (payload, checksum) = rest.split_last_chunk().ok_or_else(truncated)?;
         if (payload.len() as u64) < u64::from_le_bytes(*length) {
             return Err(truncated());
         }
+
         let covered = &bytes[..bytes.len() - CHECKSUM_BYTES];
         if crc32c::crc32c(covered) != u32::from_le_bytes(*checksum) {
             return Err(damaged("its content does not match its checksum"));
         }
+
         let found = u32::from_le_bytes(*version);
         if found > VERSION {
             return Err(BackupError::Newer { found });
         }
+
         let segment: Self = codec::decode(payload)
             .map_err(|error| damaged(format!("its content cannot be read: {error}")))?;
         if segment.protocol > protocol::NEWEST {

@@ -44,6 +44,7 @@ fn log_id_at(log: &GroupLog, index: u64, snapshot: Option<&SnapshotReader>) -> i
     if let Some(value) = values.first() {
         return decode_log_id(index, value);
     }
+
     let of_snapshot = match snapshot {
         Some(reader) => snapshot::read_meta(reader)?.last_log_id,
         None => None,

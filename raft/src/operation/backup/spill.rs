@@ -36,6 +36,7 @@ impl<'a> Spill<'a> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         self.buffer.extend_from_slice(&length.to_le_bytes());
         self.buffer.extend_from_slice(&bytes);
+
         if self.buffer.len() >= BUFFER_BYTES {
             self.write_buffer().map_err(|error| {
                 let dir = self.dir.display();
@@ -59,6 +60,7 @@ impl<'a> Spill<'a> {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(self.dir)?),
         };
+
         file.write_all(&self.buffer)?;
         file.sync_data()?;
         self.file_bytes += self.buffer.len() as u64;
@@ -71,6 +73,7 @@ impl<'a> Spill<'a> {
         if let Some(file) = self.file.as_ref().filter(|_| offset < self.file_bytes) {
             return file.read_exact_at(bytes, offset);
         }
+
         let start = usize::try_from(offset - self.file_bytes).map_err(io::Error::other)?;
         bytes.copy_from_slice(&self.buffer[start..start + bytes.len()]);
         Ok(())

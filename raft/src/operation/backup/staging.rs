@@ -43,6 +43,7 @@ impl StagingDir {
     /// Starts building the directory `dir`, which must be absent or empty.
     pub(super) fn make(dir: &Path) -> Result<Self, RestoreError> {
         check_empty(dir)?;
+
         let absent = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let mut staging = StagingDir {
             dir: dir.to_owned(),
@@ -51,12 +52,14 @@ impl StagingDir {
             lock: None,
             finished: false,
         };
+
         let new_lock = Some(dir.join(LOCK)).filter(|lock| !lock.exists());
         staging.lock = Some(FoundingFile::acquire(dir).map_err(|error| match error {
             OpenError::InUse { dir } => RestoreError::InUse { dir },
             error => error.into(),
         })?);
         staging.created.extend(new_lock);
+
         let unfinished = staging.unfinished();
         fs::create_dir(&unfinished).map_err(system("create", &unfinished))?;
         staging.created.push(unfinished);
@@ -85,11 +88,14 @@ impl StagingDir {
             names.push(entry?.file_name());
         }
         names.retain(|name| name != IDENTITY && name != LOCK);
+
         for name in names {
             let target = self.dir.join(&name);
             fs::rename(unfinished.join(&name), &target)?;
             self.created.push(target);
         }
+
+        // Everything else must be durable before the identity file makes this a data directory.
         for made in &self.made {
             match made.parent() {
                 Some(parent) if !parent.as_os_str().is_empty() => sync(parent)?,
@@ -97,6 +103,7 @@ impl StagingDir {
             }
         }
         sync(&self.dir)?;
+
         fs::rename(unfinished.join(IDENTITY), self.dir.join(IDENTITY))?;
         self.created.push(self.dir.join(IDENTITY));
         fs::remove_dir_all(&unfinished)?;
@@ -108,11 +115,13 @@ impl StagingDir {
         for path in self.created.iter().rev() {
             let removed =
                 if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+
             match removed {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
+
         remove_empty(&self.made);
         Ok(())
     }
@@ -145,6 +154,7 @@ pub(super) fn check_empty(dir: &Path) -> Result<(), RestoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(system("list", dir)(error)),
     };
+
     for entry in entries {
         let found = entry.map_err(system("list", dir))?.file_name();
         if !found.to_str().is_some_and(holds_no_data) {

@@ -118,6 +118,7 @@ impl Node {
     /// See [`TakeError`].
     pub async fn begin_backup(&self) -> Result<Backup, TakeError> {
         let slot = self.groups().backups.try_take().ok_or(TakeError::Busy)?;
+
         let until = Instant::now() + CATCH_UP_WAIT;
         while self.cluster().revision == 0 {
             if Instant::now() >= until {
@@ -125,32 +126,39 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         // An archiver must not follow a generation that has lost.
         if self.groups().shards.permit.is_refused() {
             return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
         }
         self.check_holds_all()?;
+
         let copy = timeout(MEMORY_WAIT, self.groups().shards.memory.wait_for_copy()).await;
         let copy = copy.map_err(|_| TakeError::NoMemory)?;
+
         let history = self.history();
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
+
         let (groups, cut) = (self.groups().clone(), reached[&SALES_GROUP]);
         let shards = blocking(move || source::open(&groups.store, cut)).await;
         let shards = shards.and_then(|opened| opened);
         let (shards, sales_cut) = shards.map_err(|error| unreadable(SALES_GROUP, error))?;
         slot.keep_from(shards.from);
+
         let meta_cut = snapshot::read_meta(&meta)
             .map_err(|error| unreadable(META_GROUP, error))?
             .last_log_id
             .ok_or_else(|| unreadable(META_GROUP, io::Error::other("its snapshot is empty")))?;
         let cuts = vec![cut_of(SALES_GROUP, sales_cut), cut_of(META_GROUP, meta_cut)];
+
         let identity = self.store().identity();
         // If a recovery started a new history meanwhile, the cut could belong to the old history or
         // the new one.
         if identity.history() != history {
             return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
         }
+
         Ok(Backup {
             history,
             header: Header {
@@ -186,6 +194,7 @@ impl Node {
         if missing.is_empty() {
             return Ok(());
         }
+
         let cluster = self.cluster();
         Err(TakeError::NotHeld {
             missing: missing.into_iter().map(group_label).collect(),
@@ -233,6 +242,7 @@ impl Node {
                     }
                 }
             }
+
             let Some(without) = GROUPS.into_iter().find(|group| !led.contains_key(group)) else {
                 return Ok(led);
             };
@@ -247,6 +257,7 @@ impl Node {
     async fn meta_snapshot(&self, index: u64) -> Result<SnapshotReader, TakeError> {
         let behind = || TakeError::Behind(group_label(META_GROUP));
         let raft = self.groups().raft(META_GROUP).ok_or_else(behind)?;
+
         let applied =
             || raft.with_metrics(|metrics| metrics.last_applied.map_or(0, |last| last.index));
         let until = Instant::now() + CATCH_UP_WAIT;
@@ -256,9 +267,11 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         let bytes = self.groups().meta_state.borrow().encode().len() as u64;
         let made = make_snapshot(self.groups(), META_GROUP, &raft, bytes).await;
         made.map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;
+
         let snapshots = self.store().snapshots(META_GROUP);
         let newest = blocking(move || snapshots.newest_good()).await;
         let newest = newest.map_err(|error| unreadable(META_GROUP, error))?;
@@ -313,10 +326,12 @@ impl Backup {
     pub fn write(mut self, out: impl Write) -> io::Result<()> {
         let copy = &self.copy;
         let mut writer = Writer::begin(Revocable { out, copy }, &self.header)?;
+
         self.shards.save(&SingleThread, |_| Ok(&mut writer))?;
         writer.end_group()?;
         io::copy(&mut self.meta, &mut writer)?;
         writer.end_group()?;
+
         writer.finish()?;
         Ok(())
     }

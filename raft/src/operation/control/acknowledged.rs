@@ -88,6 +88,7 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
         else {
             continue;
         };
+
         // A live voter gets one interval to acknowledge an entry.
         let lags = |id: &u64| {
             let is_alive = groups.liveness.is_alive(*id);
@@ -95,11 +96,13 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
         };
         let lagging: BTreeSet<u64> = current.0.keys().copied().filter(lags).collect();
         committed_before = committed;
+
         let is_due = !lagging.is_subset(&saved_lagging) || saved_at.elapsed() >= WRITE_INTERVAL;
         let is_allowed = groups.protocol_version() >= protocol::LOG_COMPARISON;
         if lagging.is_empty() || current == saved || !is_due || !is_allowed {
             continue;
         }
+
         (saved, saved_lagging, saved_at) = (current.clone(), lagging, Instant::now());
         let dir = groups.store.dir().to_owned();
         if let Ok(Err(error)) = blocking(move || current.save(&dir)).await {

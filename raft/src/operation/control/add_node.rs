@@ -32,6 +32,7 @@ impl Admin {
         let refused = |why: String| Err(MetaResponse::Refused(why));
         let info =
             NodeInfo { peer_address: address.to_owned(), dc: dc.to_owned(), ..NodeInfo::default() };
+
         // Validate the request before contacting the new node.
         let (known, alive) = (self.groups.cluster(), self.status.alive().await);
         let there = known.find(number).ok().filter(|id| alive.contains(id));
@@ -46,6 +47,7 @@ impl Admin {
         {
             return refused(refusal.to_string());
         }
+
         let peers = &self.groups.peers;
         let response =
             peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT).await;
@@ -70,12 +72,14 @@ impl Admin {
                 ));
             }
         };
+
         let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
             Ok(introduction) => introduction,
             Err(error) => {
                 return refused(format!("the service at {address} is not a qiang node: {error}"));
             }
         };
+
         let node_id = introduction.node_id;
         if node_number(node_id) != number {
             return refused(format!(
@@ -96,18 +100,21 @@ impl Admin {
                 introduction.info.dc
             ));
         }
+
         let own = &introduction.info.peer_address;
         if own != address && !self.is_reachable_at(node_id, own).await {
             return refused(format!(
                 "node {number} advertises the address {own}, where it does not answer: correct its peer.advertise or peer.listen"
             ));
         }
+
         let is_known = self.groups.cluster().nodes.contains_key(&node_id);
         if !introduction.fresh && !is_known {
             return refused(format!(
                 "node {number} holds data from an earlier membership: delete its data directory, then start it with --join"
             ));
         }
+
         let info = NodeInfo { peer_address: address.to_owned(), ..introduction.info };
         let change = ClusterChange::Add { node_id, info, learner };
         self.meta.change_cluster_in(who.incarnation, change).await

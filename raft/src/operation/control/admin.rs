@@ -99,6 +99,7 @@ impl Admin {
                 return Err(response);
             }
         }
+
         Ok(self.upgrade.newest_protocol())
     }
 
@@ -115,6 +116,7 @@ impl Admin {
         if !matches!(response, MetaResponse::Done(_)) {
             return Err(response);
         }
+
         let is_known = || !covers_replaced || self.lineage.read(|it| it.knowledge.has_taken_over());
         let may_sell = || is_known() && self.groups.shards.permit.allows_sales();
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
@@ -134,13 +136,16 @@ impl Admin {
             let why = "this node does not know its generation yet: try again, and see `qiang status` if that persists";
             return Err(why.to_owned());
         };
+
         if let Some(why) = status.older_source() {
             return Err(why);
         }
+
         let mut verdicts = self.lineage.read(LineageState::reversals);
         if !self.groups.shards.permit.is_refused() {
             verdicts.clear();
         }
+
         let replacement = status.replacement.is_some().then_some(status);
         let needed = match (verdicts.is_empty(), &replacement) {
             (false, _) => protocol::GENERATIONS,
@@ -150,11 +155,13 @@ impl Admin {
                 return Err(why.to_owned());
             }
         };
+
         let active = self.groups.protocol_version();
         if active < needed {
             let why = "the cluster cannot record a take-over before its upgrade is complete: run `qiang raft finalize-upgrade` first";
             return Err(why.to_owned());
         }
+
         let replacement = replacement.filter(|_| active >= protocol::EARLY_TAKE_OVER);
         Ok(LineageRecord {
             taken_over: Since(replacement.map(|it| it.own.generation.id)),

@@ -44,19 +44,23 @@ impl Admitter {
                     .to_owned(),
             );
         }
+
         let identity = self.groups.store.identity();
         self.check_reachable(&candidate).await?;
+
         // Concurrent admissions could choose the same free number.
         let _one_at_a_time = self.one_at_a_time.lock().await;
         if !self.groups.is_confirmed_meta_leader() {
             return Err("it is no longer the leader".to_owned());
         }
+
         let cluster = self.groups.cluster();
         let mut members = cluster.nodes.keys().copied();
         let node_id = match members.find(|id| has_token(*id, candidate.token)) {
             Some(admitted) => admitted,
             None => self.add_candidate(&cluster, &candidate).await?,
         };
+
         if self.groups.store.identity().incarnation != identity.incarnation {
             return Err("the cluster is being recovered".to_owned());
         }
@@ -76,6 +80,7 @@ impl Admitter {
         let address = &candidate.info.peer_address;
         let from = transport.address.clone();
         let hello = DiscoveryRequest::Hello { from };
+
         let why = match transport.call(address, &hello, CALL_TIMEOUT).await {
             Ok(Greeting { standing: Standing::Waiting { candidate: found, .. }, .. })
                 if found == *candidate =>
@@ -97,23 +102,27 @@ impl Admitter {
             Some(number) => number,
             None => self.number_of_candidate(cluster, &candidate.info).await?,
         };
+
         // The id is normally derived from the token. That id cannot be reused if the node was
         // admitted earlier and then removed before it started. In that case, use a random id.
         let node_id = new_node_id(number, candidate.token)
             .filter(|id| !cluster.removed.contains(id))
             .or_else(|| new_node_id(number, random_u64()))
             .ok_or_else(|| format!("the node id {number} is too large"))?;
+
         let former = cluster.find(number).ok();
         if let Some(former) = former.filter(|id| self.is_voter(cluster, *id)) {
             let checked = cluster.check_same_dc(former, &candidate.info);
             checked.map_err(|refusal| refusal.to_string())?;
         }
+
         let former = former.map(|id| &cluster.nodes[&id]);
         let change = ClusterChange::Add {
             node_id,
             info: candidate.info_as(number),
             learner: former.is_some_and(|former| former.duty == Duty::Spare),
         };
+
         match self.meta.handle(MetaRequest::Change(change)).await {
             MetaResponse::Done(_) => {
                 let (address, replaces) = (&candidate.info.peer_address, former.is_some());
@@ -144,6 +153,7 @@ impl Admitter {
         {
             return Ok(node_number(*id));
         }
+
         // An unrelated node may get a member's address while that member is only restarting. So do
         // not replace the member if the two have different configured names.
         let owner = members().find(|(_, member)| member.info.peer_address == info.peer_address);
@@ -157,6 +167,7 @@ impl Admitter {
                 ));
             }
         }
+
         Ok(self.meta.assign_number_locally(&info.peer_address))
     }
 }

@@ -53,6 +53,7 @@ impl AuditReader<'_> {
             )
         };
         let caught_up = timeout_at(Instant::now() + CATCH_UP_TIMEOUT, both).await;
+
         let has_state = groups.shards.is_alive() && *groups.shards.applied.borrow() > 0;
         has_state.then(|| AuditTrails {
             sales: groups.shards.audit_trail(),
@@ -69,6 +70,7 @@ impl AuditReader<'_> {
                 None => sleep(LEADER_RETRY_INTERVAL).await,
             }
         };
+
         while self.applied_index(group) < Some(end) {
             sleep(POLL_INTERVAL).await;
         }
@@ -83,6 +85,7 @@ impl AuditReader<'_> {
         } else {
             fetch_report(&self.groups.peers, leader).await?.groups
         };
+
         let status = if group == META_GROUP { statuses.last()? } else { statuses.first()? };
         (status.leads && status.has_quorum).then_some(status.last_index)
     }

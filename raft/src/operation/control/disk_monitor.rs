@@ -29,11 +29,13 @@ pub async fn run_disk_monitor(groups: Arc<Groups>) {
                 "cannot keep a disk reserve, so another program that fills the disk can stop this node"
             );
         }
+
         let budget = &groups.shards.disk;
         let reports = disk_reports(&groups);
         budget.decide(&reports, |nodes| {
             can_acknowledge(&groups, nodes) && covers_sites(&groups, nodes, &reports)
         });
+
         sleep_to_tick(READING_INTERVAL).await;
     }
 }

@@ -58,6 +58,7 @@ impl DivergenceMonitor {
                     self.review(group, found).await;
                 }
             }
+
             self.history.start_history_if_entries_are_lost().await;
             self.history.adopt_history().await;
         }
@@ -67,15 +68,18 @@ impl DivergenceMonitor {
         let groups = self.groups.clone();
         let state = groups.divergence(group);
         let leader = node_number(found.leader.node_id);
+
         if let Some(own_leader) = leader_with_this_log(&self.groups, group, &found).await {
             if found.is_current() && own_leader != found.leader.node_id {
                 self.log(&other_has_diverged(group, leader));
             }
             return state.clear();
         }
+
         if !found.is_confirmed() {
             return;
         }
+
         let is_superseded = found.has_committed
             && found.is_current()
             && leads_with_quorum(&self.groups, found.leader.node_id, group).await;
@@ -83,6 +87,7 @@ impl DivergenceMonitor {
         if !is_superseded && found.is_current() && state.is_diverged() {
             return;
         }
+
         let own = node_number(self.groups.node_id);
         let description = if is_superseded {
             if group == SALES_GROUP {
@@ -93,6 +98,7 @@ impl DivergenceMonitor {
         } else {
             neither_has_a_quorum(group, own, leader)
         };
+
         self.log(&description);
         state.set_diverged(description);
     }
@@ -103,6 +109,7 @@ impl DivergenceMonitor {
         if !self.old_copies.is_empty() {
             return;
         }
+
         let dir = self.groups.store.dir().to_owned();
         let acknowledged = blocking(move || Acknowledged::load(&dir)).await;
         for (voter, index) in acknowledged.unwrap_or_default().0 {
@@ -132,6 +139,7 @@ async fn leader_with_this_log(
         let is_stuck = metrics.state.is_leader() && !Leadership(metrics).is_caught_up();
         metrics.current_leader.filter(|_| !is_rejected && !is_stuck)
     })?;
+
     let agrees = groups.has_caught_up(group) && leads_with_quorum(groups, leader, group).await;
     agrees.then_some(leader)
 }

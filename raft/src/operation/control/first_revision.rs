@@ -24,6 +24,7 @@ pub(super) async fn write_first_revision(
     if groups.is_sole_voter(META_GROUP) {
         return bootstrap_alone(groups, meta, upgrade).await;
     }
+
     let Some(raft) = groups.raft(META_GROUP) else {
         return;
     };
@@ -31,6 +32,7 @@ pub(super) async fn write_first_revision(
         let nodes = metrics.membership_config.nodes();
         nodes.map(|(id, info)| (*id, info.clone())).collect()
     });
+
     let next = Cluster::founded_by(&founders);
     let response = propose_meta(groups, &MetaCommand::PutCluster { next }).await;
     tracing::debug!(?response, "proposed the cluster's first revision");
@@ -49,8 +51,10 @@ async fn bootstrap_alone(groups: &Arc<Groups>, meta: &MetaLeader, upgrade: &Upgr
             return;
         }
     }
+
     // A new cluster has no older nodes, so it has started with the newest protocol.
     upgrade.record_active_protocol().await;
+
     let info = groups.info.clone();
     if let Err(answer) = meta.change_cluster(ClusterChange::Found { node_id: own, info }).await {
         tracing::debug!(?answer, "the cluster's first revision is not written yet");

@@ -69,6 +69,7 @@ impl Generations {
         let mut was_superseded = false;
         loop {
             self.observe();
+
             let refusal = self.status.superseded();
             match (&refusal, was_superseded) {
                 (Some(why), false) => tracing::error!("this node is out of the cluster: {why}"),
@@ -78,6 +79,7 @@ impl Generations {
                 _ => {}
             }
             was_superseded = refusal.is_some();
+
             let interval =
                 if lineage.is_waiting() { OBSERVE_INTERVAL_WAITING } else { OBSERVE_INTERVAL };
             tokio::select! {
@@ -93,9 +95,11 @@ impl Generations {
         // Check the leadership first. The meta state is then at least as new as the leader's term.
         let leads = meta_redirect(groups).is_none() && groups.is_confirmed_meta_leader();
         let meta = groups.meta_state.borrow().clone();
+
         let raft = groups.raft(META_GROUP);
         let leader = raft.and_then(|raft| raft.with_metrics(|metrics| metrics.current_leader));
         let leader = leader.and_then(|leader| meta.cluster.nodes.get(&leader));
+
         Observation {
             identity: groups.store.identity(),
             protocol: groups.protocol_version(),
@@ -120,6 +124,7 @@ impl Generations {
         if sites.is_some_and(|it| it.awaits_other_dc()) {
             return None;
         }
+
         let groups = &self.groups;
         let (leads, acked_at, voters) = groups.shards.with_metrics(|metrics| {
             let acked_at = Leadership(metrics).quorum_acked_at();
@@ -128,6 +133,7 @@ impl Generations {
         if leads {
             return acked_at;
         }
+
         // A leader without a quorum sends heartbeats too, so a follower also counts the voters.
         let is_alive =
             |voter: &&u64| **voter == groups.node_id || groups.liveness.is_alive(**voter);
@@ -149,6 +155,7 @@ impl Generations {
                 }
                 () = sleep_to_tick(OBSERVE_INTERVAL) => lineage.read(LineageState::due_record),
             };
+
             if let Some(change) = due {
                 let response = self.meta.call(MetaRequest::Lineage(change)).await;
                 tracing::debug!(?response, "proposed a change of the cluster's generation");
@@ -160,11 +167,13 @@ impl Generations {
     async fn exchange(&self, address: &str) -> Option<PeerIdentity> {
         let lineage = &self.lineage;
         let own = lineage.read(LineageState::card)?.fit_for_request();
+
         let transport = &self.discovery.transport;
         let (mut who, mut reply) = transport.meet(address, own.clone()).await?;
         if matches!(reply, CardReply::NotUnderstood) && own.stake.0.is_some() {
             (who, reply) = transport.meet(address, own.without_stake()).await?;
         }
+
         if let CardReply::Card(card) = &reply {
             let card = &self.prepare_for(card).await;
             lineage.update(|state| state.receive(card));
@@ -184,11 +193,13 @@ impl Generations {
         if self.groups.protocol_version() < protocol::REPLACEMENTS {
             return card.clone().without_stake();
         }
+
         if let Some(index) = self.lineage.read(|state| state.uncounted_index(card))
             && let Some(changes) = self.client_changes_at(index).await
         {
             self.lineage.update(|state| state.knowledge.set_changes_at(index, changes));
         }
+
         self.observe();
         card.clone()
     }
@@ -200,6 +211,7 @@ impl Generations {
         if applied < index && !groups.has_applied_commits(SALES_GROUP) {
             return None;
         }
+
         let latest = shards.client_changes.load(Ordering::Acquire);
         let log = CommittedLog::new(shards.clone(), groups.store.log(SALES_GROUP).ok()?);
         match blocking(move || log.change_set_before(index.saturating_add(1))).await.ok()? {
@@ -227,10 +239,12 @@ impl Generations {
             let own = state.receive(card).then(|| state.card()).flatten();
             (own, state.has_news)
         });
+
         if has_news {
             // Do not delay the response for a slow disk. The next survey then writes the file.
             let _ = timeout(EXCHANGE_TIMEOUT / 2, self.save_lineage()).await;
         }
+
         // A node that has sent no stake may be unable to decode one.
         match card.stake.0 {
             Some(_) => own,
@@ -262,6 +276,7 @@ impl Surveyor<'_> {
                 self.survey().await;
                 lineage.update(|state| state.end_survey(question));
             };
+
             let mut has_news = interrupted_by_news(lineage, round).await;
             lineage.save(false).await;
             has_news = has_news || interrupted_by_news(lineage, sleep_to_tick(SURVEY_PAUSE)).await;
@@ -276,15 +291,18 @@ impl Surveyor<'_> {
         if groups.protocol_version() < protocol::DISCOVERY {
             return;
         }
+
         let is_alive = |id: u64| id == groups.node_id || groups.liveness.is_alive(id);
         self.informed.retain(|_, id| is_alive(*id));
         let mut addresses = self.known_addresses().await;
         addresses.retain(|address| !self.informed.contains_key(address));
+
         let generations = self.generations;
         let exchanges = addresses.into_iter().map(|address| async move {
             let who = timeout(EXCHANGE_TIMEOUT, generations.exchange(&address)).await;
             Some((address, who.ok()??))
         });
+
         let own = groups.peers.credentials().identity();
         for (address, who) in join_all(exchanges).await.into_iter().flatten() {
             if who.cluster_id == own.cluster_id && who.incarnation == own.incarnation {
@@ -298,6 +316,7 @@ impl Surveyor<'_> {
         let book = groups.peers.addresses();
         let members = groups.other_nodes().into_iter();
         let mut all: BTreeSet<String> = members.filter_map(|id| book.address(id)).collect();
+
         all.extend(discovery.listed_addresses(EXCHANGE_TIMEOUT).await);
         all.extend(lineage.read(|state| state.knowledge.addresses()));
         if groups.incarnation() > FIRST_INCARNATION {

@@ -40,18 +40,21 @@ impl Heartbeats {
         let interval = self.groups.timing.node_heartbeat_interval();
         let mut leaderless = Leaderless::new();
         let mut quorum_times = QuorumTimes::new();
+
         for number in 0.. {
             sleep_to_tick(interval).await;
             self.compare_clocks(number);
             if self.groups.store.fault().is_some() {
                 return;
             }
+
             let groups = &self.groups;
             let heartbeat = codec::encode(&self.own_heartbeat());
             campaign_if_leaderless(groups, &mut leaderless);
             pause_heartbeats_without_quorum(groups, &mut quorum_times);
             groups.check_for_full_nodes();
             self.follow_older_leader();
+
             let others = groups.other_nodes().into_iter();
             for other in others.filter(|other| *other > groups.node_id) {
                 let requested_at = Instant::now();
@@ -80,6 +83,7 @@ impl Heartbeats {
         let health = self.groups.health_of(self.groups.node_id);
         let reports_health = self.groups.protocol_version() >= protocol::NODE_HEALTH
             && health != PeerHealth::default();
+
         NodeHeartbeat {
             lease_ms: self.groups.timing.election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
@@ -105,6 +109,7 @@ impl Heartbeats {
         if self.groups.protocol_version() >= protocol::EXPIRY_HOLD {
             return;
         }
+
         let sales = &self.status.readiness_statuses()[0];
         if sales.has_quorum && !sales.leads {
             self.uptime.record_following(self.clock.now());
@@ -119,16 +124,19 @@ impl Heartbeats {
         if self.groups.protocol_version() < protocol::CLOCK_READINGS {
             return;
         }
+
         let others = self.groups.other_nodes();
         for (place, &other) in others.iter().enumerate() {
             if place != heartbeat % others.len() && clock.has_reading(other) {
                 continue;
             }
+
             let (clock, requested_at) = (clock.clone(), Instant::now());
             let groups = self.groups.clone();
             groups.liveness.record_request(other);
             let peers = &groups.peers;
             let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
+
             spawn(async move {
                 if let Ok(reported) =
                     rpc::decode_response::<UnixMs>(call.with_timeout(CLOCK_TIMEOUT).await)

@@ -57,6 +57,7 @@ impl LeaderTransfer {
         if !self.changes.begin(group) {
             return;
         }
+
         let transfer = self.clone();
         spawn(async move {
             for to in planned {
@@ -70,6 +71,7 @@ impl LeaderTransfer {
                 };
                 tracing::debug!(group = name(group), to, error, "leadership transfer failed");
             }
+
             transfer.changes.end(group);
         });
     }
@@ -81,6 +83,7 @@ impl LeaderTransfer {
         let shards = self.groups.shard_group(group);
         let applied = shards.map_or(0, |shards| *shards.applied.borrow());
         let until = Instant::now() + APPLY_TIMEOUT;
+
         while let Some(report) = fetch_report(&self.groups.peers, node).await {
             if report.draining || !report.can_commit() || report.disk_health().is_failing() {
                 break;
@@ -108,11 +111,13 @@ impl LeaderTransfer {
         if to == self.groups.node_id {
             return Ok(());
         }
+
         let votes = raft
             .with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == to));
         if !votes {
             return Err(format!("node {} is not a voter", node_number(to)));
         }
+
         let last = raft.with_metrics(|metrics| metrics.last_log_index);
         let until = self.deadline(CATCH_UP_TIMEOUT);
         while matched(&raft, to) < last {
@@ -121,6 +126,7 @@ impl LeaderTransfer {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         let shard = self.groups.shard_group(group);
         if let Some(shard) = shard {
             shard.paused.store(true, Ordering::Release);
@@ -131,6 +137,7 @@ impl LeaderTransfer {
             shard.paused.store(false, Ordering::Release);
             shard.mailbox.wake();
         }
+
         handed
     }
 
@@ -150,23 +157,28 @@ impl LeaderTransfer {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         // Revoke the lease first: the transfer request may reach the target even after this node
         // has timed out.
         if let Some(shard) = self.groups.shard_group(group) {
             shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }
+
         let vote = || raft.with_metrics(|metrics| metrics.vote);
         let own_vote = vote();
         let triggered = raft.trigger().transfer_leader(to).await;
         triggered.map_err(|error| error.to_string())?;
+
         let until = Instant::now() + TAKE_OVER_TIMEOUT;
         while vote() == own_vote && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
         }
+
         // If the target starts no election, this node starts one after an election timeout.
         if vote().leader_id.node_id == self.groups.node_id {
             return Err(format!("node {} did not become leader in time", node_number(to)));
         }
+
         let to = node_number(to);
         tracing::info!(group = name(group), to, "transferred leadership");
         Ok(())
@@ -195,6 +207,7 @@ impl LeaderTransfer {
             let voters = raft.with_metrics(|metrics| {
                 metrics.membership_config.voter_ids().collect::<Vec<u64>>()
             });
+
             let cluster = self.groups.cluster();
             let can_lead = |id: &u64| cluster.nodes.get(id).is_some_and(Member::leads);
             let own_dc = &self.groups.info.dc;
@@ -207,6 +220,7 @@ impl LeaderTransfer {
             candidates.sort_by_key(|id| (cluster.nodes[id].info.dc != *own_dc, *id));
             Some((group, candidates))
         });
+
         let all = led.map(|(group, candidates)| async move {
             for to in candidates {
                 match self.transfer_leadership(group, to).await {
@@ -222,6 +236,7 @@ impl LeaderTransfer {
                 }
             }
         });
+
         futures::future::join_all(all).await;
     }
 }

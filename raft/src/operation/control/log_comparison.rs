@@ -37,11 +37,13 @@ pub(super) async fn find_contradiction(
     let Some(own) = groups.last_committed(group, u64::MAX) else {
         return Ok(None);
     };
+
     let request =
         ShardRequest::LastCommitted { group: group.0, index_max: index_max.min(own.index) };
     let peers = &groups.peers;
     let response = peers.request(node, MessageKind::Shard, &request, timeout);
     let theirs: LastCommitted = response.await?;
+
     let differs = theirs.log_id.is_some_and(|log_id| groups.contradicts(group, &log_id));
     Ok(differs.then_some(theirs))
 }

@@ -49,6 +49,7 @@ pub(super) async fn due_step(
         MembershipStep::SetVoters(wanted) => {
             let is_there = |id: &&u64| **id == groups.node_id || groups.is_healthy(group, **id);
             let there = wanted.iter().filter(is_there).count();
+
             // Never promote an unhealthy node: one more failure would stop the sale.
             let votes =
                 |metrics: &RaftMetrics<TypeConfig>| metrics.membership_config.voter_ids().collect();
@@ -83,6 +84,7 @@ fn next_step(
         return None;
     }
     wanted.insert(own);
+
     // All other nodes are learners. A leaving node is removed from the sales group as soon as the
     // other nodes have its flows. It stays in the meta group, so that it learns of its removal.
     let is_learner = |(id, member): &(&u64, &Member)| {
@@ -90,6 +92,7 @@ fn next_step(
     };
     let learners = cluster.nodes.iter().filter(is_learner);
     let learners: BTreeSet<u64> = learners.map(|(id, _)| *id).collect();
+
     raft.with_metrics(|metrics| {
         let config = &metrics.membership_config;
         let present: BTreeMap<u64, NodeInfo> =
@@ -103,11 +106,13 @@ fn next_step(
         if !missing.is_empty() {
             return Some(MembershipStep::AddLearners(missing));
         }
+
         let voters: BTreeSet<u64> = config.voter_ids().collect();
         let is_joint = config.membership().get_joint_config().len() > 1;
         if voters != wanted || is_joint {
             return Some(MembershipStep::SetVoters(wanted));
         }
+
         let moved: BTreeMap<u64, NodeInfo> = present
             .iter()
             .filter_map(|(id, info)| known(id).filter(|(_, now)| now != info))
@@ -115,6 +120,7 @@ fn next_step(
         if !moved.is_empty() {
             return Some(MembershipStep::Readdress(moved));
         }
+
         // Removal comes last, because it may have to wait for backfill.
         let superfluous: BTreeSet<u64> = present
             .keys()
@@ -144,6 +150,7 @@ pub(super) async fn take_step(
         MembershipStep::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
         MembershipStep::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
     };
+
     let changed = raft.change_membership(change, true).await;
     changed.map(drop).map_err(|error| error.to_string())
 }

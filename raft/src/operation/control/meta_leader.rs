@@ -81,10 +81,12 @@ impl MetaLeader {
     pub(super) async fn call_in(&self, incarnation: u64, request: MetaRequest) -> MetaResponse {
         let until = Instant::now() + META_TIMEOUT;
         let (request, mut hint) = (self.with_requester(request), None);
+
         loop {
             if self.groups.incarnation() != incarnation {
                 return MetaResponse::NotLeader { leader: None };
             }
+
             let known =
                 || self.groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
             let peers = &self.groups.peers;
@@ -101,6 +103,7 @@ impl MetaLeader {
                 }
                 None => MetaResponse::NotLeader { leader: None },
             };
+
             let MetaResponse::NotLeader { leader } = answer else {
                 return answer;
             };
@@ -120,6 +123,7 @@ impl MetaLeader {
             &request,
             MetaRequest::Change(ClusterChange::Readdress { node_id, .. }) if *node_id == from
         );
+
         if is_own && meta_redirect(&self.groups).is_some() {
             self.call(request).await
         } else {
@@ -134,10 +138,12 @@ impl MetaLeader {
         let is_final = |response: &MetaResponse| {
             matches!(response, MetaResponse::Done(_) | MetaResponse::Refused(_))
         };
+
         let response = self.handle(request.clone()).await;
         if is_final(&response) {
             return response;
         }
+
         let peers = &self.groups.peers;
         let ask = |node| peers.request(node, MessageKind::Meta, &request, META_TIMEOUT);
         let mut answers: FuturesUnordered<_> =
@@ -212,10 +218,12 @@ impl MetaLeader {
                     | ClusterChange::Rebalance => self.status.alive().await,
                     _ => BTreeSet::new(),
                 };
+
                 loop {
                     if let Some(elsewhere) = meta_redirect(&self.groups) {
                         return elsewhere;
                     }
+
                     let cluster = self.groups.cluster();
                     let next = match cluster.decide(&change, &alive) {
                         Ok(next) => next,
@@ -231,6 +239,7 @@ impl MetaLeader {
                         }
                         Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
                     };
+
                     let requester = requester.filter(|_| is_audited(&change, &cluster, &next));
                     if let ClusterChange::Add { node_id, .. } = &change
                         && let Some(why) = replacement_blocker(&self.groups, *node_id).await
@@ -240,6 +249,7 @@ impl MetaLeader {
                     if self.groups.incarnation() != incarnation {
                         return MetaResponse::NotLeader { leader: None };
                     }
+
                     let put = MetaCommand::PutCluster { next };
                     let put = self.audited(put, requester, Some(&change));
                     match propose_meta(&self.groups, &put).await {

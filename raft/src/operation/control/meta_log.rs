@@ -23,6 +23,7 @@ pub(super) fn meta_redirect(groups: &Groups) -> Option<MetaResponse> {
     let Some(raft) = groups.raft(META_GROUP) else {
         return Some(MetaResponse::NotLeader { leader: None });
     };
+
     let leads = raft.is_leader() && raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
     let leader = || groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
     (!leads).then(|| MetaResponse::NotLeader {
@@ -34,6 +35,7 @@ pub(super) async fn propose_meta(groups: &Groups, command: &MetaCommand) -> Meta
     let Some(raft) = groups.raft(META_GROUP) else {
         return MetaResponse::NotLeader { leader: None };
     };
+
     // Without a quorum, the write would block until the quorum is back.
     match timeout(META_TIMEOUT, raft.client_write(Payload(command.encode()))).await {
         Err(_) => MetaResponse::Unknown,
@@ -54,6 +56,7 @@ pub(super) async fn wait_for_both_sites(groups: &Groups, timeout: Duration) -> b
     let Some(raft) = groups.raft(META_GROUP) else {
         return !groups.shards.sites.mode().requires_both();
     };
+
     let last = raft.with_metrics(|metrics| metrics.last_log_index);
     let until = Instant::now() + timeout;
     loop {

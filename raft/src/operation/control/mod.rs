@@ -91,6 +91,7 @@ impl ControlPlane {
     pub fn new(context: ControlContext, options: &NodeOptions) -> (Self, ControlTasks) {
         let ControlContext { groups, clock, uptime, lineage, confirmation, status, discovery } =
             context;
+
         let upgrade = Arc::new(Upgrade {
             groups: groups.clone(),
             status: status.clone(),
@@ -105,6 +106,7 @@ impl ControlPlane {
             number_reservations: Arc::default(),
             requester: None,
         };
+
         let generations = Generations {
             groups: groups.clone(),
             clock: clock.clone(),
@@ -113,10 +115,12 @@ impl ControlPlane {
             discovery: discovery.clone(),
             meta: meta.clone(),
         };
+
         let changes = GroupChanges::default();
         let transfer = LeaderTransfer { groups: groups.clone(), changes: changes.clone() };
         let history =
             HistoryKeeper { groups: groups.clone(), lineage: lineage.clone(), meta: meta.clone() };
+
         let tasks = ControlTasks {
             reconciler: Reconciler {
                 groups: groups.clone(),
@@ -134,6 +138,7 @@ impl ControlPlane {
             ),
             divergence_monitor: DivergenceMonitor::new(groups.clone(), history),
         };
+
         let plane = ControlPlane {
             admin: Admin {
                 groups: groups.clone(),
@@ -167,6 +172,7 @@ impl ControlPlane {
             transfer,
             upgrade,
         };
+
         (plane, tasks)
     }
 }

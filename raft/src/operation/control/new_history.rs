@@ -47,6 +47,7 @@ impl HistoryKeeper {
         let Some(committed) = committed.flatten() else {
             return;
         };
+
         let history = groups.history();
         // After a recovery in both data centres, the readers of the side that has lost move here.
         let mut others = self.lineage.status().into_iter().flat_map(|it| it.others);
@@ -58,6 +59,7 @@ impl HistoryKeeper {
         if let Some(twin) = twin {
             return self.start_history(history, committed, twin.side.node_id).await;
         }
+
         for node in groups.liveness.alive() {
             if groups.is_follower_current(SALES_GROUP, node) {
                 continue;
@@ -78,6 +80,7 @@ impl HistoryKeeper {
             replaces: vec![replaced],
             entry: (term, node_id, committed.index),
         };
+
         // After a failure, the next round tries again.
         let change = ClusterChange::NewHistory(change);
         if self.meta.change_cluster(change).await.is_ok() {
@@ -96,6 +99,7 @@ impl HistoryKeeper {
         let Some(change) = change else {
             return;
         };
+
         let identity = self.groups.store.identity();
         let (term, node_id, index) = change.entry;
         let entry = LogId::new(LeaderId { term, node_id }, index);
@@ -103,6 +107,7 @@ impl HistoryKeeper {
         if !is_replaced || !self.groups.has_committed(SALES_GROUP, &entry) {
             return;
         }
+
         let (store, history) = (self.groups.store.clone(), change.id.clone());
         // This write fails if a recovery has started a later incarnation meanwhile. So it cannot
         // overwrite that incarnation's history id.

@@ -33,12 +33,14 @@ impl MetaLeader {
                     .to_owned(),
             );
         }
+
         if self.groups.protocol_version() >= protocol::NODE_NUMBERS {
             let response = self.call(MetaRequest::Number(address.clone()));
             if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
                 return Ok(number);
             }
         }
+
         Ok(self.assign_number_locally(&address))
     }
 

@@ -22,16 +22,19 @@ pub(super) async fn replacement_blocker(groups: &Groups, new_node: u64) -> Optio
     let cluster = groups.cluster();
     let number = node_number(new_node);
     let former = cluster.find(number).ok().filter(|id| *id != new_node)?;
+
     // A node whose store has failed sends no heartbeats, but still responds to requests.
     if fetch_report(&groups.peers, former).await.is_some() {
         return Some(format!("node {number} still answers: stop it first"));
     }
+
     let others = groups.other_nodes().into_iter().filter(|id| *id != former);
     let request = ShardRequest::Liveness { node: former };
     let peers = &groups.peers;
     let ask =
         |id| peers.request::<LivenessReport>(id, MessageKind::Shard, &request, REPORT_TIMEOUT);
     let answers = join_all(others.map(ask)).await;
+
     let own = groups.liveness.report(former);
     let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
     Some(format!(

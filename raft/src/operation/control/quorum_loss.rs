@@ -31,6 +31,7 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
             times.remove(&group);
             continue;
         };
+
         let (leads, acked_at) = raft.with_metrics(|metrics| {
             let acked_at = Leadership(metrics).quorum_acked_at();
             (metrics.state.is_leader(), acked_at)
@@ -40,6 +41,7 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
             set_heartbeats(&raft, true);
             continue;
         }
+
         let since = times.entry(group).or_insert_with(|| Instant::now() + VOTE_STORED_WITHIN);
         *since = match acked_at {
             Some(at) if at.elapsed() < groups.timing.lease() => at,
@@ -47,6 +49,7 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
             Some(at) => at.max(*since),
             None => *since,
         };
+
         let is_silent = is_silent(since.elapsed(), groups.timing);
         set_heartbeats(&raft, !is_silent);
     }

@@ -88,6 +88,7 @@ impl ReconcilerState {
             }
             _ => LEADERSHIP_MIN / 2,
         };
+
         let at = now;
         self.tried.insert(group, TransferAttempt { wanted, at, pause });
         true
@@ -127,6 +128,7 @@ impl Reconciler {
         loop {
             // Run a round on a change of the meta state, or after the interval.
             let _ = timeout(ROUND_INTERVAL, state.changed()).await;
+
             if let Some(fault) = self.groups.store.fault() {
                 // This node cannot commit, but its heartbeats would keep it the leader. Stop the
                 // groups so that the others elect a new one.
@@ -134,14 +136,17 @@ impl Reconciler {
                 self.groups.stop_all().await;
                 return;
             }
+
             let known = state.borrow_and_update().clone();
             let credentials = self.groups.peers.credentials();
             if credentials.upgrade_protocol(known.protocol).await.is_err() {
                 // The store has logged the error, and the next round stops every group.
                 continue;
             }
+
             self.apply_meta_state(&known);
             self.upgrade.observe_readiness();
+
             let cluster = known.cluster;
             if cluster.revision == 0 {
                 write_first_revision(&self.groups, &self.meta, &self.upgrade).await;
@@ -159,6 +164,7 @@ impl Reconciler {
         for (id, member) in &cluster.nodes {
             groups.peers.set_address(*id, &member.info.peer_address);
         }
+
         let members = cluster.nodes.keys().copied().collect();
         let removed = cluster.removed.iter().copied().collect();
         groups.liveness.retain(|node| !cluster.removed.contains(&node));
@@ -176,6 +182,7 @@ impl Reconciler {
                     .on_not_leader(group, raft.with_metrics(|metrics| metrics.current_leader));
                 continue;
             }
+
             let since = *reconciler.leads_since.entry(group).or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
             // If this node must stop leading or must leave the group, it transfers leadership
@@ -210,11 +217,14 @@ impl Reconciler {
                 self.transfer.transfer_as_planned(group, planned);
             }
         }
+
+        // Check the nodes themselves less often than the groups.
         if reconciler.swept_at.is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL) {
             reconciler.swept_at = Some(Instant::now());
             let is_stalled = |id: &u64| self.groups.health_of(*id).disk.is_stalled;
             let stalled = cluster.nodes.keys().copied().filter(is_stalled);
             reconciler.observe_stalled(stalled, Instant::now());
+
             if self.groups.raft(META_GROUP).is_some_and(|raft| raft.is_leader()) {
                 self.retire_nodes(cluster).await;
                 self.replace_lost_voters(cluster, reconciler).await;
@@ -223,6 +233,7 @@ impl Reconciler {
                     reconciler.upgrade_check_at = Some(Instant::now() + wait);
                 }
             }
+
             self.readdress(cluster).await;
         }
     }
@@ -249,6 +260,7 @@ impl Reconciler {
                     break;
                 }
             }
+
             if gone {
                 let change = ClusterChange::Retire { node_id: *leaving };
                 match self.meta.change_cluster(change).await {
@@ -275,12 +287,14 @@ impl Reconciler {
         if !self.groups.is_confirmed_meta_leader() {
             return;
         }
+
         let liveness = &self.groups.liveness;
         let alive = with_working_disks(&self.groups, liveness.alive());
         let lost_for = |id: &u64| {
             let stalled_for = reconciler.stalled_since.get(id).map(Instant::elapsed);
             liveness.silent_for(*id).max(stalled_for.unwrap_or_default())
         };
+
         let voters = cluster.voters().iter().filter(|id| **id != self.groups.node_id);
         for lost in voters.filter(|id| lost_for(id) >= REPLACED_AFTER) {
             let change = ClusterChange::Replace { node_id: *lost };
@@ -305,6 +319,7 @@ impl Reconciler {
             META_GROUP => leads(id) && dc(id) == Some(&cluster.preferred_dc),
             _ => cluster.placement.leader == Some(id),
         };
+
         let leaves = !cluster.voters().contains(&own);
         let goes = leaves || !leads(own);
         let is_stalled = self.groups.health_of(own).disk.is_stalled;
@@ -312,6 +327,7 @@ impl Reconciler {
         if stays && !goes {
             return Vec::new();
         }
+
         let votes = |id: u64| {
             raft.with_metrics(|metrics| {
                 metrics.membership_config.voter_ids().any(|voter| voter == id)
@@ -321,6 +337,7 @@ impl Reconciler {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
             *id != own && !is_witness && votes(*id) && self.groups.is_healthy(group, *id)
         };
+
         // If this node must not lead, any eligible node may take over, not just the planned one. If
         // this node leaves the group, any voter may take over.
         let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
@@ -337,6 +354,7 @@ impl Reconciler {
             // attempt would then stop sales for an election.
             is_planned(*id) && !is_slow(*id) || goes && leads(*id) || leaves
         };
+
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
         let is_away = |id: u64| dc(id) != Some(&cluster.preferred_dc);
@@ -352,6 +370,7 @@ impl Reconciler {
             let timeout = groups.timing.quorum_timeout();
             (Leadership(metrics).has_recent_quorum(timeout), members(metrics))
         });
+
         let can_vote = |id: &&u64| {
             let health = groups.health_of(**id);
             groups.reaches(**id) && !health.disk.is_failing() && !health.has_stopped_shards

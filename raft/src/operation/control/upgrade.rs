@@ -74,6 +74,7 @@ impl Upgrade {
         if self.groups.protocol_version() == self.newest_protocol() {
             return UPGRADE_DELAY;
         }
+
         // Each survey logs a line on the nodes that are too old, so it is not repeated often.
         let nodes = self.survey().await;
         let wait = nodes.map_or(UPGRADE_DELAY, |nodes| time_until_switch(&nodes));
@@ -112,6 +113,7 @@ impl Upgrade {
             if *id == self.groups.node_id {
                 return Ok(self.readiness());
             }
+
             let (address, kind) = (&member.info.peer_address, MessageKind::Upgrade as u8);
             let why = match ahead.call_address(address, kind, &[], REPORT_TIMEOUT).await {
                 Ok((who, response)) if who.node_id == *id => match decode_response(Ok(response)) {
@@ -127,6 +129,7 @@ impl Upgrade {
                 self.newest_protocol()
             ))
         });
+
         join_all(calls).await.into_iter().collect()
     }
 
@@ -139,6 +142,7 @@ impl Upgrade {
             && report.catching_up.0.is_none()
             && !report.draining
             && self.status.readiness_statuses().iter().all(serves);
+
         let ready_since = || self.ready_since.get_or_init(Instant::now);
         UpgradeReadiness { holds: self.holds, ready_for: is_ready.then(|| ready_since().elapsed()) }
     }

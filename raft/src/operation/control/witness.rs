@@ -35,6 +35,7 @@ fn is_only_choice(groups: &Groups, raft: &GroupRaft, recently: Duration) -> bool
             && groups.liveness.silent_for(**id) < groups.timing.liveness_timeout()
     };
     let is_recent = |at: Instant| at.elapsed() < recently;
+
     voters.iter().filter(is_alive).count() == 1
         && raft.shorter_log_met_at().take().is_some_and(is_recent)
 }
@@ -45,6 +46,7 @@ pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderles
     if groups.info.dc != WITNESS_DC {
         return;
     }
+
     let liveness_timeout = groups.timing.liveness_timeout();
     for group in GROUPS {
         let raft = groups.raft(group);
@@ -54,11 +56,13 @@ pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderles
             leaderless.remove(&group);
             continue;
         };
+
         let since = leaderless.entry(group).or_insert_with(Instant::now);
         let grace = ELECTION_GRACE_FACTOR * liveness_timeout;
         if since.elapsed() < grace && !is_only_choice(groups, &raft, grace) {
             continue;
         }
+
         *since = Instant::now();
         raft.campaign();
     }

@@ -111,6 +111,7 @@ pub fn take_founding(store: &Store) -> Result<Option<Founding>, OpenError> {
     if state.token.take().is_some() {
         file.write(&codec::encode(&state))?;
     }
+
     let identity = store.identity();
     Ok(state.chosen.filter(|founding| {
         founding.cluster_id == identity.cluster_id

@@ -41,6 +41,7 @@ pub async fn request_admission(
             "the peers belong to different clusters, {clusters:?}: stop the wrong one, or correct --peers"
         ));
     }
+
     let leader = survey.contacts.values().find_map(|contact| {
         let greeting = contact.greeting.as_ref().ok()?;
         let leads = matches!(greeting.standing, Standing::Member { leads: true });
@@ -51,10 +52,12 @@ pub async fn request_admission(
             "cluster {cluster_id} exists, but no leader that could add this node responds{failures}"
         ));
     };
+
     let request = DiscoveryRequest::Admit(candidate.clone());
     let admission = transport.call(leader, &request, ADMIT_TIMEOUT).await;
     let admission: Admission =
         admission.map_err(|why| format!("the leader at {leader} has not added it: {why}"))?;
+
     Ok(Identity {
         incarnation: admission.incarnation,
         history: admission.history,

@@ -39,6 +39,7 @@ impl Founding {
                 return Err(format!("two nodes have the id {number}"));
             }
         }
+
         let mut candidates = candidates.to_vec();
         candidates.sort_by_key(|NodeCandidate { info, .. }| {
             (info.dc == WITNESS_DC, info.dc.clone(), info.peer_address.clone())
@@ -51,6 +52,7 @@ impl Founding {
             let id = id.ok_or_else(|| format!("the node id {number} is too large"))?;
             nodes.insert(id, candidate.info_as(number));
         }
+
         let cluster = Cluster::founded_by(&nodes);
         let members: Vec<_> = cluster.nodes.values().collect();
         for (place, member) in members.iter().enumerate() {
@@ -60,6 +62,7 @@ impl Founding {
         if cluster.voters().is_empty() {
             return Err("all nodes are witnesses, which cannot lead".to_owned());
         }
+
         // Keep only the voters and at most one witness, to bound the size of a proposal. The other
         // nodes are admitted later.
         let witness = cluster.nodes.iter().find(|(_, member)| member.is_witness());
@@ -67,6 +70,7 @@ impl Founding {
             Some((first, _)) if info.dc == WITNESS_DC => id == first,
             _ => cluster.voters().contains(id),
         });
+
         let protocols = candidates.iter().map(|candidate| candidate.protocol);
         Ok(Founding {
             cluster_id: format!("{:016x}", random_u64()),
@@ -113,6 +117,7 @@ impl<'a> Electorate<'a> {
                 electorate.round = electorate.round.max(promised.round);
             }
         }
+
         electorate
     }
 
@@ -153,6 +158,7 @@ impl<'a> Electorate<'a> {
         if !promises.contains_key(&node.token()) {
             return Err("another node has made a newer proposal".to_owned());
         }
+
         let promised = promises.keys().map(|token| self.candidates[token].clone());
         let promised: Vec<NodeCandidate> = promised.collect();
         let accepted = promises.into_values().flatten();
@@ -160,6 +166,7 @@ impl<'a> Electorate<'a> {
             Some((_, founding)) => founding,
             None => Founding::of(&promised)?,
         };
+
         let accept = |to| DiscoveryRequest::Accept { to, ballot, founding: founding.clone() };
         self.call_quorum::<()>(node, &promised, accept).await?;
         Ok(founding)
@@ -181,6 +188,7 @@ impl<'a> Electorate<'a> {
                 Err(why) => failures.push(format!("{}: {why}", to.info.peer_address)),
             }
         }
+
         let agreed = self.check_quorum(&responses.keys().copied().collect());
         agreed.map_err(|_| format!("too few nodes have agreed; {}", failures.join("; ")))?;
         Ok(responses)

@@ -78,6 +78,7 @@ impl MemberDiscovery {
         // After a recovery, do not report the founding. A founder that has never started would
         // otherwise start as an original voter. It must join as a new node instead.
         let is_recovered = self.groups.store.identity().incarnation > FIRST_INCARNATION;
+
         Greeting {
             address: self.transport.address.clone(),
             standing: Standing::Member { leads: self.groups.is_confirmed_meta_leader() },
@@ -91,11 +92,13 @@ impl MemberDiscovery {
     pub async fn run_address_finder(self: Arc<Self>) {
         let book = self.groups.peers.addresses();
         let cluster_id = self.groups.store.identity().cluster_id;
+
         loop {
             sleep(SEARCH_PAUSE).await;
             if !book.take_failure() {
                 continue;
             }
+
             let greets = self.groups.protocol_version() >= protocol::DISCOVERY;
             let survey = Survey::take(&self.transport, &self.listed_peers, greets).await;
             for (address, contact) in survey.contacts {
@@ -103,6 +106,7 @@ impl MemberDiscovery {
                 else {
                     continue;
                 };
+
                 let address = contact.greeting.map_or(address, |greeting| greeting.address);
                 let id = identity.node_id;
                 if id != self.groups.node_id && book.record_discovered(id, &address) {

@@ -64,7 +64,9 @@ impl Survey {
                 vec![entry.clone()]
             }));
         }
+
         survey.contact(transport, survey.listed.concat(), greets).await;
+
         let known = survey.greetings().flat_map(|greeting| greeting.addresses.clone());
         let known = known.chain(transport.callers()).collect();
         survey.contact(transport, known, greets).await;
@@ -83,6 +85,7 @@ impl Survey {
             !is_advertised && !self.contacts.contains_key(address)
         };
         let new: BTreeSet<String> = addresses.into_iter().filter(is_new).collect();
+
         let contacts = new.into_iter().take(ADDRESSES_MAX).map(|address| async move {
             let contact = match transport.connect(&address).await {
                 Ok(probe) => Contact {
@@ -121,12 +124,14 @@ impl Survey {
             candidate.is_some_and(|candidate| tokens.contains(&candidate.token))
         };
         let covered = |addresses: &[&String]| addresses.iter().copied().filter(is_covered).count();
+
         let mut counted = BTreeSet::new();
         for addresses in &self.listed {
             let (v6, v4): (Vec<_>, Vec<_>) = addresses.iter().partition(|it| it.starts_with('['));
             let uses_v6 = v4.is_empty() || covered(&v6) > covered(&v4);
             counted.extend(if uses_v6 { v6 } else { v4 });
         }
+
         2 * counted.iter().copied().filter(is_covered).count() > counted.len()
     }
 

@@ -100,6 +100,7 @@ impl DiscoveryTransport {
     pub async fn meet(&self, address: &str, card: Card) -> Option<(PeerIdentity, CardReply)> {
         let probe = self.connect(address).await.ok()?;
         let who = probe.identity.clone();
+
         let request = DiscoveryRequest::Meet(Box::new(card));
         let response = self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT);
         let reply = match response.await {
@@ -117,8 +118,10 @@ impl DiscoveryTransport {
         let identity = probe.identity.clone();
         // The receiver passes the sender's address on to joining nodes, which must not come here.
         let from = address.to_owned();
+
         let request = DiscoveryRequest::Hello { from };
         let greeting: Greeting = self.send(probe, &request, CALL_TIMEOUT).await.ok()?;
+
         let Standing::Member { leads } = greeting.standing else {
             return None;
         };
@@ -139,6 +142,7 @@ impl DiscoveryTransport {
         };
         let probe = within(CALL_TIMEOUT, connect).await;
         let probe = probe.map_err(|error| error.to_string())?;
+
         self.send(probe, request, time_limit).await
     }
 
@@ -150,6 +154,7 @@ impl DiscoveryTransport {
     ) -> Result<T, String> {
         let nonce = random_u64();
         let request = codec::encode(&self.sign(REQUEST, nonce, codec::encode(request)));
+
         let response = probe.call(MessageKind::Discover as u8, &request);
         let response = within(time_limit, response).await.map_err(|error| {
             if error.kind() == io::ErrorKind::UnexpectedEof {
@@ -158,6 +163,7 @@ impl DiscoveryTransport {
             }
             error.to_string()
         })?;
+
         let response: SignedMessage =
             decode_response(Ok(response)).map_err(|error| error.to_string())?;
         if response.nonce != nonce || !self.is_authentic(RESPONSE, &response) {
@@ -178,12 +184,14 @@ impl DiscoveryTransport {
             if !self.is_authentic(REQUEST, &signed) {
                 return Err("it requires another peer.secret".to_owned());
             }
+
             let request = decode(&signed.body)?;
             if let DiscoveryRequest::Hello { from } = &request {
                 self.record_caller(from);
             }
             Ok(self.sign(RESPONSE, signed.nonce, handle(request).await))
         };
+
         encode_response(&response.await)
     }
 

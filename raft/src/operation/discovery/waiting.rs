@@ -81,10 +81,12 @@ impl WaitingNode {
         if let Some(number) = number.filter(|number| new_node_id(*number, 0).is_none()) {
             return Err(StartError::NumberTooGreat(number));
         }
+
         let dir = options.data_dir.clone();
         let loaded = blocking(move || Acceptor::load(FoundingFile::acquire(&dir)?)).await;
         let doing = "read the data directory";
         let acceptor = loaded.map_err(|source| StartError::System { doing, source })??;
+
         let chosen = acceptor.state().chosen.clone();
         Ok(WaitingNode(Arc::new(WaitingState {
             candidate: NodeCandidate {
@@ -120,12 +122,14 @@ impl WaitingNode {
             }
             sleep(SURVEY_PAUSE + random_below(SURVEY_PAUSE)).await;
         };
+
         let closed = self.with_acceptor(|acceptor| {
             acceptor.close();
             Ok(())
         });
         // This fails only if the runtime is shutting down.
         let _ = closed.await;
+
         let (cluster, node) = (&identity.cluster_id, node_number(identity.node_id));
         tracing::info!(cluster, node, "this node has found its cluster");
         identity
@@ -153,6 +157,7 @@ impl WaitingNode {
     async fn advance(&self, survey: &Survey, deferred: &mut u32) -> Result<Identity, String> {
         self.learn_from(survey);
         self.knowledge().has_surveyed = true;
+
         let has_seen_cluster = self.knowledge().seen_cluster().is_some();
         if !has_seen_cluster {
             let founding = self.found(survey, deferred).await?;
@@ -160,6 +165,7 @@ impl WaitingNode {
             knowledge.cluster_id = Some(founding.cluster_id.clone());
             knowledge.chosen = Some(founding);
         }
+
         let chosen = self.knowledge().chosen.clone();
         if let Some(founding) = chosen
             && let Some(identity) = founding.identity_of(self.token())
@@ -167,6 +173,7 @@ impl WaitingNode {
             self.with_acceptor(|acceptor| acceptor.record_chosen(founding)).await?;
             return Ok(identity);
         }
+
         let seen = self.knowledge().seen_cluster().unwrap_or_default();
         request_admission(&self.0.transport, &self.0.candidate, survey, &seen).await
     }
@@ -177,11 +184,13 @@ impl WaitingNode {
             let Ok(greeting) = &contact.greeting else {
                 continue;
             };
+
             let chosen = greeting.chosen.as_ref();
             let cluster_id = chosen.map(|chosen| chosen.cluster_id.as_str());
             if let Some(cluster_id) = contact.cluster_id().or(cluster_id) {
                 knowledge.cluster_id.get_or_insert_with(|| cluster_id.to_owned());
             }
+
             // Keep the founding only if this node is one of its voters. A node repeats a kept
             // founding in its greetings. If non-voters did that, the founding could still spread
             // after all nodes with data are gone.
@@ -189,6 +198,7 @@ impl WaitingNode {
                 knowledge.chosen = chosen.cloned();
             }
         }
+
         // A listed node with data prevents a founding even if it sent no valid greeting. It may run
         // an older version, or have another secret.
         let visible = survey.listed_contacts().find_map(|(_, contact)| contact.cluster_id());
@@ -203,12 +213,15 @@ impl WaitingNode {
                 "no peer has a cluster, and this node founds none without --expect{failures}"
             ));
         }
+
         let electorate = Electorate::new(survey, &self.greeting().await?.standing);
         electorate.check_complete().map_err(|why| why + &failures)?;
+
         if !electorate.is_first(self.token()) && *deferred < DEFERRED_SURVEYS {
             *deferred += 1;
             return Err("the expected nodes have met, and are founding a cluster".to_owned());
         }
+
         *deferred = 0;
         let chosen = electorate.propose(self).await;
         chosen.map_err(|why| format!("cannot found a cluster: {why}"))
@@ -228,6 +241,7 @@ impl WaitingNode {
             let response = codec::decode::<Result<T, String>>(&self.execute(request).await);
             return response.map_err(|error| error.to_string())?;
         }
+
         let address = &to.info.peer_address;
         self.0.transport.call(address, &request, CALL_TIMEOUT).await
     }
@@ -235,6 +249,7 @@ impl WaitingNode {
     async fn execute(&self, request: DiscoveryRequest) -> Vec<u8> {
         let has_surveyed = self.knowledge().has_surveyed;
         let has_seen_cluster = self.knowledge().seen_cluster().is_some();
+
         match request {
             DiscoveryRequest::Hello { .. } => response_body(&self.greeting().await),
             DiscoveryRequest::Admit(_) | DiscoveryRequest::Meet(_) => refusal("it has no cluster"),

@@ -34,10 +34,12 @@ pub async fn run_health_monitor(groups: Arc<Groups>) {
     let mut probe = DiskProbe::new(groups.timing, Instant::now());
     let (mut watch, shards) = (CommitWatch::default(), &groups.shards);
     let mut last_round_at = Instant::now();
+
     while groups.store.fault().is_none() {
         let logs = GROUPS.iter().filter_map(|id| groups.store.log(*id).ok());
         let log_wait = logs.map(|log| groups.sync_progress.stalled_for(&log)).max();
         shards.health().disk = probe.observe(&groups.store, log_wait.unwrap_or_default());
+
         let was_frozen = last_round_at.elapsed() > groups.lost_after();
         last_round_at = Instant::now();
         let commit = shards.health().last_commit.take();
@@ -46,9 +48,11 @@ pub async fn run_health_monitor(groups: Arc<Groups>) {
         } else {
             watch.observe(&groups, commit);
         }
+
         watch.publish(&mut shards.health());
         sleep_to_tick(ROUND_INTERVAL).await;
     }
+
     CommitWatch::default().publish(&mut shards.health());
 }
 
@@ -85,6 +89,7 @@ impl SlowDisks {
     fn observe(&mut self, block: Option<CommitBlock>, is_timely: bool) -> bool {
         self.suffice_for = self.suffice_for.saturating_sub(ROUND_INTERVAL);
         self.delay_for = self.delay_for.saturating_sub(ROUND_INTERVAL);
+
         // A primary that waits for the other data centre refuses payments, which is an outage.
         if block == Some(CommitBlock::Disks) {
             self.delay_for = GRAB_TIMEOUT;
@@ -92,6 +97,7 @@ impl SlowDisks {
         if block.is_some() && is_timely {
             self.suffice_for = COMMIT_COUNTS_FOR;
         }
+
         block.is_some() && self.suffice_for.is_zero()
     }
 }
@@ -112,10 +118,12 @@ impl LateCommits {
         self.late_for = self.late_for.map(|time| time + ROUND_INTERVAL);
         self.decides_for = self.decides_for.saturating_sub(ROUND_INTERVAL);
         self.since_commit += ROUND_INTERVAL;
+
         // Late commits with idle time between them are separate pauses.
         if self.since_commit > COMMIT_COUNTS_FOR {
             self.late_for = None;
         }
+
         if let Some(took) = commit {
             self.since_commit = Duration::ZERO;
             let decides = if is_timely(took, timeout) {
@@ -126,6 +134,7 @@ impl LateCommits {
             };
             self.decides_for = if decides { COMMIT_COUNTS_FOR } else { Duration::ZERO };
         }
+
         (!self.decides_for.is_zero()).then_some(self.late_for.is_some())
     }
 }
@@ -139,6 +148,7 @@ impl CommitWatch {
     /// Runs one round on the leader.
     fn observe(&mut self, groups: &Groups, commit: Option<(Duration, bool)>) {
         self.led_for += ROUND_INTERVAL;
+
         // With a backlog, even the newest grab of an entry has first waited for earlier commits.
         let in_time =
             |(took, has_backlog): (_, bool)| is_timely(took, GRAB_TIMEOUT) && !has_backlog;
@@ -146,6 +156,7 @@ impl CommitWatch {
         if self.block.map(|(known, _)| known) != block {
             self.block = block.map(|block| (block, Instant::now()));
         }
+
         let timeout = groups.shards.health().request_timeout;
         let (took, timeout) = (commit.map(|it| it.0), timeout.unwrap_or(GRAB_TIMEOUT));
         self.reported_block = match self.late_commits.observe(took, timeout) {
@@ -160,14 +171,17 @@ impl CommitWatch {
         let applied = *shards.applied.borrow();
         let is_waiting =
             shards.pending.load(Ordering::Relaxed) > 0 || !shards.deciding.load(Ordering::Relaxed);
+
         self.waited += ROUND_INTERVAL;
         if std::mem::replace(&mut self.applied, applied) != applied || !is_waiting {
             self.waited = Duration::ZERO;
         }
+
         if let Some(block) = self.known_block(groups, |disk| disk.is_hanging) {
             self.slow_disks = SlowDisks::default();
             return Some(block);
         }
+
         // Appends to a blocked disk time out, so an idle cluster must assume the worst. A single
         // node sends none.
         let is_timely = has_committed || !is_waiting && groups.other_nodes().is_empty();
@@ -177,6 +191,7 @@ impl CommitWatch {
         if is_too_slow && (is_waiting || groups.is_any_disk_stalled()) {
             self.slow_disks.delay_for = Duration::ZERO;
         }
+
         (is_too_slow || self.waited >= GRAB_TIMEOUT)
             .then(|| block.unwrap_or(CommitBlock::Unexplained))
     }
@@ -186,6 +201,7 @@ impl CommitWatch {
         let (heartbeats, config) = groups
             .shards
             .with_metrics(|it| (it.heartbeat.clone(), it.membership_config.clone()))?;
+
         let mode = groups.shards.sites.mode();
         let is_blocked = |id: &u64| fails(groups.health_of(*id).disk);
         let responds = |id: &u64| {
@@ -197,11 +213,13 @@ impl CommitWatch {
         let lacks_majority = |voters: &BTreeSet<u64>| {
             2 * voters.iter().filter(|id| stores(id)).count() <= voters.len()
         };
+
         let mut voter_sets = config.membership().get_joint_config().iter();
         if let Some(voters) = voter_sets.find(|voters| lacks_majority(voters)) {
             // Without a blocked disk, the quorum is lost, which Raft's own metrics show.
             return voters.iter().any(is_blocked).then_some(CommitBlock::Disks);
         }
+
         let is_covered = |dc: &str| config.nodes().any(|(id, info)| info.dc == dc && stores(id));
         let mut dcs = config.nodes().map(|(_, info)| info.dc.as_str());
         dcs.any(|dc| mode.requires(dc) && !is_covered(dc)).then_some(CommitBlock::OtherDc)

@@ -99,12 +99,14 @@ impl DiskProbe {
         if let Ok((at, has_passed)) = self.results.1.try_recv() {
             self.finish(at, has_passed);
         }
+
         let was_stalled = self.stalled_at.is_some();
         if self.run_round(Instant::now(), log_wait, store.stats().syncs) {
             let results = self.results.0.clone();
             let done = move |has_passed| _ = results.send((Instant::now(), has_passed));
             store.test_disk(Box::new(done));
         }
+
         let dir = store.dir().display();
         match (was_stalled, self.stalled_at.is_some()) {
             (false, true) => tracing::warn!(
@@ -116,6 +118,7 @@ impl DiskProbe {
             }
             _ => {}
         }
+
         self.health()
     }
 
@@ -133,6 +136,7 @@ impl DiskProbe {
     /// Returns whether a probe must be submitted.
     fn run_round(&mut self, now: Instant, log_wait: Duration, syncs: u64) -> bool {
         let has_synced = std::mem::replace(&mut self.syncs, syncs) != syncs;
+
         // A waiting log entry starts the probe early, so that the whole wait of its sync counts.
         if self.running.is_none() && (now >= self.next_at || log_wait >= ROUND_MAX / 2) {
             self.running = Some(RunningProbe {
@@ -143,6 +147,7 @@ impl DiskProbe {
                 is_submitted: false,
             });
         }
+
         let mut is_due = false;
         if let Some(probe) = &mut self.running {
             probe.observe(now);
@@ -154,11 +159,13 @@ impl DiskProbe {
                 self.stalled_at = Some(now);
             }
         }
+
         if self.slow_probes >= SLOW_PROBES || self.health().is_blocked {
             self.slow_at = Some(now);
         }
         self.slow_at.take_if(|at| now - *at >= FAST_AFTER);
         self.stalled_at.take_if(|at| now - *at >= HEALTHY_AFTER);
+
         is_due
     }
 
@@ -166,18 +173,22 @@ impl DiskProbe {
         let Some(mut probe) = self.running.take() else {
             return;
         };
+
         if !has_passed {
             probe.is_submitted = false;
             self.running = Some(probe);
             return;
         }
+
         let was_blocked = self.last_took >= BLOCKED_AFTER;
         probe.observe(now);
         (self.last_took, self.last_sync) = (probe.waited, probe.longest_sync);
+
         self.slow_probes = self.slow_probes.saturating_add(1);
         if self.last_took < self.slow_after {
             self.slow_probes = 0;
         }
+
         // The end of a hang must show at once. A disk that stays slow gets no extra work.
         let may_have_recovered = self.last_took >= BLOCKED_AFTER && !was_blocked;
         self.next_at = if may_have_recovered { now } else { now + PROBE_INTERVAL };

@@ -71,6 +71,7 @@ impl Reporter {
         let silent = cluster.nodes.keys().filter(|id| groups.is_silent(**id));
         let own = *shards.health();
         let (probed_at, leader) = (own.leader_probed_at, shards.leader());
+
         let observations = Observations {
             node_id: groups.node_id,
             is_removed: cluster.removed.contains(&groups.node_id),

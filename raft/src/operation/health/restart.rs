@@ -37,11 +37,13 @@ impl ClusterHealth {
         if let Some(stalled) = self.disk_that("is stalled", |it| it.has_stalled_disk) {
             return Some(stalled);
         }
+
         let not_ready =
             |it: &MemberHealth| Some(format!("{} is {}", it.name, it.not_ready.as_ref()?));
         if let Some(not_ready) = self.members.iter().find_map(not_ready) {
             return Some(not_ready);
         }
+
         if !self.has_planned_voters {
             return Some("the voters are not the planned ones".to_owned());
         }
@@ -51,6 +53,7 @@ impl ClusterHealth {
         if let Some(stop) = &self.stop {
             return Some(format!("sales have stopped: {stop}"));
         }
+
         self.hidden_fault().filter(|_| self.voters >= VOTERS_MIN)
     }
 

@@ -109,10 +109,12 @@ impl Observations<'_> {
         if self.is_relayed && cause == Some(Cause::NoLeader) {
             not_selling = None;
         }
+
         let not_ready = match outside {
             Some(outside) => Some(outside.detail.into()),
             None => self.why_not_ready(not_selling.as_ref()),
         };
+
         HealthVerdict {
             not_selling,
             commits: matches!(cause, None | Some(Cause::MemoryFull | Cause::DiskFull)),
@@ -147,6 +149,7 @@ impl Observations<'_> {
         } else {
             return None;
         };
+
         Some(NotSelling { cause, detail })
     }
 
@@ -158,6 +161,7 @@ impl Observations<'_> {
             let detail = format!("the shards of node {number} have stopped: {stopped}");
             return stop(Cause::ShardsStopped, detail);
         }
+
         let is_led = is_led(sales);
         // A leader sends heartbeats over its own connections, even if its peer port is closed.
         let is_silent = |id| self.silent_nodes.contains(&node_number(id));
@@ -182,6 +186,7 @@ impl Observations<'_> {
             }
             _ => return None,
         };
+
         match self.faults().as_slice() {
             [] => stop(cause, summary.to_owned()),
             faults => stop(cause, format!("{summary}: {}", faults.join(", and "))),
@@ -207,6 +212,7 @@ impl Observations<'_> {
             };
             Some(format!("{before}{nodes}{after}"))
         };
+
         let is_slow = |it: &Member| it.health.disk.is_too_slow() && !it.health.disk.is_hanging;
         let clauses = [
             clause(|it| it.health.disk.is_hanging, "syncs hang on ", ""),
@@ -223,6 +229,7 @@ impl Observations<'_> {
         };
         let has_stand_in = self.members.iter().any(is_stand_in);
         let is_last_copy = !has_stand_in && self.has_data && self.disk.is_failing();
+
         let disks = || self.members.iter().map(|it| it.health.disk);
         let fails_requests = |stop: &&NotSelling| match stop.cause {
             // While disks are only slow, grabs may still commit in time.
@@ -234,6 +241,7 @@ impl Observations<'_> {
             // A primary ends its wait by itself, and a full cluster serves all but new grabs.
             _ => false,
         };
+
         let draining = self.is_draining.then(|| DRAINING.to_owned().into());
         if is_last_copy && stop.is_some_and(|it| it.cause == Cause::DiskStalled) {
             return draining;
@@ -241,6 +249,7 @@ impl Observations<'_> {
         if self.disk.is_stalled && has_stand_in && self.knows_peer_health {
             return Some(DISK_FAILS.to_owned().into());
         }
+
         // Restarting another node while this one catches up could stop sales.
         let behind = self.catching_up.as_ref();
         self.group_problems()
@@ -260,11 +269,13 @@ impl Observations<'_> {
             };
             Some((group.group.clone(), reason))
         };
+
         let (meta, shards) = self.groups.split_last()?;
         let sales = shards.iter().find_map(problem);
         let sales = sales.map(|(_, reason)| format!("sales: {reason}"));
         let meta = problem(meta).map(|(_, reason)| format!("{META}: {reason}"));
         let found: Vec<String> = sales.into_iter().chain(meta).collect();
+
         let count = found.len();
         (count > 0).then(|| NotReady {
             detail: format!("{count} of 2 groups do not serve; {}", found.join("; ")),
@@ -281,6 +292,7 @@ impl Observations<'_> {
         } else {
             not_ready.map(|it| it.detail.as_str())
         };
+
         RestartObstacles {
             problem: problem.map(str::to_owned),
             has_stalled_disk: (is_known || disk.is_stalled).then_some(disk.is_stalled),

@@ -84,6 +84,7 @@ impl OlderNode {
         if self.leads {
             quorum_times.add(UnixMs(0), UnixMs(u64::MAX));
         }
+
         Card {
             lineages: vec![lineage_of(&identity.cluster_id).to_owned()],
             side: Side {

@@ -38,11 +38,13 @@ impl StateFile {
             let decoded = codec::decode(value).map_err(io::Error::other)?;
             Ok((value.to_vec(), decoded))
         });
+
         if let Err(error) = &read
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(%error, "cannot read the file `{name}`; this node learns its content from the other nodes again");
         }
+
         let (saved, value) = read.ok().unzip();
         let file = StateFile {
             dir: dir.to_owned(),
@@ -58,6 +60,7 @@ impl StateFile {
         if value == self.saved {
             return;
         }
+
         let dir = self.dir.clone();
         let name = self.name;
         let written = blocking(move || replace(&dir, name, &value).map(|()| value)).await;
@@ -79,6 +82,7 @@ fn replace(dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
     // A verdict must be stored even on a full disk.
     let _claim = (name == KNOWLEDGE).then(|| Reserve::new(dir).claim(KNOWLEDGE_BYTES_MAX));
     replace_file(dir, name, [value, &checksum].concat())?;
+
     // A power cut may undo the last seconds of the quorum times, but never a verdict.
     if name == KNOWLEDGE {
         File::open(dir)?.sync_all()?;

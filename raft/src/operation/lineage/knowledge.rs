@@ -180,10 +180,12 @@ impl Knowledge {
             let known = self.verdict_with(other.id());
             known.is_none_or(|it| it.round == 0 && it.winner.id() == other.id())
         };
+
         let judged = self.verdicts().iter();
         let judged = judged.filter_map(|it| it.opponent_of(own.id()));
         let others = self.rivals.iter().map(|rival| &rival.side).chain(judged);
         let losers = others.filter(|other| self.overrules(other) && is_open(other));
+
         let verdict =
             |loser: &Side| Verdict { round: 1, winner: own.clone(), loser: loser.clone() };
         losers.map(verdict).collect()
@@ -221,10 +223,12 @@ impl Knowledge {
         let Some(own) = self.generation().map(|own| own.id.clone()) else {
             return Vec::new();
         };
+
         // Both sides may have committed a verdict for the same round. Ids break the tie.
         let replaces = |next: &Verdict, known: &Verdict| {
             (next.round, next.winner.id()) > (known.round, known.winner.id())
         };
+
         let concerning = verdicts.iter().filter(|it| it.opponent_of(&own).is_some());
         concerning.filter(|verdict| self.record.put((*verdict).clone(), replaces)).collect()
     }
@@ -242,6 +246,7 @@ impl Knowledge {
                 contact: Contact::default(),
             },
         };
+
         // A follower may be behind, so the leader's description is preferred.
         let is_best = card.leads || !rival.is_led();
         let is_outdated = rival.side.generation.updates(&card.side.generation);
@@ -254,6 +259,7 @@ impl Knowledge {
         if let Some(stake) = &card.stake.0 {
             rival.stake.0.get_or_insert_default().merge(stake);
         }
+
         let contact = &mut rival.contact;
         let now = Some(Instant::now());
         contact.quorum_times.merge(&card.quorum_times);
@@ -262,6 +268,7 @@ impl Knowledge {
         let winners = winners.filter(|winner| winner.id() != card.side.id());
         let addresses = winners.map(|winner| winner.peer_address.clone());
         contact.addresses.extend(addresses);
+
         if card.has_quorum {
             contact.quorum_seen_at = now;
             contact.addresses.extend(card.leader_address.clone());
@@ -269,6 +276,7 @@ impl Knowledge {
         if card.leads {
             contact.leader_seen_at = now;
         }
+
         self.rivals.insert(known.unwrap_or(self.rivals.len()), rival);
         if self.rivals.len() > RIVALS_MAX {
             self.rivals.remove(0);
@@ -309,6 +317,7 @@ impl Knowledge {
         if rival.superseded_by.iter().any(|by| *by != own.generation.id) {
             return Standing::Lost;
         }
+
         // Before its upgrade is complete, a cluster has no times that the rule could compare. A
         // restored one then gives way to any other, and the incarnations settle a recovery.
         if other.generation.is_implicit() && own.generation.is_implicit() {
@@ -338,15 +347,18 @@ impl Knowledge {
             is_running,
             round: self.verdict_with(side.id()).map(|verdict| verdict.round),
         };
+
         let met = self.rivals.iter().map(|rival| {
             let is_running = is_within(rival.contact.seen_at, RUNNING_FOR);
             describe(&rival.side, self.standing_of(rival, own), is_running)
         });
+
         let only_judged = self.verdicts().iter().filter_map(|verdict| {
             let side = verdict.opponent_of(&own.generation.id)?;
             let is_met = self.rivals.iter().any(|rival| rival.side.id() == side.id());
             (!is_met).then(|| describe(side, standing_after(verdict, side.id()), false))
         });
+
         met.chain(only_judged).collect()
     }
 
@@ -359,6 +371,7 @@ impl Knowledge {
         if own.generation.is_implicit() || self.others(own).iter().any(is_final) {
             return None;
         }
+
         let with = |standing| {
             self.rivals.iter().find(|rival| {
                 rival.is_led()
@@ -367,6 +380,7 @@ impl Knowledge {
                     && self.standing_of(rival, own) == standing
             })
         };
+
         let (winner, loser) = match with(Standing::Contests) {
             Some(rival) => (&rival.side, own_side),
             None => (own_side, &with(Standing::Undecided)?.side),
@@ -379,6 +393,7 @@ impl Knowledge {
         let own = self.generation().map(|own| &own.id);
         let judged = self.verdicts().iter().filter_map(|it| it.opponent_of(own?));
         let sides = self.rivals.iter().map(|rival| &rival.side).chain(judged);
+
         let related = self.rivals.iter();
         let related = related.flat_map(|rival| rival.contact.addresses.iter().cloned());
         let nodes = sides.map(|side| side.peer_address.clone());

@@ -93,10 +93,12 @@ impl Lineage {
             }
             assumed
         });
+
         let stored = (knowledge.unwrap_or_default(), quorum_times);
         let info = options.info.clone();
         let state = LineageState::new(stored, info, options.timing, on_disk, is_founder);
         shards.permit.set(state.permission());
+
         Lineage {
             state: Mutex::new(state),
             shards,
@@ -117,6 +119,7 @@ impl Lineage {
     pub fn update<T>(&self, change: impl FnOnce(&mut LineageState) -> T) -> T {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
+
         if self.shards.permit.set(state.permission()) {
             self.shards.mailbox.wake();
         }
@@ -148,6 +151,7 @@ impl Lineage {
         let mut files = self.files.lock().await;
         let knowledge = self.read(|state| codec::encode(&state.knowledge));
         files.knowledge.save(knowledge).await;
+
         if is_last || files.quorum_times_due_at <= Instant::now() {
             files.quorum_times_due_at = Instant::now() + QUORUM_TIMES_SAVED_EVERY;
             let times = self.read(|state| codec::encode(&state.quorum_times));

@@ -57,6 +57,7 @@ impl Observation {
         if let Some(recorded) = &self.meta.lineage.generation {
             return self.is_current(recorded).then(|| recorded.clone());
         }
+
         let incarnation = self.identity.incarnation;
         let knows_cluster = is_founder || self.meta.cluster.revision > 0;
         let needs_no_record =

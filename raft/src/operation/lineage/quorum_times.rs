@@ -22,8 +22,10 @@ impl QuorumTimes {
             }
             is_apart
         });
+
         let place = self.0.partition_point(|(start, _)| *start < from);
         self.0.insert(place, (from, until));
+
         if self.0.len() > PERIODS_MAX {
             let outage_before = |at: &usize| self.0[*at].0.ms_since(self.0[at - 1].1);
             let shortest = (1..self.0.len()).min_by_key(outage_before);

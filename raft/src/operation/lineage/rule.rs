@@ -64,12 +64,14 @@ impl Contender<'_> {
         if !has_change || !own.is_newer_than(old.generation) {
             return None;
         }
+
         let uncounted = if own_stake.replaced.nonces.contains(&old.generation.id.nonce) {
             0
         } else {
             let index = self.rebuilt_at(old)?;
             old_stake.changes_at.get(&index).copied().unwrap_or(0)
         };
+
         let old_has_more = old_stake.changes.saturating_sub(uncounted) > own_stake.changes;
         Some(!(old_has_more && old.was_running(own.began_at)))
     }
@@ -84,6 +86,7 @@ impl Contender<'_> {
         if let Some(loses) = other.wins_as_replacement(self) {
             return !loses;
         }
+
         match self.generation.began_at.cmp(&other.generation.began_at) {
             std::cmp::Ordering::Greater => self.succeeds(other),
             std::cmp::Ordering::Less => !other.succeeds(self),

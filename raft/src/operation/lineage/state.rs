@@ -64,6 +64,7 @@ impl LineageState {
         if let Some(implicit) = on_disk.generation(is_founder).filter(Generation::is_implicit) {
             knowledge.adopt(&implicit);
         }
+
         LineageState {
             stake: stake_of(&knowledge, &on_disk),
             knowledge,
@@ -81,12 +82,15 @@ impl LineageState {
 
     pub fn observe(&mut self, seen: Observation) {
         let was_stopped = self.is_stopped();
+
         if let Some(at) = seen.quorum_at {
             let age_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.record_quorum(at, UnixMs(seen.now.0.saturating_sub(age_ms)));
         }
+
         let verdicts = seen.meta.lineage.verdicts.clone();
         self.seen = seen;
+
         if let Some(generation) = self.seen.generation(false) {
             let before = self.knowledge.generation().cloned();
             self.knowledge.adopt(&generation);
@@ -96,9 +100,11 @@ impl LineageState {
             }
             self.has_news |= before.as_ref() != self.knowledge.generation();
         }
+
         self.knowledge.adopt_replaced(&self.seen.meta.lineage);
         self.stake = stake_of(&self.knowledge, &self.seen);
         self.learn(&verdicts, was_stopped);
+
         if let Some(generation) = self.generation().cloned() {
             let has_quorum = self.has_quorum() && !self.seen.is_excluded;
             self.knowledge.forget_departed(Contender {
@@ -127,6 +133,7 @@ impl LineageState {
             }
             _ => self.ask_again(),
         }
+
         self.quorum_times.add(from, time);
         self.last_quorum = Some((at, time));
     }
@@ -201,6 +208,7 @@ impl LineageState {
         // generations could each take the others for stopped, and all sell.
         let mut winners = self.others();
         winners.retain(|other| matches!(other.standing, Standing::Won | Standing::Supersedes));
+
         Some(Card {
             lineages: self.seen.lineages(),
             side: self.side()?,
@@ -227,9 +235,11 @@ impl LineageState {
         if !card.lineages.iter().any(|it| lineages.contains(it)) {
             return false;
         }
+
         let Some(own) = self.generation() else {
             return true;
         };
+
         if own.id == *card.side.id() || own.may_be(&card.side.generation) {
             self.quorum_times.merge(&card.quorum_times);
         } else {
@@ -251,6 +261,7 @@ impl LineageState {
             let leader = card.leader_address.as_ref().filter(|_| card.has_quorum);
             self.has_news |= leader.is_some_and(|leader| !known.contains(leader));
         }
+
         self.learn(&card.verdicts, was_stopped);
         true
     }
@@ -290,6 +301,7 @@ impl LineageState {
         let Some(own) = self.generation().map(|own| own.id.clone()) else {
             return;
         };
+
         for verdict in self.knowledge.learn(verdicts) {
             tracing::warn!(
                 winner = %verdict.winner.id(),
@@ -299,6 +311,7 @@ impl LineageState {
                 "a verdict decides which generation of this cluster may sell"
             );
             self.has_news = true;
+
             // After a reversal, the other side must hear of it before this one sells. A replacement
             // that has taken over in advance is selling already, and does not pause.
             let is_foreseen = !was_stopped && self.knowledge.overrules(&verdict.loser);
@@ -313,13 +326,16 @@ impl LineageState {
         if is_superseded || self.seen.is_excluded {
             return Permission::Refuse;
         }
+
         let (Some(own), Some((quorum_at, _))) = (self.generation(), self.last_quorum) else {
             return Permission::Wait;
         };
+
         let is_unused_restore = !own.has_begun && own.id.incarnation == FIRST_INCARNATION;
         if !self.has_asked() || is_unused_restore && self.started_at.elapsed() < LISTENS_FOR {
             return Permission::Wait;
         }
+
         Permission::Sell { until: quorum_at + self.outage_min(), has_begun: own.has_begun }
     }
 
@@ -329,9 +345,11 @@ impl LineageState {
         if !seen.leads || seen.protocol < protocol::GENERATIONS {
             return None;
         }
+
         let Some(own) = self.contender() else {
             return (seen.meta.cluster.revision > 0).then(|| self.next_record());
         };
+
         let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
         // A record has a new id, to which a verdict against the implicit one would not apply.
         if own.generation.is_implicit() && !is_first && !self.is_stopped() {
@@ -339,6 +357,7 @@ impl LineageState {
             // unknown time.
             return Some(self.next_generation().begun(seen.now).into());
         }
+
         let side = self.side().filter(|_| self.leads())?;
         Some(vec![self.knowledge.due_verdict(own, &side)?].into())
     }
@@ -363,6 +382,7 @@ impl LineageState {
     pub fn reversals(&self) -> Vec<Verdict> {
         let mut others = self.others();
         others.retain(|other| other.standing != Standing::Lost || other.round.is_none());
+
         let reverse = |other: OtherGeneration| {
             Some(Verdict {
                 round: other.round.unwrap_or(0) + 1,
@@ -376,6 +396,7 @@ impl LineageState {
     /// `None` unless this generation is a replacement.
     pub fn replacement(&self) -> Option<Replacement> {
         self.generation().and(self.knowledge.replaced())?;
+
         // Only a recovery that abandons a majority starts a new history. Any other leaves too few
         // old nodes for a quorum.
         let identity = &self.seen.identity;

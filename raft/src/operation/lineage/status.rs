@@ -63,6 +63,7 @@ impl LineageStatus {
         if let Some(why) = self.older_source() {
             return Some(why);
         }
+
         let other = self.superseded_by()?;
         let what = match other.standing {
             Standing::Won => "may sell, and this one has lost to it",
@@ -77,6 +78,7 @@ impl LineageStatus {
         } else {
             String::new()
         };
+
         Some(format!(
             "{} {what}.{export} To sell here instead, run `qiang raft take-over`",
             other.describe()

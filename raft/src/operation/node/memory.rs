@@ -32,6 +32,7 @@ impl Node {
         if self.protocol_version() < protocol::MEMORY_FULL {
             reports.clear();
         }
+
         let own = (self.node_id(), self.groups().is_memory_full());
         let all = reports.into_iter().chain([own]);
         all.map(|(id, is_full)| (node_number(id), is_full)).collect()

@@ -135,9 +135,11 @@ impl EntryReader {
                 self.next += 1;
                 return Ok(Some((index, value)));
             }
+
             if index >= self.end {
                 return Ok(None);
             }
+
             if index < self.single_reads_until {
                 self.next += 1;
                 match self.log.read_one(index) {
@@ -146,6 +148,7 @@ impl EntryReader {
                 }
                 continue;
             }
+
             match self.log.read(index, self.end, READ_BYTES) {
                 Ok(values) if values.is_empty() => {
                     let mut runs = self.log.runs().into_iter();
@@ -210,9 +213,11 @@ impl EntryReader {
     ) -> Result<(), OfflineError> {
         let shards = self.shards.clone();
         let missing = Missing { shards, first: *entries.start(), last: Some(*entries.end()), why };
+
         let Some(known) = &mut self.missing else {
             return Err(OfflineError::Missing(missing));
         };
+
         match known.last_mut() {
             Some(last)
                 if last.last.map(|last| last + 1) == Some(missing.first)

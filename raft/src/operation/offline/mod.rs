@@ -107,12 +107,15 @@ pub fn open(dir: &Path) -> Result<Offline, OfflineError> {
 pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> {
     let (store, damage) = Store::open_damaged(dir)?;
     let log_layout = log_layout_in(&store)?;
+
     let cluster = cluster_in(&store);
     let unknown = cluster.as_ref().err().map(|error| {
         format!("the meta group's state is damaged ({error}): flows that the node did not know to be committed are left out")
     });
+
     let is_end_lost = damage.as_ref().is_some_and(|damage| damage.is_end_lost);
     let damage = damage.map(|damage| damage.finding);
+
     let offline =
         Offline { store, log_layout, cluster: cluster.ok(), is_damaged: true, is_end_lost };
     Ok((offline, damage.into_iter().chain(unknown).collect()))
@@ -153,6 +156,7 @@ impl Offline {
         let log = self.log_layout.log_of(shard);
         let shard_index = self.log_layout.shard_index_of(shard);
         let to_error = |error: io::Error| replay_error(log, error);
+
         let old = self.legacy_log(shard)?;
         let (mut first_index, mut missing) = (self.first_index(log)?, Vec::new());
         let mut next = first_index;
@@ -161,10 +165,12 @@ impl Offline {
             next = next.max(old.next_index);
             missing = self.old_flows(old, shard, after, &mut take)?;
         }
+
         let snapshot = self.newest_snapshot(log)?;
         let reached = snapshot.as_ref().map(SnapshotReader::index);
         let mut chain = ChangeSetChain::new(next, snapshot).map_err(to_error)?;
         let mut entries = self.entries(log, reached)?;
+
         while let Some((index, value)) = entries.next()? {
             chain.advance_to(index);
             let records = change_set_in(index, &value).and_then(|bytes| {
@@ -177,6 +183,7 @@ impl Offline {
                 }
                 ChangeSet::records_of(shard_index, &bytes).map_err(io::Error::other)
             });
+
             match records {
                 Ok(records) => flows_of(shard, index, records)
                     .filter(|flow| flow.cursor > after)
@@ -188,6 +195,7 @@ impl Offline {
                 }
             }
         }
+
         missing.extend(entries.missing());
         Ok(Read { begins_late: next_entry(after) < first_index, missing })
     }
@@ -217,14 +225,17 @@ impl Offline {
         let to_error = |error: io::Error| replay_error(old.log.group().0, error);
         let last = Some(old.last_index);
         let mut entries = EntryReader::new(old.log.clone(), vec![shard], last, self.is_damaged);
+
         while let Some((index, value)) = entries.next()? {
             if old.is_skipped(index) || next_entry(after) > index {
                 continue;
             }
+
             let records = change_set_in(index, &value).and_then(|bytes| {
                 let records = bytes.map(|bytes| ChangeSet::records_of(old.shard_index, &bytes));
                 records.transpose().map_err(io::Error::other)
             });
+
             match records {
                 Ok(records) => flows_of(shard, index, records.unwrap_or_default())
                     .filter(|flow| flow.cursor > after)
@@ -233,6 +244,7 @@ impl Offline {
                 Err(error) => entries.record_undecodable(index, &error.to_string())?,
             }
         }
+
         Ok(entries.missing())
     }
 
@@ -326,6 +338,7 @@ impl Offline {
             // The snapshot may cover entries that the log has lost.
             committed = committed.min(entries.last_index());
         }
+
         let voters = self.cluster.as_ref().map(|cluster| cluster.voters().len());
         Ok(match voters {
             Some(0 | 1) => entries.last_index().max(committed),
@@ -339,10 +352,12 @@ impl Offline {
         let entries = self.store.log(GroupId(log))?;
         let last = self.last_committed(log, snapshot)?;
         let shards = self.log_layout.shards_of(log).collect();
+
         let mut entries = EntryReader::new(entries, shards, last, self.is_damaged);
         if self.is_end_lost {
             entries = entries.without_end();
         }
+
         // Earlier entries belong to the legacy logs.
         let old = self.store.identity().old_logs;
         Ok(entries.after(old.map_or(0, |old| old.last_index())))
@@ -376,6 +391,7 @@ impl ChangeSetChain {
                 next: first_index,
             });
         };
+
         let head = Head::read(&mut snapshot).map_err(|error| in_file(&snapshot, &error))?;
         Ok(ChangeSetChain {
             known_through: Some(snapshot.index()),
@@ -405,6 +421,7 @@ impl ChangeSetChain {
         if Some(index) <= self.known_through {
             return self.skipped_entries.binary_search(&index).is_ok();
         }
+
         let is_skipped = self.last_change_set.is_some_and(|last| last != prev_id);
         if !is_skipped {
             self.last_change_set = Some(change_set_id);

@@ -102,6 +102,7 @@ impl Offline {
             let alone = |shard_index| (SALES_GROUP.0, shard_index..shard_index + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
+
         let mut parts = Vec::new();
         for log in 0..self.log_layout.logs() {
             let snapshots = self.store.snapshots(GroupId(log)).list();
@@ -135,6 +136,7 @@ impl Offline {
         mut each: impl FnMut(ShardId, &FlowRecord),
     ) -> Result<Replayed, OfflineError> {
         let to_error = |error: io::Error| replay_error(log, error);
+
         let newest = match from {
             ReplaySource::FlowsWithoutSnapshots => None,
             _ => self.newest_snapshot(log)?,
@@ -142,6 +144,7 @@ impl Offline {
         let snapshot_index = newest.as_ref().map(SnapshotReader::index);
         let first_index = self.first_index(log)?;
         let is_whole = self.is_whole(&(log, shard_indexes.clone()))?;
+
         let (mut replay, mut comparison) = match newest {
             newest if is_whole && from != ReplaySource::Snapshot => {
                 let nothing = Replica::new(self.log_layout.shards_per_log(), random_u64());
@@ -171,19 +174,23 @@ impl Offline {
                 });
             }
         };
+
         let mut entries = self.entries(log, snapshot_index)?;
         if from == ReplaySource::Snapshot {
             entries = entries.after(replay.last_index);
         }
         let mut left_out = 0;
+
         while let Some((index, value)) = entries.next()? {
             if entries.has_missing() {
                 left_out += 1;
                 continue;
             }
+
             if let Some(comparison) = &mut comparison {
                 comparison.compare_at(replay.last_index, &mut replay.replica).map_err(to_error)?;
             }
+
             let change_set = change_set_in(index, &value).and_then(|bytes| {
                 let decode = |bytes: bytes::Bytes| replay.replica.decode(&bytes);
                 bytes.map(decode).transpose().map_err(io::Error::other)
@@ -195,10 +202,12 @@ impl Offline {
                     continue;
                 }
             };
+
             let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
             let Some(change_set) = change_set else {
                 continue;
             };
+
             if let Some(comparison) = &mut comparison {
                 comparison.advance(index, &change_set).map_err(to_error)?;
             }
@@ -209,11 +218,13 @@ impl Offline {
                 });
             }
         }
+
         if let Some(comparison) = &mut comparison {
             comparison.compare_at(replay.last_index, &mut replay.replica).map_err(to_error)?;
         }
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
         let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
+
         let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
             id: self.log_layout.shard_at(log, ShardIndex::from_index(shard_index)),
             state,
@@ -242,14 +253,17 @@ fn replay_legacy(
     mut each: impl FnMut(ShardId, &FlowRecord),
 ) -> Result<Replay, OfflineError> {
     let to_error = |error: io::Error| replay_error(old.log.group().0, error);
+
     let shard_index = old.shard_index.index();
     let nothing = Replica::new(old.shards, random_u64());
     let mut replay = Replay::new(nothing.shard_range(shard_index..shard_index + 1), 0);
     let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
+
     while let Some((index, value)) = entries.next()? {
         if entries.has_missing() {
             break;
         }
+
         let bytes = change_set_in(index, &value).map_err(to_error)?;
         let change_set = bytes.map(|bytes| replay.replica.decode(&bytes)).transpose();
         let change_set = change_set.map_err(|error| to_error(io::Error::other(error)))?;
@@ -262,6 +276,7 @@ fn replay_legacy(
     if let Some(missing) = entries.missing().into_iter().next() {
         return Err(OfflineError::Missing(missing));
     }
+
     for (into, shard) in next.shards_mut().zip(replay.replica.into_shards()) {
         *into = shard;
     }
@@ -287,10 +302,12 @@ impl Replay {
         if index < self.first_index {
             return Ok(self.replica.skipped_entries.binary_search(&index).is_err());
         }
+
         let applied = change_set.map(|change_set| self.replica.apply_change_set(index, change_set));
         let applied = applied.transpose();
         let applied =
             applied.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+
         (self.last_index, self.entries) = (index, self.entries + 1);
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.clear_dirty();
@@ -329,6 +346,7 @@ impl Comparison {
         let Some(mut snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() == index) else {
             return Ok(());
         };
+
         state.clear_dirty();
         let head = head_before(&mut snapshot, self.shard_indexes.start)?;
         for (shard_index, shard) in self.shard_indexes.clone().zip(state.shards()) {
@@ -341,6 +359,7 @@ impl Comparison {
                 self.differing.insert(shard_index, saved);
             }
         }
+
         Ok(())
     }
 

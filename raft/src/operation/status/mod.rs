@@ -110,6 +110,7 @@ impl Reporter {
     pub(crate) fn excluded(&self) -> Option<String> {
         let credentials = self.groups.peers.credentials();
         let why = credentials.fenced()?;
+
         let is_superseded = matches!(credentials.exclusion(), Some(Exclusion::SupersededBy(_)));
         if is_superseded && !self.lineage.read(LineageState::reversals).is_empty() {
             return Some(format!("{why}. To sell here instead, run `qiang raft take-over`"));

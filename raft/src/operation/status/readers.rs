@@ -37,16 +37,19 @@ impl KnownReaders {
     /// makes progress, so such a report leaves the recorded lag as well.
     pub fn record(&self, name: String, stalled_ms: Option<u64>, lag_ms: Option<u64>, now: UnixMs) {
         let mut readers = self.lock();
+
         let before = readers.get(&name);
         let known = before.map(|reader| reader.progress_at);
         let lag_ms = lag_ms.or_else(|| before.filter(|_| stalled_ms.is_none())?.lag_ms);
         let reported = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
+
         let reader = KnownReader {
             progress_at: known.max(reported).unwrap_or(now),
             lag_ms,
             reported_at: Instant::now(),
         };
         readers.insert(name, reader);
+
         if readers.len() > READERS_MAX
             && let Some((oldest, _)) = readers.iter().min_by_key(|(_, it)| it.reported_at)
         {
@@ -68,6 +71,7 @@ impl KnownReaders {
     fn by_name<T>(&self, value: fn(&KnownReader) -> Option<T>) -> Option<BTreeMap<String, T>> {
         let mut readers = self.lock();
         readers.retain(|_, reader| reader.reported_at.elapsed() < FORGET_AFTER);
+
         let values: BTreeMap<String, T> = readers
             .iter()
             .filter_map(|(name, reader)| Some((name.clone(), value(reader)?)))

@@ -33,10 +33,12 @@ impl Reporter {
         let cluster = groups.cluster();
         let raft = groups.raft(SALES_GROUP);
         let voters = raft.map_or_else(Vec::new, |raft| raft.with_metrics(members).0);
+
         let expected: BTreeSet<u64> = voters.iter().chain(cluster.voters()).copied().collect();
         let is_missing =
             |id: &u64| *id != groups.node_id && groups.liveness.silent_for(*id) >= MISSING_AFTER;
         let counts = cluster.voters_by_dc(&voters).into_iter();
+
         Redundancy {
             voters_by_dc: counts.map(|(dc, count)| (dc.to_owned(), count)).collect(),
             missing_voters: expected.into_iter().filter(is_missing).count(),

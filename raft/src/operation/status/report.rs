@@ -28,6 +28,7 @@ impl Reporter {
     pub fn readiness_statuses(&self) -> Vec<GroupStatus> {
         let timeout = self.groups.timing.quorum_timeout();
         let mut statuses = self.statuses_with(timeout);
+
         // A leader that has just stopped accepting writes still counts as ready. It needs time to
         // resume: it must first regain its quorum, and then commit an entry.
         let ended = self.groups.shards.since_write_session_ended();
@@ -36,6 +37,7 @@ impl Reporter {
                 status.deciding |= status.leads;
             }
         }
+
         // Heartbeats do not prove that the leader has a quorum. A leader without a quorum still
         // sends them half of the time. So a follower checks its own contact with the voters.
         for status in statuses.iter_mut().filter(|status| !status.leads) {
@@ -52,6 +54,7 @@ impl Reporter {
         let statuses =
             groups.shards.statuses(lease).map(|status| GroupStatus { lacking_entries, ..status });
         let mut statuses: Vec<GroupStatus> = statuses.collect();
+
         let mut meta = GroupStatus::default();
         if let Some(raft) = groups.raft(META_GROUP) {
             meta = raft.with_metrics(|metrics| raft_status(metrics, lease));
@@ -59,6 +62,7 @@ impl Reporter {
         }
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
+
         let timeout = groups.timing.quorum_timeout();
         let ids = shards().map(|_| SALES_GROUP);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
@@ -69,6 +73,7 @@ impl Reporter {
             let diverged = groups.divergence(group).stopped_reason();
             status.stopped = diverged.or(status.stopped.take());
         }
+
         statuses
     }
 
@@ -85,6 +90,7 @@ impl Reporter {
         let catching_up = self.catching_up();
         // A transfer may have been abandoned, so it counts only while the node is behind.
         let snapshot_progress = self.groups.snapshot_progress.bytes(store);
+
         NodeReport {
             node_id: self.groups.node_id,
             info: self.groups.info.clone(),
@@ -114,6 +120,7 @@ impl Reporter {
     /// This node's status report, without the fields that `protocol` lacks.
     pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
         let mut report = self.report();
+
         if protocol < protocol::NODE_HEALTH {
             if report.disk_health().is_stalled {
                 report.catching_up = Since(Some(DISK_FAILS.to_owned()));
@@ -122,6 +129,7 @@ impl Reporter {
             }
             report.health = Since(None);
         }
+
         if protocol < protocol::CATCHING_UP {
             report.catching_up = Since(None);
         }
@@ -148,6 +156,7 @@ impl Reporter {
         if protocol < protocol::PRIMARY_DC {
             report.sites = Since(None);
         }
+
         report
     }
 
@@ -158,11 +167,13 @@ impl Reporter {
             let group = name(behind);
             return Some(format!("it lacks committed entries of group {group}"));
         }
+
         let cluster = groups.meta_state.borrow().cluster.clone();
         // Founders have a quorum before they have a desired state, which a recovery needs.
         if cluster.nodes.is_empty() {
             return Some("it lacks the cluster's list of nodes".to_owned());
         }
+
         let should_vote = cluster.voters().contains(&own);
         // During a joint consensus, a new voter is not in the old set, so it cannot help the old
         // set reach a majority.

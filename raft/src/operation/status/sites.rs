@@ -62,10 +62,12 @@ impl Reporter {
         if mode == SiteMode::Quorum {
             return None;
         }
+
         let members = groups.cluster().nodes.into_iter();
         let others = members.filter(|(_, member)| member.info.dc != groups.info.dc);
         let silences = others.filter_map(|(id, _)| groups.liveness.report(id).last_seen);
         let silent_ms = silences.min().and_then(|it| u64::try_from(it.as_millis()).ok());
+
         Some(SiteStatus {
             mode,
             needs_confirmation: self.confirmation.lock().is_needed,

@@ -29,6 +29,7 @@ impl Reporter {
             cluster.nodes.iter().map(|(id, member)| (*id, member.info.clone())).collect();
         // Always include this node, even if it is not a member.
         known.entry(self.groups.node_id).or_insert_with(|| self.groups.info.clone());
+
         let response = known.into_iter().map(|(id, info)| async move {
             let report = if id == self.groups.node_id {
                 Some(self.report())
@@ -71,6 +72,7 @@ pub(crate) async fn fetch_members(groups: &Groups, node: u64, group: GroupId) ->
     if node == groups.node_id {
         return local_members(groups, group).ok();
     }
+
     let request = ShardRequest::Members { group: group.0 };
     let peers = &groups.peers;
     let response = peers.request(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT);

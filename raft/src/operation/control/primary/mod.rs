@@ -103,6 +103,7 @@ impl Sites {
             let found = members().filter(|(_, info)| (info.dc == dc) == is_inside);
             found.map(|(id, _)| *id).collect()
         };
+
         let has_majority = |dc: &&str| {
             let there = ids_in(dc, true);
             let votes =
@@ -110,10 +111,12 @@ impl Sites {
             let mut sets = config.membership().get_joint_config().iter();
             sets.all(|voters| 2 * votes(voters) > voters.len())
         };
+
         let dcs: BTreeSet<&str> = members().map(|(_, info)| info.dc.as_str()).collect();
         let majority = dcs.iter().copied().find(has_majority);
         let lone = mode.lone_site().map(|lone| lone.dc.as_str());
         let near = majority.or(lone).unwrap_or_default();
+
         Sites {
             layout: match majority {
                 Some(dc) if dcs.len() == 1 => Layout::OneSite(dc.to_owned()),
@@ -160,6 +163,7 @@ impl SiteSwitcher {
         let Some((raft, term)) = leadership else {
             return false;
         };
+
         let (mut observed, sites) = self.observe(&raft);
         let mut by = None;
         if observed.may_go_alone() && !self.has_had_contact(&sites).await {
@@ -171,6 +175,7 @@ impl SiteSwitcher {
         } else if led_for < LEADERSHIP_MIN && observed.other_site == OtherSite::Overdue {
             return false;
         }
+
         match observed.next_mode(self.clock.now()) {
             // While the wait for both sites ends, no site may be given a majority of the voters.
             Some(SiteMode::Quorum) if self.changes.begin(SALES_GROUP) => {
@@ -192,6 +197,7 @@ impl SiteSwitcher {
         if !is_in_use || groups.protocol_version() < protocol::PRIMARY_DC {
             return None;
         }
+
         let raft = groups.raft(SALES_GROUP)?;
         let quorum_timeout = groups.timing.quorum_timeout();
         let term = raft.with_metrics(|metrics| {
@@ -207,11 +213,13 @@ impl SiteSwitcher {
         let gate = &groups.shards.sites;
         let cluster = self.groups.cluster();
         let mode = gate.mode();
+
         let sites = raft.with_metrics(|metrics| Sites::of(metrics, &mode));
         let has_planned_voters = raft.with_metrics(|metrics| {
             let voters = metrics.membership_config.voter_ids();
             !is_changing(metrics) && voters.eq(cluster.voters().iter().copied())
         });
+
         let observed = Observed {
             mode,
             primary: cluster.primary_dc().map(str::to_owned),
@@ -230,6 +238,7 @@ impl SiteSwitcher {
         let timeout = Duration::from_millis(cluster.primary_timeout_ms());
         let is_alive = |id: &u64| *id == groups.node_id || groups.liveness.is_alive(*id);
         let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
+
         let disks = disk_reports(groups);
         let is_full = |id: &u64| disks.get(id) == Some(&true);
         // A primary that is full itself would sell nothing alone, and only lose its second copy.
@@ -238,17 +247,20 @@ impl SiteSwitcher {
         let can_store = |id: &u64| is_alive(id) && (is_primary_full || !is_full(id));
         let lacks_room = far.iter().any(is_full) && !far.iter().any(can_store);
         let lacked_room_for = self.lacks_room.observe(lacks_room);
+
         let keeps_up = |id: &u64| {
             let is_blocked = groups.health_of(*id).disk.is_blocked;
             can_store(id) && !is_blocked && groups.is_follower_current(SALES_GROUP, *id)
         };
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
+
         // In an idle cluster, no entry waits for a site whose disks hang or whose shards have
         // stopped.
         let block = groups.shards.health().commit_block;
         let block = block.filter(|(block, _)| *block == CommitBlock::OtherDc);
         let waits = [groups.shards.sites.held_since(), block.map(|(_, at)| at)];
         let has_waited = waits.iter().flatten().any(|at| at.elapsed() >= timeout);
+
         if has_waited || lacked_room_for >= timeout || far.iter().all(is_silent) {
             OtherSite::Overdue
         } else if kept_up_for >= STEADY_AFTER {
@@ -267,6 +279,7 @@ impl SiteSwitcher {
         if sites.far.iter().any(is_known) {
             return true;
         }
+
         let ask = async |peer: u64, node: u64| {
             let request = ShardRequest::Liveness { node };
             let peers = &self.groups.peers;
@@ -274,6 +287,7 @@ impl SiteSwitcher {
             let report: Result<LivenessReport, _> = report.await;
             report.is_ok_and(|report| report.last_seen.is_some())
         };
+
         let mut questions = Vec::new();
         for peer in sites.near.iter().filter(|id| **id != own) {
             questions.extend(sites.far.iter().map(|node| ask(*peer, *node)));
@@ -287,11 +301,13 @@ impl SiteSwitcher {
             SiteSwitch { mode, at: self.clock.now(), by: by.and_then(|requester| requester.by) };
         let node_id = self.groups.node_id;
         let leader = LeaderId { term, node_id };
+
         let (sender, mut outcome) = oneshot::channel();
         let callback = ProposalCallback::new(move |result| drop(sender.send(result)));
         let write = raft.write(Payload(switch.encode())).with_leader(leader);
         // If Raft has stopped, it drops the callback, which reports no result.
         let _ = write.responder(callback).await;
+
         while raft.with_metrics(|metrics| metrics.vote.leader_id) == leader {
             if timeout(ROUND_INTERVAL, &mut outcome).await.is_ok() {
                 return;

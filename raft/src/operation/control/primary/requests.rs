@@ -36,6 +36,7 @@ impl Admin {
                 "split brain: this side cannot continue alone, because {why}. See docs/operations/split-brain.md"
             )));
         }
+
         let by = self.meta.requester.as_ref().and_then(|it| it.by.clone());
         let requester = Requester { by };
         let was_needed = match self.groups.shards.leader() {
@@ -48,6 +49,7 @@ impl Admin {
                 response.await.map_err(|_| MetaResponse::Unknown)?
             }
         };
+
         let why = "no primary data centre is waiting for a confirmation: see `qiang status`";
         let refused = || MetaResponse::Refused(why.to_owned());
         was_needed.then_some(()).ok_or_else(refused)

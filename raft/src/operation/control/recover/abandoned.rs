@@ -38,6 +38,7 @@ fn append_abandoned(dir: &Path, others: Vec<(u64, String)>) -> io::Result<()> {
         BTreeMap::new()
     });
     abandoned.extend(others);
+
     let new = dir.join(format!("{ABANDONED_FILE}.new"));
     let mut file = File::create(&new)?;
     file.write_all(&codec::encode(&abandoned))?;

@@ -28,23 +28,27 @@ impl Coordinator<'_> {
         force: bool,
     ) -> Result<BTreeSet<u64>, RecoverError> {
         let in_dc = |id: &u64| discovery.nodes.get(id).is_some_and(|info| info.dc == dc);
+
         let own = self.groups.node_id;
         if discovery.removed.contains(&own) {
             let removal = removal_message(own, discovery.nodes.keys());
             return refused(format!("{removal}: run the command on a member of the cluster"));
         }
+
         for id in discovery.nodes.keys() {
             if let Err(rpc::RpcError::Refused(why)) = &discovery.answers[id] {
                 let number = node_number(*id);
                 return refused(format!("node {number} cannot report its state: {why}"));
             }
         }
+
         if discovery.answers[&own].is_ok() && discovery.cluster.nodes.is_empty() {
             return refused(format!(
                 "node {} has not been added to the cluster yet: run the command on a member of the cluster",
                 node_number(own)
             ));
         }
+
         if dc == WITNESS_DC || !discovery.nodes.keys().any(in_dc) {
             return refused(format!(
                 "the cluster has no data centre {dc:?} that could be recovered"
@@ -55,6 +59,7 @@ impl Coordinator<'_> {
                 "this node is not in data centre {dc:?}: run the command on a node that is"
             ));
         }
+
         let is_lost = |id: &u64| !in_dc(id) || lost.contains(&node_number(*id));
         let mut incompatible = discovery.incompatible.iter();
         if let Some((id, why)) = incompatible.find(|(id, _)| is_lost(id) && !force) {
@@ -63,6 +68,7 @@ impl Coordinator<'_> {
                 "node {number} is not lost: it is running at {address}, but cannot communicate with this node ({why}). Stop it, or use --force if something else answers there"
             ));
         }
+
         let mut survivors = BTreeMap::new();
         for (id, info) in &discovery.nodes {
             let number = node_number(*id);
@@ -88,6 +94,7 @@ impl Coordinator<'_> {
                 (false, _) => {}
             }
         }
+
         // If a survivor receives heartbeats from a node that did not respond here, that node is not
         // lost. A node that did respond is a survivor or is in an old incarnation, so its
         // heartbeats must not block the recovery.
@@ -103,6 +110,7 @@ impl Coordinator<'_> {
                 ));
             }
         }
+
         self.check_not_outlived(&survivors, force)?;
         Self::check_survivors(discovery, &survivors, dc, force)?;
         Ok(survivors.into_keys().collect())
@@ -117,6 +125,7 @@ impl Coordinator<'_> {
         let incarnations = survivors.values().map(|state| state.report.incarnation);
         let overruled = self.lineage.read(LineageState::overruled_incarnation);
         let newest = incarnations.fold(overruled, u64::max);
+
         for (id, state) in survivors {
             let number = node_number(*id);
             match state.exclusion {
@@ -133,6 +142,7 @@ impl Coordinator<'_> {
                 _ => {}
             }
         }
+
         let mut known = survivors.values().map(|state| state.successor.0.clone());
         match known.find_map(|successor| successor.or_else(|| successor_of(self.lineage))) {
             Some(successor) if !force => refused(format!(
@@ -154,11 +164,13 @@ impl Coordinator<'_> {
         let newest = incarnations.max().unwrap_or_default();
         let is_lost = |voter: &u64| !survivors.contains_key(voter);
         let needs_lost = |group: &GroupStatus| group.voters.iter().any(is_lost);
+
         for (id, state) in survivors {
             let number = node_number(*id);
             if let Some(fault) = &state.report.fault {
                 return refused(format!("node {number} cannot write: {fault}"));
             }
+
             // Ignore a group whose voters are all survivors. An earlier, interrupted attempt has
             // already recovered that group.
             let led =
@@ -174,6 +186,7 @@ impl Coordinator<'_> {
                 ));
             }
         }
+
         // An interrupted attempt leaves at least one of these signs: the desired state still lists
         // lost voters, the survivors are in different incarnations, or a survivor is still fenced.
         let is_needed = survivors.values().any(|state| {
@@ -192,10 +205,12 @@ impl Coordinator<'_> {
                 )
             });
         }
+
         if !force {
             let ends = survivors.values().flat_map(|state| &state.ends);
             check_majorities(ends, is_lost).or_else(refused)?;
         }
+
         // Use the data on disk: after an interrupted attempt, the groups may not be running.
         let ends = survivors.values().flat_map(|state| &state.ends);
         let held: BTreeSet<u16> = ends.map(|end| end.group).collect();
@@ -220,6 +235,7 @@ pub(super) fn check_majorities<'a>(
             *known = end;
         }
     }
+
     let sets = longest.values();
     for (group, voters) in sets.flat_map(|end| end.voters.iter().map(|set| (end.group, set))) {
         let lost = voters.iter().filter(|id| is_lost(id));
@@ -251,6 +267,7 @@ pub(super) fn check_fenced(
     if let Some((id, _)) = late {
         return Err(format!("node {} has joined meanwhile", node_number(*id)));
     }
+
     if loses_commits {
         return Ok(());
     }

@@ -59,9 +59,11 @@ impl Discovery {
                 self.nodes.insert(*id, member.info.clone());
             }
         }
+
         if is_newest {
             self.cluster = cluster.clone();
         }
+
         self.removed.extend(&cluster.removed);
         self.nodes.retain(|id, _| !self.removed.contains(id));
     }
@@ -76,16 +78,19 @@ impl Coordinator<'_> {
         let own = groups.node_id;
         let mut discovery = Discovery::default();
         discovery.nodes.insert(own, groups.info.clone());
+
         loop {
             let is_new = |id: &u64| !discovery.answers.contains_key(id);
             let new: Vec<u64> = discovery.nodes.keys().copied().filter(is_new).collect();
             if new.is_empty() {
                 return discovery;
             }
+
             for id in &new {
                 let address = &discovery.nodes[id].peer_address;
                 groups.peers.set_address(*id, address);
             }
+
             let response = new.into_iter().map(|id| {
                 let address = discovery.nodes[&id].peer_address.clone();
                 async move {
@@ -100,6 +105,7 @@ impl Coordinator<'_> {
             });
             let answers: Vec<(u64, Result<SurvivorState, rpc::RpcError>, _)> =
                 join_all(response).await;
+
             for (id, answer, otherwise) in answers {
                 if let Ok(state) = &answer {
                     discovery.merge(&state.cluster);

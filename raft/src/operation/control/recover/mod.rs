@@ -116,6 +116,7 @@ impl Coordinator<'_> {
             checked = self.check_recovery(&discovery, dc, lost, force);
         }
         let survivors = checked?;
+
         let incarnation = discovery.newest_incarnation() + 1;
         let attempt = random_u64();
         let loses_commits = force && self.check_recovery(&discovery, dc, lost, false).is_err();
@@ -125,6 +126,7 @@ impl Coordinator<'_> {
             attempt,
             history: begins_history.then(|| new_history_id(self.groups)),
         };
+
         let mut ends = BTreeMap::new();
         for node in &survivors {
             let fenced: Fenced = self.step(*node, &fence).await?;
@@ -133,9 +135,11 @@ impl Coordinator<'_> {
         }
         check_fenced(&discovery, &ends, dc, lost, loses_commits)
             .map_err(RecoverError::Interrupted)?;
+
         // An old leader may still be running, with a lease that is based on a survivor's last
         // acknowledgement. Wait until that lease has expired.
         sleep(self.groups.timing.liveness_timeout()).await;
+
         let plan = plan(&discovery, &ends)?;
         // The nodes that write a membership resume last, so that they find the others running.
         let writes_membership =
@@ -147,8 +151,10 @@ impl Coordinator<'_> {
             let resume = RecoverRequest::Resume { attempt, groups };
             self.step::<()>(node, &resume).await?;
         }
+
         let change = ClusterChange::Recovered { dc: dc.to_owned() };
         self.record_recovery(change).await?;
+
         let is_lost_too =
             |(id, info): &(&u64, &NodeInfo)| info.dc == dc && lost.contains(&node_number(**id));
         for (node_id, _) in discovery.nodes.iter().filter(is_lost_too) {
@@ -160,6 +166,7 @@ impl Coordinator<'_> {
                 removed?;
             }
         }
+
         let held: BTreeSet<u16> = ends.values().flatten().map(|end| end.group).collect();
         let shards = |group| match GroupId(group) {
             META_GROUP => 1,
@@ -211,6 +218,7 @@ impl Coordinator<'_> {
                 Err(MetaResponse::Refused(why)) => why,
                 Err(answer) => format!("{answer:?}"),
             };
+
             if Instant::now() >= until {
                 return Err(RecoverError::Interrupted(format!(
                     "the meta group does not accept writes yet: {why}"

@@ -27,6 +27,7 @@ pub(super) fn plan(
         .map(|end| end.term.max(end.last.map_or(0, |last| last.leader_id.term)))
         .max();
     let term = term.unwrap_or(0) + TERMS_SKIPPED;
+
     let mut plan: BTreeMap<u64, Vec<ResumePlan>> =
         ends.keys().map(|node| (*node, Vec::new())).collect();
     for group in GROUPS {
@@ -37,6 +38,7 @@ pub(super) fn plan(
                 Some((*node, end))
             })
             .collect();
+
         // A learner becomes a voter only if the desired state says so, or if it has the longest
         // log.
         let votes = |node: &u64| discovery.cluster.voters().contains(node);
@@ -53,11 +55,13 @@ pub(super) fn plan(
                 name(group)
             )));
         };
+
         let voters = holders.iter().map(|(node, _)| node);
         let voters: Vec<(u64, NodeInfo)> = voters
             .filter(|node| votes(node) || *node == best)
             .filter_map(|node| Some((*node, discovery.nodes.get(node)?.clone())))
             .collect();
+
         for (node, _) in &holders {
             if let Some(groups) = plan.get_mut(node) {
                 groups.push(ResumePlan {
@@ -69,5 +73,6 @@ pub(super) fn plan(
             }
         }
     }
+
     Ok(plan)
 }

@@ -47,6 +47,7 @@ impl Survivor {
             Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
         };
+
         // A restarted node forgets its exclusion until a peer rejects it again. So also use the
         // newer incarnation that is recorded on its disk.
         let identity = self.groups.store.identity();
@@ -57,6 +58,7 @@ impl Survivor {
         let met = ids.map(|id| id.incarnation).max();
         let met = met.filter(|incarnation| *incarnation > identity.incarnation);
         let outlived = identity.outlived_by.max(met).map(Exclusion::SupersededBy);
+
         let has_generations = self.groups.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
             // The request may come from an abandoned node that runs an older binary.
@@ -92,6 +94,7 @@ impl Survivor {
         if incarnation <= own {
             return Err(format!("incarnation {own} has started in the meantime"));
         }
+
         groups.store.set_incarnation(incarnation, history).map_err(|error| error.to_string())?;
         groups.peers.begin_incarnation(incarnation);
         // The permit of the old generation must not outlast it.
@@ -100,14 +103,17 @@ impl Survivor {
             incarnation,
             "recovery: stopping every group and starting the cluster's next incarnation"
         );
+
         let running = self.running();
         groups.stop_all().await;
+
         // For a running group, use its latest voters. If an earlier attempt stopped the group, use
         // the voters that were recorded by that attempt.
         let before = recovery_fence.take().map(|before| before.voters);
         let mut voters = before.unwrap_or_default();
         voters.extend(voters_of(&running));
         let RecoveryFence { voters, .. } = recovery_fence.insert(RecoveryFence { attempt, voters });
+
         let ends = self.ends(voters)?;
         let cluster = self.desired_state_on_disk().await?;
         let noted = record_abandoned(groups, &cluster).await;
@@ -138,6 +144,7 @@ impl Survivor {
         let store = LogStore::new(log.map_err(|error| to_error(&error))?);
         let last = store.last().map_err(|error| to_error(&error))?;
         let voted = store.vote().map_err(|error| to_error(&error))?;
+
         Ok(GroupEnd {
             group: group.0,
             last,
@@ -161,18 +168,22 @@ impl Survivor {
                 "it was restarted, or fenced by another recovery, after it reported where its logs end".to_owned(),
             );
         }
+
         for group in resumed.iter().filter(|group| group.writes_membership) {
             self.write_new_membership(group).await?;
         }
+
         groups.reopen().await;
         for group in &resumed {
             groups.start(GroupId(group.group)).await.map_err(|error| error.to_string())?;
         }
+
         for group in resumed.iter().filter(|group| group.writes_membership) {
             if let Some(raft) = groups.raft(GroupId(group.group)) {
                 raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
             }
         }
+
         tracing::warn!(groups = resumed.len(), "recovery: the groups have restarted");
         Ok(())
     }
@@ -184,6 +195,7 @@ impl Survivor {
         let log = self.groups.store.log(id).map_err(|error| to_error(&error))?;
         let store = LogStore::new(log.clone());
         let last = store.last().map_err(|error| to_error(&error))?;
+
         let leader_id = LeaderId { term: group.term, node_id: self.groups.node_id };
         let voters: BTreeSet<u64> = group.voters.iter().map(|(id, _)| *id).collect();
         let nodes: BTreeMap<u64, NodeInfo> = group.voters.iter().cloned().collect();
@@ -191,6 +203,7 @@ impl Survivor {
         let log_id = LogId { leader_id, index: last.map_or(0, |last| last.index + 1) };
         let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
         let vote: Vote<LeaderId<u64, u64>> = Vote { leader_id, committed: false };
+
         let (saved, vote_saved) = oneshot::channel();
         log.save_vote(codec::encode(&vote).into(), Box::new(|result| drop(saved.send(result))));
         let (appended, entry_appended) = oneshot::channel();
@@ -199,6 +212,7 @@ impl Survivor {
             vec![encode_entry(&entry)],
             Box::new(|result| drop(appended.send(result))),
         );
+
         for written in [vote_saved, entry_appended] {
             written.await.map_err(|error| to_error(&error))?.map_err(|error| to_error(&error))?;
         }

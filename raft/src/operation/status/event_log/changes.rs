@@ -135,6 +135,7 @@ impl Changes {
         if gap >= self.lost_after {
             self.on_pause(gap);
         }
+
         self.compare_disk(seen.disk);
         self.compare_peers(&seen.peers);
         if let Some(membership) = &seen.membership {
@@ -146,11 +147,13 @@ impl Changes {
         if let Some(mode) = &seen.site_mode {
             self.compare_site_mode(mode, seen.now);
         }
+
         match &seen.not_selling {
             Some(why) => self.on_not_selling(why),
             None => self.on_selling(),
         }
         self.compare_hold(seen.hold, seen.now);
+
         let throttles = self.throttles.values_mut();
         throttles.filter_map(|throttle| throttle.pop(now)).collect()
     }
@@ -194,6 +197,7 @@ impl Changes {
         if before == Some(number) {
             return;
         }
+
         let mut text = format!("the leader is node {number}");
         if leader.is_this_node {
             text += " (this node)";
@@ -204,6 +208,7 @@ impl Changes {
         if let Some(before) = before {
             let _ = write!(text, "; it was node {before}");
         }
+
         self.push(Subject::Leader, Line::info("leader_changed", text));
     }
 
@@ -217,10 +222,12 @@ impl Changes {
         if stop.cause.0 != why.cause {
             stop.cause = (why.cause, self.now);
         }
+
         let lasted = self.now - stop.since;
         if lasted < if self.has_sold { STOP_MIN } else { LONG_STOP } {
             return;
         }
+
         let throttle = self.throttles.entry(Subject::Sales).or_default();
         let becomes_long = lasted >= LONG_STOP && !std::mem::replace(&mut stop.is_long, true);
         // The end of an outage passes through brief causes, which explain nothing.
@@ -228,6 +235,7 @@ impl Changes {
             && stop.logged.iter().all(|it| it.cause != why.cause);
         // The first line may have come too early to name all nodes at fault.
         let is_outdated = becomes_long && stop.logged.last() != Some(why);
+
         if stop.logged.is_empty() || is_new_cause || is_outdated {
             stop.logged.push(why.clone());
             let (why, lasted) = (&why.detail, spell(lasted));
@@ -238,6 +246,7 @@ impl Changes {
             };
             throttle.push(Line::warning("sales_stopped", text), self.now);
         }
+
         if becomes_long {
             throttle.expedite();
         }
@@ -247,6 +256,7 @@ impl Changes {
         let stop = self.stop.take().filter(|stop| !stop.logged.is_empty());
         let has_sold = std::mem::replace(&mut self.has_sold, true);
         let verb = if has_sold { "resumed" } else { "started" };
+
         let text = match &stop {
             Some(stop) => {
                 format!("this node {verb} selling after {}", spell(self.now - stop.since))
@@ -254,6 +264,7 @@ impl Changes {
             None if has_sold => return,
             None => "this node started selling".to_owned(),
         };
+
         let throttle = self.throttles.entry(Subject::Sales).or_default();
         throttle.push(Line::info("sales_resumed", text), self.now);
         if stop.is_some_and(|stop| stop.is_long) {
@@ -265,6 +276,7 @@ impl Changes {
         self.peers.retain(|id, _| peers.contains_key(id));
         self.throttles
             .retain(|subject, _| !matches!(subject, Subject::Peer(id) if !peers.contains_key(id)));
+
         for (id, peer) in peers {
             let state = self.peers.entry(*id).or_insert(PeerState {
                 watched_since: self.now,
@@ -274,11 +286,13 @@ impl Changes {
             let Some(mut line) = state.compare(*id, peer, self.lost_after, self.now) else {
                 continue;
             };
+
             let is_lost = |id: &u64| self.peers.get(id).is_some_and(|it| it.lost_since.is_some());
             let mut neighbours = peers.iter().filter(|(_, other)| other.dc == peer.dc);
             if peer.is_in_other_dc && neighbours.all(|(id, _)| is_lost(id)) {
                 let _ = write!(line.text, "; no node of data centre {} is reachable", peer.dc);
             }
+
             self.push(Subject::Peer(*id), line);
         }
     }
@@ -287,6 +301,7 @@ impl Changes {
         if members.is_empty() || *members == self.membership {
             return;
         }
+
         let before = std::mem::replace(&mut self.membership, members.clone());
         let gone = before.keys().filter(|id| !members.contains_key(id));
         let gone = gone.map(|id| format!("node {} has left", node_number(*id)));
@@ -299,11 +314,13 @@ impl Changes {
             }
         });
         let changes = gone.chain(others).collect::<Vec<_>>().join(", ");
+
         let mut listed: Vec<_> = members.iter().map(|(id, it)| (node_number(*id), it)).collect();
         listed.sort_unstable();
         let describe =
             |(number, (dc, role)): (u64, &(String, &str))| format!("{number} ({dc}, {role})");
         let listed = listed.into_iter().map(describe).collect::<Vec<_>>().join(", ");
+
         let text = if before.is_empty() {
             format!("the members are {listed}")
         } else {
@@ -318,6 +335,7 @@ impl Changes {
         if mode == self.site_mode {
             return;
         }
+
         let ago = |at: UnixMs| spell(Duration::from_millis(now.ms_since(at)));
         let before = std::mem::replace(&mut self.site_mode, mode);
         let line = match (&self.site_mode, before.lone_site()) {
@@ -346,6 +364,7 @@ impl Changes {
                 "the cluster no longer has a primary data centre".to_owned(),
             ),
         };
+
         self.push(Subject::SiteMode, line);
     }
 
@@ -355,6 +374,7 @@ impl Changes {
         if std::mem::replace(&mut self.hold, hold).map(identity) == hold.map(identity) {
             return;
         }
+
         let line = match hold {
             Some(hold) => {
                 let left = spell(Duration::from_millis(hold.until.ms_since(now)));
@@ -383,11 +403,13 @@ impl PeerState {
         let name = format!("node {} in data centre {}", node_number(id), peer.dc);
         let failure = peer.failure.as_ref();
         let absent_for = (peer.silent_for).max(failure.map_or(Duration::ZERO, |it| it.lasted));
+
         if absent_for < lost_after {
             let lost_for = spell(now - self.lost_since.take()?);
             self.logged_errors.clear();
             return Some(Line::info("peer_back", format!("{name} is back after {lost_for}")));
         }
+
         let absent_for = absent_for.min(now - self.watched_since);
         let new_error = failure.map(|it| &it.why).filter(|why| {
             self.logged_errors.len() < ERRORS_MAX && !self.logged_errors.contains(why)
@@ -400,6 +422,7 @@ impl PeerState {
             }
             _ => return None,
         };
+
         if let Some(why) = new_error {
             let _ = write!(text, ": cannot connect to {}: {why}", peer.address);
             self.logged_errors.push(why.clone());

@@ -61,6 +61,7 @@ impl EventLog {
         // A replica that is catching up passes through states that are long over.
         let is_current = groups.has_caught_up(SALES_GROUP) && groups.has_caught_up(META_GROUP);
         let expiry = self.policy.get().expiry;
+
         Observation {
             now,
             disk: groups.health_of(groups.node_id).disk,
@@ -77,9 +78,11 @@ impl EventLog {
         let groups = &self.status.groups;
         let raft = groups.raft(SALES_GROUP)?;
         let (leader, term) = raft.with_metrics(|it| (it.current_leader, it.current_term));
+
         // After a restart, Raft names the leader for which it once voted.
         let has_contact = groups.since_leader_contact(SALES_GROUP).is_some();
         let id = leader.filter(|_| raft.is_leader() || has_contact)?;
+
         Some(Leader {
             number: node_number(id),
             dc: cluster.nodes.get(&id).map(|member| member.info.dc.clone()),

@@ -58,10 +58,12 @@ impl Throttle {
         let rested_at = self.rested_at.map_or(now, |at| at.max(now));
         let is_allowed = rested_at - now <= (BURST - 1) * INTERVAL;
         let (mut line, at) = self.held.take_if(|_| is_allowed || self.is_urgent)?;
+
         self.is_urgent = false;
         if is_allowed {
             self.rested_at = Some(rested_at + INTERVAL);
         }
+
         if now > at {
             let _ = write!(line.text, "; that was {} ago", spell(now - at));
         }
