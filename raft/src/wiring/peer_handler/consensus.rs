@@ -20,7 +20,8 @@ use crate::replication::log::types::TypeConfig;
 
 pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendResponse, String> {
     let (group, request) = Append::decode(payload).map_err(|error| undecodable(&error))?;
-    let (groups, id) = (node.groups(), GroupId(group));
+    let groups = node.groups();
+    let id = GroupId(group);
     let is_first_contact = groups.raft(id).is_none();
 
     // Start the group first, because the check of the leader needs the group's membership.
@@ -62,29 +63,29 @@ pub(super) async fn vote(
 ) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<RequestVote>>(payload)?;
     let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
-    let what = what.into_request(raft.with_metrics(|metrics| metrics.vote));
+    let request = what.into_request(raft.with_metrics(|metrics| metrics.vote));
 
-    let candidate_index = what.last_log_id.map(|id| id.index);
+    let candidate_index = request.last_log_id.map(|id| id.index);
     if pre && candidate_index < raft.with_metrics(|metrics| metrics.last_log_index) {
         *raft.shorter_log_met_at() = Some(Instant::now());
     }
 
     // Refuse a candidate that fails this node's own checks, before Raft sees its request.
-    let had_longer_log = node.groups().had_longer_log(GroupId(group), what.last_log_id);
+    let had_longer_log = node.groups().had_longer_log(GroupId(group), request.last_log_id);
     if had_longer_log.map_err(error_text)? {
         return Err(
             "the candidate's log is older than this node's was when it left the group".to_owned()
         );
     }
-    node.groups().check_vote(GroupId(group), &what)?;
+    node.groups().check_vote(GroupId(group), &request)?;
 
-    let voted = if pre {
+    let response = if pre {
         raft.election_hold.check_released().map_err(error_text)?;
-        raft.pre_vote(what).await
+        raft.pre_vote(request).await
     } else {
-        raft.vote(what).await
+        raft.vote(request).await
     };
-    voted.map_err(error_text)
+    response.map_err(error_text)
 }
 
 pub(super) async fn transfer_leader(

@@ -70,12 +70,7 @@ impl Handler for PeerHandler {
             return to.close();
         };
 
-        let allowed = match kind {
-            MessageKind::Introduce | MessageKind::Number | MessageKind::Discover => true,
-            MessageKind::Recover => from.is_member && from.class == TrafficClass::Recovery,
-            _ => from.is_member && from.class != TrafficClass::Recovery,
-        };
-        if !allowed {
+        if !may_send(from, kind) {
             tracing::warn!(
                 from = node_number(from.from),
                 ?kind,
@@ -84,7 +79,8 @@ impl Handler for PeerHandler {
             return to.close();
         }
 
-        let (node, transfers) = (self.node.clone(), self.transfers.clone());
+        let node = self.node.clone();
+        let transfers = self.transfers.clone();
         let arrival = self.backlog.arrival(kind, from.class, &payload);
         let from = from.from;
 
@@ -139,6 +135,15 @@ impl Handler for PeerHandler {
                 arrival.respond_with(to, async move { recover(&node, &payload).await });
             }
         }
+    }
+}
+
+/// Whether the sender may send this kind of message on its connection.
+fn may_send(from: Incoming, kind: MessageKind) -> bool {
+    match kind {
+        MessageKind::Introduce | MessageKind::Number | MessageKind::Discover => true,
+        MessageKind::Recover => from.is_member && from.class == TrafficClass::Recovery,
+        _ => from.is_member && from.class != TrafficClass::Recovery,
     }
 }
 
@@ -197,8 +202,8 @@ async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaResponse, St
 
 /// A non-member may send this request, so it gets no more memory than a handshake.
 async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
-    let address = codec::decode_within::<HANDSHAKE_BYTES_MAX, _>(payload);
-    let address = address.map_err(|error| undecodable(&error))?;
+    let address = codec::decode_within::<HANDSHAKE_BYTES_MAX, _>(payload)
+        .map_err(|error| undecodable(&error))?;
     node.inner.control.meta.number_for(address).await
 }
 
@@ -219,8 +224,7 @@ async fn discover(node: &Node, payload: &[u8]) -> Bytes {
         }
     };
 
-    let transport = &control.discovery.transport;
-    transport.respond(payload, execute).await
+    control.discovery.transport.respond(payload, execute).await
 }
 
 async fn shard(node: &Node, payload: &[u8]) -> Bytes {

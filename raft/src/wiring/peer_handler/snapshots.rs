@@ -74,7 +74,7 @@ pub(super) async fn receive_chunk(
     }
 
     let groups = node.groups().clone();
-    let take = move || {
+    let store_chunk = move || {
         let store = &groups.store;
         // A snapshot must not use the disk space that is reserved for the log.
         let needed_bytes = what.bytes.len() as u64 + disk_need(&groups).log_bytes;
@@ -95,7 +95,7 @@ pub(super) async fn receive_chunk(
         Ok(())
     };
 
-    blocking(take).await.and_then(|taken| taken).map_err(error_text)
+    blocking(store_chunk).await.and_then(|stored| stored).map_err(error_text)
 }
 
 fn write_chunk(
@@ -159,11 +159,11 @@ pub(super) async fn install(
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
         transfers.remove(&(from, group))
     };
-    let complete = |transfer: &Arc<IncomingSnapshot>| {
+    let is_complete = |transfer: &Arc<IncomingSnapshot>| {
         let written = transfer.written.lock().unwrap_or_else(PoisonError::into_inner);
         transfer.index == what.index && *written == what.bytes
     };
-    let received = received.filter(complete);
+    let received = received.filter(is_complete);
 
     let is_sales = GroupId(group) == SALES_GROUP;
     let mut latest =
@@ -172,7 +172,7 @@ pub(super) async fn install(
 
     // Without a complete file, only a repeat of the last successful request succeeds.
     let Some(received) = received else {
-        let earlier = latest.as_ref().filter(|it| it.request == request);
+        let earlier = latest.as_ref().filter(|installation| installation.request == request);
         let earlier = earlier.ok_or("the snapshot was not received completely")?;
         return Ok(SnapshotResponse::new(earlier.response));
     };
@@ -192,22 +192,23 @@ async fn load(
     node: &Node,
     transfers: &Transfers,
     group: u16,
-    what: SnapshotInstall,
+    request: SnapshotInstall,
     received: &IncomingSnapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, String> {
-    let last = what.meta.last_log_id;
+    let last = request.meta.last_log_id;
     let raft = node.groups().get_or_start(GroupId(group)).await.map_err(error_text)?;
-    node.groups().check_snapshot(GroupId(group), &what.vote, last)?;
+    node.groups().check_snapshot(GroupId(group), &request.vote, last)?;
 
     // Verify the file first, because Raft would stop the group on a damaged snapshot.
-    let (snapshots, path) = (node.store().snapshots(GroupId(group)), received.path.clone());
+    let snapshots = node.store().snapshots(GroupId(group));
+    let path = received.path.clone();
     let verified = blocking(move || snapshots.verify(&path).map(drop)).await;
     verified.map_err(error_text)?.map_err(error_text)?;
 
-    let snapshot = SnapshotFile { index: what.index, path: received.path.clone() };
-    let snapshot = Snapshot { meta: what.meta, snapshot };
-    let leader = what.vote;
-    let installed = raft.install_full_snapshot(what.vote, snapshot).await.map_err(error_text)?;
+    let snapshot = SnapshotFile { index: request.index, path: received.path.clone() };
+    let snapshot = Snapshot { meta: request.meta, snapshot };
+    let leader = request.vote;
+    let installed = raft.install_full_snapshot(request.vote, snapshot).await.map_err(error_text)?;
 
     if installed.vote == leader {
         node.groups().record_leader_contact(GroupId(group));

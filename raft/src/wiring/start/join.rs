@@ -54,7 +54,7 @@ impl Node {
                         );
                         Err(StartError::Join { address, source })
                     }
-                    answered => Ok(answered?.2),
+                    response => Ok(response?.2),
                 }
             }
             (None, StartMode::Bootstrap | StartMode::Existing) => Ok(options.node_id),
@@ -69,26 +69,26 @@ pub(super) async fn join(
     environment: &Environment,
     addresses: &[String],
 ) -> Result<Identity, StartError> {
-    let node_id = new_node_id(options.node_id, random_u64());
-    let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
+    let node_id = new_node_id(options.node_id, random_u64())
+        .ok_or(StartError::NumberTooGreat(options.node_id))?;
 
     let joiner = Joiner::new(options, environment);
-    let response = joiner.call_any(addresses, MessageKind::Introduce, &[]);
-    let (address, who, introduction): (_, _, Introduction) = response.await?;
+    let (address, peer, introduction): (_, _, Introduction) =
+        joiner.call_any(addresses, MessageKind::Introduce, &[]).await?;
     if node_number(introduction.node_id) == options.node_id {
         return Err(StartError::SameNode { address, node_id: options.node_id });
     }
 
     tracing::info!(
-        cluster = who.cluster_id,
-        node = node_number(who.node_id),
+        cluster = peer.cluster_id,
+        node = node_number(peer.node_id),
         address,
         "joining a cluster"
     );
     Ok(Identity {
-        cluster_id: who.cluster_id,
+        cluster_id: peer.cluster_id,
         node_id,
-        incarnation: who.incarnation,
+        incarnation: peer.incarnation,
         history: introduction.history,
         outlived_by: None,
         logs: 1,
@@ -117,16 +117,19 @@ impl<'a> Joiner<'a> {
         kind: MessageKind,
         request: &[u8],
     ) -> Result<(String, PeerIdentity, T), StartError> {
-        let calls = addresses.iter().cloned().map(|address| async move {
-            let response = self.call(&address, kind, request).await;
-            (address, response)
-        });
-        let mut calls: FuturesUnordered<_> = calls.collect();
+        let mut calls: FuturesUnordered<_> = addresses
+            .iter()
+            .cloned()
+            .map(|address| async move {
+                let response = self.call(&address, kind, request).await;
+                (address, response)
+            })
+            .collect();
 
         let mut refusal = (String::new(), io::Error::other("no address is given"));
         while let Some((address, response)) = calls.next().await {
             match response {
-                Ok((who, response)) => return Ok((address, who, response)),
+                Ok((peer, response)) => return Ok((address, peer, response)),
                 Err(error) if calls.is_empty() => refusal = (address, error),
                 Err(error) => tracing::warn!(address, %error, "cannot join through this node"),
             }
@@ -143,18 +146,19 @@ impl<'a> Joiner<'a> {
         kind: MessageKind,
         request: &[u8],
     ) -> io::Result<(PeerIdentity, T)> {
-        let (mut closed, mut last_logged) = (0, String::new());
+        let mut closed_connections = 0;
+        let mut last_logged = String::new();
         loop {
             let error = match within(JOIN_TIMEOUT, self.connect(address)).await {
                 Ok(probe) if probe.identity.cluster_id.is_empty() => {
                     io::Error::other("it has no cluster yet")
                 }
                 Ok(probe) => {
-                    let who = probe.identity.clone();
+                    let peer = probe.identity.clone();
                     match within(JOIN_TIMEOUT, probe.call(kind as u8, request)).await {
                         Ok(response) => {
                             let response = rpc::decode_response(Ok(response));
-                            return Ok((who, response.map_err(io::Error::other)?));
+                            return Ok((peer, response.map_err(io::Error::other)?));
                         }
                         Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                             return Err(error);
@@ -165,12 +169,12 @@ impl<'a> Joiner<'a> {
                 Err(error) => error,
             };
 
-            closed = match error.kind() {
+            closed_connections = match error.kind() {
                 ErrorKind::PermissionDenied | ErrorKind::InvalidData => return Err(error),
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => closed + 1,
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => closed_connections + 1,
                 _ => 0,
             };
-            if closed == CLOSED_CONNECTIONS_MAX {
+            if closed_connections == CLOSED_CONNECTIONS_MAX {
                 return Err(io::Error::other(
                     "it closes every connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither",
                 ));

@@ -13,7 +13,8 @@ use crate::wiring::peer_handler::PeerHandler;
 impl Node {
     /// Serves peers that connect to `listener` until the node stops.
     pub fn serve_peers(&self, listener: TcpListener) {
-        let (node, handler) = (self.clone(), self.peer_handler());
+        let node = self.clone();
+        let handler = self.peer_handler();
         let serve = move |stream| node.serve_peer(stream, handler.clone());
         self.add_task(spawn(accept_peers(listener, self.inner.tls.clone(), serve)));
     }

@@ -19,15 +19,17 @@ use openraft::async_runtime::watch::WatchSender;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{ShardId, protocol};
+use qiang_storage::Store;
 use tokio::task::JoinHandle;
 
 use self::first_entry::write_first_entries;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
 use self::store::{known_founding, known_state, migrate_old_logs, open_store};
 use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::state::MetaState;
 use crate::base::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
-use crate::base::peer::{Credentials, Peers};
-use crate::base::runtime::{blocking, is_simulated, spawn, watch};
+use crate::base::peer::{Credentials, Dial, Peers, Tls};
+use crate::base::runtime::{Clock, blocking, is_simulated, spawn, watch};
 use crate::operation::across_nodes::backfill::Backfill;
 use crate::operation::across_nodes::feed::ChangeFeed;
 use crate::operation::across_nodes::flows::FlowReads;
@@ -69,6 +71,19 @@ use crate::replication::shard_threads::ShardThreads;
 /// Maximum entries in one replication message.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 
+/// What a node has once its groups run, before the parts that serve requests are built.
+struct StartedGroups {
+    groups: Arc<Groups>,
+    context: SequencerContext,
+    lineage: Lineage,
+    founding: Option<Founding>,
+    /// One reader for each shard.
+    flow_readers: Vec<FlowReader>,
+    stop: Arc<AtomicBool>,
+    sequencer: JoinHandle<()>,
+    compactor: JoinHandle<()>,
+}
+
 impl Node {
     /// Opens the data directory and starts every group that has data in it. Returns when the groups
     /// are running. Each accepts writes once it has a leader.
@@ -89,70 +104,42 @@ impl Node {
     ) -> Result<Self, StartError> {
         let store = open_store(&options, &environment).await?;
         migrate_old_logs(&store).await?;
-        let known = known_state(&store, &options).await?;
+        let meta = known_state(&store, &options).await?;
         let founding = known_founding(&store).await?;
 
-        let is_restored = known.cluster.restored_from.0.is_some();
+        let is_restored = meta.cluster.restored_from.0.is_some();
         let is_new = !store.identity().has_history;
-        let has_founded_alone = founding.as_ref().is_some_and(|it| it.voters.len() == 1)
-            || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
-
-        let policy = PolicyCell::new(policy);
-        let read_view = ReadView::default();
-        let lease = Lease::of(options.timing);
-        let clock = AgreedTime::new(store.identity().node_id, environment.clock);
-        let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
+        let has_founded_alone =
+            founding.as_ref().is_some_and(|founding| founding.voters.len() == 1)
+                || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
         // Any other new node has not seen its cluster serve, and its record would hide an outage.
         let is_first_start = is_new && has_founded_alone && !is_restored;
 
-        let first = is_first_start.then(|| UptimeRecord::first(clock.now()));
-        let record = UptimeRecord::load(store.dir()).or(first);
-        let uptime = Uptime::new(record, clock.now(), options.timing);
-        let context = SequencerContext {
-            read_view: read_view.clone(),
-            policy: policy.clone(),
-            lease: lease.clone(),
-            clock: clock.clone(),
-            waits_for_clocks: known.protocol >= protocol::CLOCK_READINGS,
-            steady_time: time_updater.time(),
-            uptime: uptime.clone(),
-        };
-
-        let doing = "start the threads of the shard actors";
-        let threads = ShardThreads::start(options.shard_threads);
-        let threads = threads.map_err(|source| StartError::System { doing, source })?;
+        let (context, time_updater) =
+            sequencer_context(&store, &options, &meta, policy, environment.clock, is_first_start);
+        let threads = ShardThreads::start(options.shard_threads).map_err(|source| {
+            StartError::System { doing: "start the threads of the shard actors", source }
+        })?;
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, sequencer) = start_sequencer(threads, &context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
 
-        let on_disk = Observation::on_disk(&store, known.clone(), clock.now());
+        // Opening the lineage withholds the permit to sell, so it must precede the groups' start.
+        let on_disk = Observation::on_disk(&store, meta.clone(), context.clock.now());
         let is_founder = founding.is_some() || !store.identity().joined;
         let lineage = Lineage::open(store.dir(), &options, shards.clone(), on_disk, is_founder);
 
-        let credentials = Credentials::of(&store);
-        credentials.set_protocols(options.protocols.clone());
-        let Cluster { nodes, removed, .. } = &*known.cluster;
-        credentials.set_known(nodes.keys().chain(removed).copied().collect());
-        let groups = Arc::new(Groups::new(
-            store.identity().node_id,
-            options.info.clone(),
-            store.clone(),
-            Peers::new(credentials, environment.dial.clone()),
-            shards,
-            Arc::new(raft_config(&options)),
-            lease.clone(),
-        ));
-
-        let begun = async {
-            // An existing directory was created by joining or by bootstrapping. So an interrupted
-            // bootstrap may resume even if this start does not ask for one.
-            let is_told = options.start_mode == StartMode::Bootstrap || environment.store.is_none();
-            start_groups(&groups, is_told, founding.as_ref()).await?;
-            let readers = (0..SHARDS).map(|shard| reader(&groups, ShardId(shard)));
-            readers.collect::<Result<Vec<_>, _>>()
-        };
-        let flows = match begun.await {
-            Ok(flows) => flows,
+        let groups =
+            new_groups(&store, &options, &meta.cluster, &environment.dial, shards, &context.lease);
+        // An existing directory was created by joining or by bootstrapping. So an interrupted
+        // bootstrap may resume even if this start does not ask for one.
+        let may_bootstrap =
+            options.start_mode == StartMode::Bootstrap || environment.store.is_none();
+        let result = start_groups(&groups, may_bootstrap, founding.as_ref())
+            .await
+            .and_then(|()| open_flow_readers(&groups));
+        let flow_readers = match result {
+            Ok(readers) => readers,
             Err(error) => {
                 groups.stop_all().await;
                 stop_sequencer(&stop, &groups.shards, sequencer).await;
@@ -160,14 +147,43 @@ impl Node {
             }
         };
 
-        let compactor = run_compactor(
+        let compactor = spawn(run_compactor(
             groups.clone(),
             options.snapshot_entries,
-            policy.clone(),
-            clock.clone(),
+            context.policy.clone(),
+            context.clock.clone(),
             time_updater,
-        );
-        let tasks = vec![spawn(compactor)];
+        ));
+        let started = StartedGroups {
+            groups,
+            context,
+            lineage,
+            founding,
+            flow_readers,
+            stop,
+            sequencer,
+            compactor,
+        };
+        let (node, control_tasks) =
+            Node::assemble(started, options, environment.dial, environment.tls);
+
+        if !is_restored && has_founded_alone && has_one_node(&meta.cluster) {
+            node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
+        }
+        node.spawn_tasks(control_tasks);
+        Ok(node)
+    }
+
+    /// Builds the parts that serve requests. Also returns the control plane's tasks, which do not
+    /// run yet.
+    fn assemble(
+        started: StartedGroups,
+        options: NodeOptions,
+        dial: Arc<dyn Dial>,
+        tls: Option<Tls>,
+    ) -> (Self, ControlTasks) {
+        let StartedGroups { groups, flow_readers, .. } = started;
+        let SequencerContext { read_view, policy, lease, clock, uptime, .. } = started.context;
 
         let early = EarlyResponder {
             read_view: read_view.clone(),
@@ -177,9 +193,9 @@ impl Node {
         };
         let router = Arc::new(Router::new(groups.clone(), early));
 
-        let lineage = Arc::new(lineage);
+        let lineage = Arc::new(started.lineage);
         let confirmation = Arc::new(Confirmation::default());
-        let any_reader = flows[0].clone();
+        let any_reader = flow_readers[0].clone();
         let status = Arc::new(Reporter::new(
             groups.clone(),
             clock.clone(),
@@ -189,7 +205,7 @@ impl Node {
             options.version.clone(),
         ));
 
-        let discovery = MemberDiscovery::new(groups.clone(), &options, environment.dial, founding);
+        let discovery = MemberDiscovery::new(groups.clone(), &options, dial, started.founding);
         let context = ControlContext {
             groups: groups.clone(),
             clock: clock.clone(),
@@ -202,7 +218,7 @@ impl Node {
         let (control, control_tasks) = ControlPlane::new(context, &options);
 
         let inner = NodeState {
-            flows: FlowReads { groups: groups.clone(), readers: flows },
+            flows: FlowReads { groups: groups.clone(), readers: flow_readers },
             feed: ChangeFeed { groups: groups.clone(), reader: any_reader.clone() },
             replica: ReplicaReads {
                 groups: groups.clone(),
@@ -217,7 +233,7 @@ impl Node {
             },
             timelines: Timelines::new(groups.clone(), any_reader),
             redis_addresses: RedisAddresses::new(groups.clone()),
-            tls: environment.tls,
+            tls,
             options,
             clock,
             uptime,
@@ -228,18 +244,12 @@ impl Node {
             status,
             control,
             second_cluster: watch::Sender::new(None),
-            stop,
+            stop: started.stop,
             stopped: watch::Sender::new(false),
-            sequencer: Mutex::new(Some(sequencer)),
-            tasks: Mutex::new(tasks),
+            sequencer: Mutex::new(Some(started.sequencer)),
+            tasks: Mutex::new(vec![started.compactor]),
         };
-        let node = Node { inner: Arc::new(inner) };
-
-        if !is_restored && has_founded_alone && has_one_node(&known.cluster) {
-            node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
-        }
-        node.spawn_tasks(control_tasks);
-        Ok(node)
+        (Node { inner: Arc::new(inner) }, control_tasks)
     }
 
     /// Spawns the periodic tasks of every node.
@@ -291,8 +301,7 @@ impl Node {
         self.inner.groups.peers.close();
         self.inner.control.lineage.save(true).await;
 
-        let sequencer = self.inner.sequencer.lock();
-        let sequencer = sequencer.unwrap_or_else(PoisonError::into_inner).take();
+        let sequencer = self.inner.sequencer.lock().unwrap_or_else(PoisonError::into_inner).take();
         let groups = &self.inner.groups;
         if let Some(sequencer) = sequencer {
             stop_sequencer(&self.inner.stop, &groups.shards, sequencer).await;
@@ -303,6 +312,63 @@ impl Node {
             tracing::error!(%error, "closing the store panicked");
         }
     }
+}
+
+/// Creates what the sequencer shares with the rest of the node, and the updater of the clock for
+/// retention. If `is_first_start` is set, a missing uptime record starts now.
+fn sequencer_context(
+    store: &Store,
+    options: &NodeOptions,
+    meta: &MetaState,
+    policy: Policy,
+    clock: Clock,
+    is_first_start: bool,
+) -> (SequencerContext, SteadyTimeUpdater) {
+    let policy = PolicyCell::new(policy);
+    let read_view = ReadView::default();
+    let lease = Lease::of(options.timing);
+
+    let clock = AgreedTime::new(store.identity().node_id, clock);
+    let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
+
+    let first_record = is_first_start.then(|| UptimeRecord::first(clock.now()));
+    let record = UptimeRecord::load(store.dir()).or(first_record);
+    let uptime = Uptime::new(record, clock.now(), options.timing);
+
+    let context = SequencerContext {
+        read_view,
+        policy,
+        lease,
+        clock,
+        waits_for_clocks: meta.protocol >= protocol::CLOCK_READINGS,
+        steady_time: time_updater.time(),
+        uptime,
+    };
+    (context, time_updater)
+}
+
+/// Creates the node's groups and their way to the peers. It starts no group.
+fn new_groups(
+    store: &Store,
+    options: &NodeOptions,
+    cluster: &Cluster,
+    dial: &Arc<dyn Dial>,
+    shards: Arc<ShardGroup>,
+    lease: &Lease,
+) -> Arc<Groups> {
+    let credentials = Credentials::of(store);
+    credentials.set_protocols(options.protocols.clone());
+    credentials.set_known(cluster.nodes.keys().chain(&cluster.removed).copied().collect());
+
+    Arc::new(Groups::new(
+        store.identity().node_id,
+        options.info.clone(),
+        store.clone(),
+        Peers::new(credentials, dial.clone()),
+        shards,
+        Arc::new(raft_config(options)),
+        lease.clone(),
+    ))
 }
 
 /// Starts the groups that have local data. On the first start of a new cluster, a bootstrapping
@@ -317,18 +383,20 @@ async fn start_groups(
 
     let identity = groups.store.identity();
     let bootstraps = may_bootstrap && !identity.joined && !identity.has_history;
-    let founding = founding.filter(|_| !identity.has_history);
+    let founding = if identity.has_history { None } else { founding };
     let is_new_cluster = bootstraps || founding.is_some();
-    let mut present = groups.stored_groups()?;
+    let mut groups_to_start = groups.stored_groups()?;
 
-    if is_new_cluster && present.is_empty() {
+    if is_new_cluster && groups_to_start.is_empty() {
         // A new cluster has no nodes of older versions. Record the newest format now, so that the
         // cluster need not upgrade while it serves requests.
         let credentials = groups.peers.credentials();
-        let protocol = founding.map_or(credentials.newest_protocol(), |it| it.protocol);
-        let active = credentials.upgrade_protocol(protocol).await;
+        let protocol = founding.map_or(credentials.newest_protocol(), |founding| founding.protocol);
         let doing = "record the format of the data directory";
-        active.map_err(|source| StartError::System { doing, source })?;
+        credentials
+            .upgrade_protocol(protocol)
+            .await
+            .map_err(|source| StartError::System { doing, source })?;
     }
 
     // Set the protocol before the groups start. The shards may write records as soon as their group
@@ -337,29 +405,35 @@ async fn start_groups(
     groups.shards.upgrade_protocol(protocol);
 
     if let Some(founding) = founding {
-        let written = write_first_entries(&groups.store, founding).await;
         let doing = "write the first log entries";
-        written.map_err(|source| StartError::System { doing, source })?;
+        write_first_entries(&groups.store, founding)
+            .await
+            .map_err(|source| StartError::System { doing, source })?;
     }
 
     if is_new_cluster {
-        present = GROUPS.into();
+        groups_to_start = GROUPS.into();
     }
-    for group in &present {
+    for group in &groups_to_start {
         groups.start(*group).await?;
     }
 
-    for group in &present {
+    for group in &groups_to_start {
         groups.lead_as_sole_voter(*group, bootstraps).await?;
     }
 
-    if !present.is_empty() {
+    if !groups_to_start.is_empty() {
         groups.mark_initialized().await?;
     }
     Ok(())
 }
 
-fn reader(groups: &Groups, shard: ShardId) -> Result<FlowReader, StartError> {
+/// One reader for each shard, in order.
+fn open_flow_readers(groups: &Groups) -> Result<Vec<FlowReader>, StartError> {
+    (0..SHARDS).map(|shard| open_flow_reader(groups, ShardId(shard))).collect()
+}
+
+fn open_flow_reader(groups: &Groups, shard: ShardId) -> Result<FlowReader, StartError> {
     let to_error = |error: &dyn std::fmt::Display| group_error(&name(SALES_GROUP), &error);
     let log = groups.store.log(SALES_GROUP).map_err(|error| to_error(&error))?;
     let old = LegacyShardLog::of(&groups.store, shard).map_err(|error| to_error(&error))?;

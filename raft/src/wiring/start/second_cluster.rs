@@ -99,7 +99,8 @@ impl Node {
     async fn halt(&self, evidence: String) {
         self.groups().stop_all().await;
 
-        let (dir, line) = (self.store().dir().to_owned(), evidence.clone());
+        let dir = self.store().dir().to_owned();
+        let line = evidence.clone();
         let marked = blocking(move || write_marker(&dir, &line)).await;
         if let Err(error) = marked.and_then(|marked| marked) {
             tracing::error!(%error, "cannot write the file `{MARKER_FILE}`; do not start this node again on this data directory");
@@ -123,7 +124,8 @@ impl Node {
 }
 
 fn second_cluster(dir: &Path, line: &str) -> StartError {
-    let (dir, marker) = (dir.to_owned(), dir.join(MARKER_FILE));
+    let marker = dir.join(MARKER_FILE);
+    let dir = dir.to_owned();
     match line.strip_prefix(RESTORED) {
         Some(evidence) => StartError::SourceCluster { evidence: evidence.to_owned(), dir, marker },
         None => StartError::SecondCluster { evidence: line.to_owned(), dir, marker },

@@ -26,20 +26,22 @@ pub(super) async fn open_store(
         return Ok(store.clone());
     }
 
-    let known = Identity::read(&options.data_dir)?;
+    let stored_identity = Identity::read(&options.data_dir)?;
     check_not_marked(&options.data_dir)?;
-    if known.as_ref().is_some_and(|known| known.logs > 1) {
+    if stored_identity.as_ref().is_some_and(|stored_identity| stored_identity.logs > 1) {
         let dir = options.data_dir.clone();
-        let checked = blocking(move || old_logs::check(&dir)).await;
-        checked
+        blocking(move || old_logs::check(&dir))
+            .await
             .map_err(|source| StartError::System { doing: "read the data directory", source })??;
     }
 
-    let identity = match (known, &options.start_mode) {
-        (Some(known), _) if node_number(known.node_id) == options.node_id => known,
+    let identity = match (stored_identity, &options.start_mode) {
+        (Some(stored_identity), _) if node_number(stored_identity.node_id) == options.node_id => {
+            stored_identity
+        }
         // The configured number differs from the stored one. Opening the store then fails, unless
         // the operator has configured the node's full id instead of its number.
-        (Some(known), _) => Identity { node_id: options.node_id, ..known },
+        (Some(stored_identity), _) => Identity { node_id: options.node_id, ..known },
         (None, StartMode::Bootstrap) => {
             let cluster_id = format!("{:016x}", random_u64());
             Identity::new(cluster_id, options.node_id, 1)
@@ -51,15 +53,16 @@ pub(super) async fn open_store(
         }
     };
 
-    let (dir, storage) = (options.data_dir.clone(), options.storage.clone());
+    let dir = options.data_dir.clone();
+    let storage = options.storage.clone();
     let open = move || {
         // Delete partial snapshots that a killed process left behind.
         let clear = |_: &Store| drop(std::fs::remove_dir_all(dir.join(INCOMING)));
         Store::open(&dir, &identity, &storage).inspect(clear)
     };
-    let opened = blocking(open).await;
-    let panicked = |source| StartError::System { doing: "open the store", source };
-    let store = opened.map_err(panicked)??;
+    let store = blocking(open)
+        .await
+        .map_err(|source| StartError::System { doing: "open the store", source })??;
 
     check_id(&store)?;
     Ok(store)
@@ -75,8 +78,8 @@ fn check_id(store: &Store) -> Result<(), StartError> {
         return Ok(());
     }
 
-    let held = store.groups();
-    if held.map_err(|error| group_error("of this node", &error))?.is_empty() {
+    let stored_groups = store.groups().map_err(|error| group_error("of this node", &error))?;
+    if stored_groups.is_empty() {
         let dir = store.dir().to_owned();
         return Err(StartError::OldAndEmpty { dir, node_id });
     }
@@ -94,13 +97,15 @@ pub(super) async fn known_founding(store: &Store) -> Result<Option<Founding>, St
 /// Restores old prices. Merges the legacy logs, or prepares to backfill them from other nodes.
 pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     let store = store.clone();
-    let joined = blocking(move || {
+    let migrate = move || {
         old_prices::restore(&store);
         old_logs::join(&store)?;
         old_logs::expect_old_flows(&store).map_err(io::Error::other)
-    });
-    let joined = joined.await.and_then(|joined| joined);
-    joined.map_err(|error| StartError::Logs(error.to_string()))
+    };
+    blocking(migrate)
+        .await
+        .and_then(|migrated| migrated)
+        .map_err(|error| StartError::Logs(error.to_string()))
 }
 
 /// Reads the meta state from disk. Fails if the cluster's protocol requires a newer binary, or if
@@ -109,24 +114,24 @@ pub(super) async fn known_state(
     store: &Store,
     options: &NodeOptions,
 ) -> Result<MetaState, StartError> {
-    let known = MetaState::in_store(store).await;
-    let known = known.map_err(|error| group_error(&name(META_GROUP), &error))?;
+    let state =
+        MetaState::in_store(store).await.map_err(|error| group_error(&name(META_GROUP), &error))?;
 
-    let active = known.protocol.max(protocol_of(store));
+    let active = state.protocol.max(protocol_of(store));
     let newest = *options.protocols.end();
     if active > newest {
         return Err(StartError::OlderProgram { active, newest });
     }
 
-    let nodes = &known.cluster.nodes;
-    let own = nodes.get(&store.identity().node_id);
-    match own.map(|member| &member.info.dc) {
+    let nodes = &state.cluster.nodes;
+    let own_member = nodes.get(&store.identity().node_id);
+    match own_member.map(|member| &member.info.dc) {
         Some(dc) if *dc != options.info.dc && nodes.len() > 1 => Err(StartError::OtherDc {
             node_id: options.node_id,
             known: dc.clone(),
             given: options.info.dc.clone(),
         }),
-        _ => Ok(known),
+        _ => Ok(state),
     }
 }
 
