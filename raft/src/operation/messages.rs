@@ -252,8 +252,7 @@ impl NodeReport {
     /// A message for operators, if the node has committed entries that the leader lacks. It
     /// describes the divergence and its remedy.
     pub fn divergence(&self) -> Option<&str> {
-        let mut groups = self.groups.iter();
-        groups.find_map(|group| divergence_in(group.stopped.as_deref()?))
+        self.groups.iter().find_map(|group| divergence_in(group.stopped.as_deref()?))
     }
 }
 

@@ -86,10 +86,10 @@ impl Backfill {
                 };
 
                 let gaps = gaps_of(&self.groups.store, &log);
-                let was_asked = |(known, at): &(Vec<Range<u64>>, Instant)| {
-                    *known == gaps && at.elapsed() < RETRY_INTERVAL
+                let was_just_tried = |(tried_gaps, at): &(Vec<Range<u64>>, Instant)| {
+                    *tried_gaps == gaps && at.elapsed() < RETRY_INTERVAL
                 };
-                if gaps.is_empty() || missing.get(&group).is_some_and(was_asked) {
+                if gaps.is_empty() || missing.get(&group).is_some_and(was_just_tried) {
                     continue;
                 }
 
@@ -113,18 +113,18 @@ impl Backfill {
         for gap in gaps_of(&self.groups.store, log) {
             let mut missing = gap;
             while !missing.is_empty() {
-                let begun = Instant::now();
-                let Some(found) = find_entries(&self.groups, group, missing.clone()).await else {
+                let started_at = Instant::now();
+                let Some(page) = find_entries(&self.groups, group, missing.clone()).await else {
                     break;
                 };
 
-                missing.start = found.first_index + found.values.len() as u64;
+                missing.start = page.first_index + page.values.len() as u64;
                 let log = log.clone();
-                let fill = move || log.fill(found.first_index, found.values);
+                let fill = move || log.fill(page.first_index, page.values);
                 blocking(fill).await.map_err(error_text)?.map_err(error_text)?;
 
                 // Throttle: leave at least half of the disk and network time to the sale.
-                tokio::time::sleep(begun.elapsed()).await;
+                tokio::time::sleep(started_at.elapsed()).await;
             }
         }
         Ok(())
@@ -138,8 +138,7 @@ pub(crate) fn candidate_nodes(groups: &Groups) -> BTreeSet<u64> {
     let cluster = groups.cluster();
     let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();
     groups.shards.with_metrics(|metrics| {
-        let members = metrics.membership_config.nodes();
-        nodes.extend(members.map(|(id, _)| *id));
+        nodes.extend(metrics.membership_config.nodes().map(|(id, _)| *id));
     });
     nodes.remove(&groups.node_id);
     nodes
@@ -152,30 +151,29 @@ pub(crate) async fn find_entries(
     missing: Range<u64>,
 ) -> Option<EntryPage> {
     let request = ShardRequest::Entries { group: group.0, range: missing.clone() };
-    let mut first: Option<EntryPage> = None;
+    let mut earliest: Option<EntryPage> = None;
     for node in candidate_nodes(groups) {
         let response = call_bulk::<Option<EntryPage>>(groups, node, &request, ENTRIES_TIMEOUT);
-        let Ok(Some(found)) = response.await else {
+        let Ok(Some(page)) = response.await else {
             continue;
         };
 
-        let lies_within = |found: &EntryPage| {
-            let end = found.first_index + found.values.len() as u64;
-            missing.start <= found.first_index && end <= missing.end && !found.values.is_empty()
+        let lies_within = |page: &EntryPage| {
+            let end = page.first_index + page.values.len() as u64;
+            missing.start <= page.first_index && end <= missing.end && !page.values.is_empty()
         };
-        let is_earlier = |found: &EntryPage| {
-            let known = first.as_ref();
-            known.is_none_or(|known| found.first_index < known.first_index)
+        let is_earlier = |page: &EntryPage| {
+            earliest.as_ref().is_none_or(|earliest| page.first_index < earliest.first_index)
         };
-        if lies_within(&found) && is_earlier(&found) {
-            let is_first = found.first_index == missing.start;
-            first = Some(found);
+        if lies_within(&page) && is_earlier(&page) {
+            let is_first = page.first_index == missing.start;
+            earliest = Some(page);
             if is_first {
                 break;
             }
         }
     }
-    first
+    earliest
 }
 
 /// Reads the first committed entries in `range` from the local log, for a peer's backfill.
@@ -233,11 +231,11 @@ pub(crate) async fn removable_nodes(
         return leaving;
     }
 
-    let mut free = leaving;
+    let mut removable = leaving;
     for group in flow_groups(&groups.store) {
-        free = removable_for_log(groups, cluster, group, free).await;
+        removable = removable_for_log(groups, cluster, group, removable).await;
     }
-    free
+    removable
 }
 
 /// Like [`removable_nodes`], for a single log.
@@ -248,29 +246,30 @@ async fn removable_for_log(
     leaving: BTreeSet<u64>,
 ) -> BTreeSet<u64> {
     let staying = cluster.voters();
-    let (mut answered, mut missing) = (0, Vec::new());
+    let mut responses = 0;
+    let mut missing = Vec::new();
     for node in staying {
         // A voter that does not respond can backfill from the others later.
         if let Some(log_ranges) = fetch_log_ranges(groups, *node, group).await {
-            answered += 1;
+            responses += 1;
             missing.extend(log_ranges.gaps);
         }
     }
-    if 2 * answered <= staying.len() {
+    if 2 * responses <= staying.len() {
         return BTreeSet::new();
     }
 
-    let mut free = BTreeSet::new();
+    let mut removable = BTreeSet::new();
     for node in leaving {
         let can_go = match fetch_log_ranges(groups, node, group).await {
             Some(log_ranges) => !overlap(&log_ranges.runs, &missing),
             None => is_lost(groups, cluster, node),
         };
         if can_go {
-            free.insert(node);
+            removable.insert(node);
         }
     }
-    free
+    removable
 }
 
 /// Whether a leaving node has been unreachable for so long that its flows are abandoned.
@@ -299,8 +298,7 @@ async fn call_bulk<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<T, rpc::RpcError> {
     let payload = codec::encode(request);
-    let peers = &groups.peers;
-    let call = peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
+    let call = groups.peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
     rpc::decode_response(call.with_timeout(timeout).await)
 }
 
@@ -310,17 +308,18 @@ fn first_committed(
     committed: u64,
     range: Range<u64>,
 ) -> Result<Option<EntryPage>, String> {
-    let runs = log.runs().into_iter();
-    let mut found = runs.map(|run| run.start.max(range.start)..run.end.min(range.end));
-    let Some(found) = found.find(|found| !found.is_empty()) else {
+    let first_run = log
+        .runs()
+        .into_iter()
+        .map(|run| run.start.max(range.start)..run.end.min(range.end))
+        .find(|run| !run.is_empty());
+    let Some(run) = first_run else {
         return Ok(None);
     };
 
-    let end = found.end.min(committed.saturating_add(1));
-    let values = log.read(found.start, end, capacity(PAGE_BYTES));
-    let values = values.map_err(error_text)?;
-    let first_index = found.start;
-    Ok((!values.is_empty()).then_some(EntryPage { first_index, values }))
+    let end = run.end.min(committed.saturating_add(1));
+    let values = log.read(run.start, end, capacity(PAGE_BYTES)).map_err(error_text)?;
+    Ok((!values.is_empty()).then_some(EntryPage { first_index: run.start, values }))
 }
 
 /// Whether any range in `these` overlaps any range in `those`.

@@ -35,17 +35,18 @@ pub(crate) async fn read_entries(
     from: u64,
     bytes_max: usize,
 ) -> Result<Vec<CommittedEntry>, ReadFailure> {
-    let local = log.clone();
-    let entries = blocking(move || local.read(from, bytes_max)).await;
-    let entries = entries.map_err(|error| FlowError::in_entry(from, error))??;
+    let local_log = log.clone();
+    let entries = blocking(move || local_log.read(from, bytes_max))
+        .await
+        .map_err(|error| FlowError::in_entry(from, error))??;
     if !entries.is_empty() {
         return Ok(entries);
     }
 
-    if let Some(found) = find_entries(groups, log.log.group(), from..log.end).await
-        && found.first_index == from
+    if let Some(page) = find_entries(groups, log.log.group(), from..log.end).await
+        && page.first_index == from
     {
-        return Ok(log.decode(from, found.values)?);
+        return Ok(log.decode(from, page.values)?);
     }
 
     let missing = why_missing(groups, log, from).await;
@@ -55,17 +56,17 @@ pub(crate) async fn read_entries(
 
 /// Finds out why no other node sent the entry `from`, and where their logs continue.
 async fn why_missing(groups: &Groups, log: &CommittedLog, from: u64) -> MissingEntry {
-    let (mut resumes_at, mut unreachable) = (log.resumes_after(from), None);
+    let mut resumes_at = log.resumes_after(from);
+    let mut unreachable = None;
     for node in candidate_nodes(groups) {
-        let ranges = fetch_log_ranges(groups, node, log.log.group()).await;
-        let runs = ranges.map(|ranges| ranges.runs);
+        let runs = fetch_log_ranges(groups, node, log.log.group()).await.map(|ranges| ranges.runs);
         // A node that has the entry but did not send it counts as unreachable. It may have just
         // started, and not applied the entry yet.
-        let lacks_it = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));
-        match runs.filter(lacks_it) {
+        let lacks_entry = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));
+        match runs.filter(lacks_entry) {
             Some(runs) => {
-                let later = runs.iter().map(|run| run.start).filter(|at| *at > from);
-                resumes_at = later.fold(resumes_at, u64::min);
+                let later_starts = runs.iter().map(|run| run.start).filter(|at| *at > from);
+                resumes_at = later_starts.fold(resumes_at, u64::min);
             }
             None => unreachable = Some(node),
         }

@@ -35,7 +35,7 @@ pub(crate) async fn wait_for_replay(groups: &Groups) -> Result<(), FlowError> {
         let _ = timeout(REPLAY_TIMEOUT, wait).await;
     }
 
-    is_done().then_some(()).ok_or(FlowError::Unavailable)
+    if is_done() { Ok(()) } else { Err(FlowError::Unavailable) }
 }
 
 impl ChangeFeed {
@@ -55,9 +55,9 @@ impl ChangeFeed {
         // The list of erased accounts is published before the applied index, so that index may not
         // include the erasure yet. The erasure's own index is at least `through + 1`.
         let index = (through + 1).max(*shards.applied.borrow());
-        let others = self.groups.other_nodes().into_iter();
-        let others = join_all(others.map(|node| self.wait_for_node(node, index)));
-        let _ = timeout_at(deadline.min(Instant::now() + PROPAGATION_TIMEOUT), others).await;
+        let wait_for_node = |node| self.wait_for_node(node, index);
+        let waits = join_all(self.groups.other_nodes().into_iter().map(wait_for_node));
+        let _ = timeout_at(deadline.min(Instant::now() + PROPAGATION_TIMEOUT), waits).await;
         true
     }
 

@@ -78,11 +78,11 @@ impl ChangeFeed {
         let current = self.committed_log();
         wait_for_replay(&self.groups).await?;
 
-        let (mut from, mut has_lost_entries) = (next_entry(after), false);
+        let mut from = next_entry(after);
+        let mut has_lost_entries = false;
         let mut chunk = loop {
             if from >= current.end {
-                let (entries, next) = (Vec::new(), before(current.end));
-                break FeedChunk { entries, next };
+                break FeedChunk { entries: Vec::new(), next: before(current.end) };
             }
 
             let (log_layout, logs) = self.logs_at(from, &current)?;
@@ -101,10 +101,13 @@ impl ChangeFeed {
             if self.skip_deleted_without_flows(&logs[0], from).is_some() {
                 continue;
             }
-            if let Some(node) = missing.unreachable.filter(|_| after > 0) {
+            if let Some(node) = missing.unreachable
+                && after > 0
+            {
                 return Err(FlowError::NodeUnreachable { node, oldest: None });
             }
-            (from, has_lost_entries) = (missing.resumes_at, true);
+            from = missing.resumes_at;
+            has_lost_entries = true;
         };
 
         current.check_not_reset()?;
@@ -126,17 +129,19 @@ impl ChangeFeed {
         logs: &[CommittedLog],
         from: u64,
     ) -> Result<FeedChunk, ReadFailure> {
-        let (mut read, mut end) = (Vec::new(), u64::MAX);
+        let mut entries_by_log = Vec::new();
+        let mut end = u64::MAX;
         for mut log in logs.iter().cloned() {
             log.end = log.end.min(end);
             let entries = read_entries(&self.groups, &log, from, READ_BYTES).await?;
             end = from + entries.len() as u64;
-            read.push((log.log.group().0, entries.into_iter()));
+            entries_by_log.push((log.log.group().0, entries.into_iter()));
         }
 
-        let (mut entries, erased_pins) = (Vec::new(), self.groups.shards.erased_pins());
+        let mut entries = Vec::new();
+        let erased_pins = self.groups.shards.erased_pins();
         for index in from..end {
-            let change_sets: SmallVec<_> = read
+            let change_sets: SmallVec<_> = entries_by_log
                 .iter_mut()
                 .filter_map(|(log, entries)| Some((*log, entries.next()?.change_set?)))
                 .collect();
@@ -170,8 +175,11 @@ impl ChangeFeed {
         let mut logs = Vec::new();
         for (number, end) in (0..).zip(&old.logs) {
             if index <= end.last_index {
-                let log = self.groups.store.log(GroupId(number));
-                let log = log.map_err(|error| FlowError::in_entry(index, error))?;
+                let log = self
+                    .groups
+                    .store
+                    .log(GroupId(number))
+                    .map_err(|error| FlowError::in_entry(index, error))?;
                 logs.push(current.legacy(log, end.last_index, &end.skipped_entries));
             }
         }
@@ -185,7 +193,8 @@ impl ChangeFeed {
         if log.is_legacy() {
             return None;
         }
-        let (next, deleted) = (log.resumes_after(from), self.groups.shards.deleted());
+        let next = log.resumes_after(from);
+        let deleted = self.groups.shards.deleted();
         let had_no_flows = |shard| deleted.had_no_flows(ShardId(shard), from, next);
         (0..SHARDS).all(had_no_flows).then_some(next)
     }

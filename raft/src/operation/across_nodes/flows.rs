@@ -102,8 +102,7 @@ impl FlowReads {
     }
 
     fn reader(&self, shard: ShardId) -> Result<&FlowReader, FlowError> {
-        let reader = self.readers.get(usize::from(shard.0));
-        reader.ok_or(FlowError::Unavailable)
+        self.readers.get(usize::from(shard.0)).ok_or(FlowError::Unavailable)
     }
 
     /// Reads from the local log as far as it goes, and from another node after a gap.
@@ -120,9 +119,11 @@ impl FlowReads {
 
         wait_for_replay(&self.groups).await?;
         let mut page = match reader.query(&query, scan_limit, stop).await {
-            Err(own @ FlowError::Forgotten { .. }) => {
-                let elsewhere = self.remote_flows(query, scan_limit).await;
-                return elsewhere.map_err(|other| own.or(other));
+            Err(local_error @ FlowError::Forgotten { .. }) => {
+                return self
+                    .remote_flows(query, scan_limit)
+                    .await
+                    .map_err(|remote_error| local_error.or(remote_error));
             }
             page => page?,
         };
@@ -139,15 +140,14 @@ impl FlowReads {
 
         // Read the rest from another node. If the page were short, the client would assume that it
         // has reached the end of the feed.
-        let later = self.remote_flows(rest, scan_limit).await;
+        let remote_page = self.remote_flows(rest, scan_limit).await;
         // Retention trims the legacy log and the current log separately, which can also leave a
         // gap. In that case, this node's own error is `Forgotten`.
-        let own = || reader.start(before(gap)).err();
-        let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
-        let later = later.map_err(failed)?;
+        let local_error = || reader.start(before(gap)).err().unwrap_or(FlowError::Unavailable);
+        let remote_page = remote_page.map_err(|remote_error| local_error().or(remote_error))?;
 
-        page.flows.extend(later.flows);
-        page.scanned_to = later.scanned_to;
+        page.flows.extend(remote_page.flows);
+        page.scanned_to = remote_page.scanned_to;
         Ok(page)
     }
 
@@ -159,16 +159,15 @@ impl FlowReads {
         stop: impl Fn() -> bool,
     ) -> Result<Page, FlowError> {
         let reader = self.reader(query.shard)?;
-        let hosted = self.groups.shards.is_alive() && self.groups.is_log_readable();
-        if hosted && reader.has_entry_after(query.after)? {
+        let is_hosted = self.groups.shards.is_alive() && self.groups.is_log_readable();
+        if is_hosted && reader.has_entry_after(query.after)? {
             return self.read_flows(query, scan_limit, stop).await;
         }
 
         // A node that has just started may have entries that it has not applied yet. The peer must
         // not conclude that they were deleted.
         Err(if reader.may_have_after(query.after) {
-            let (node, oldest) = (self.groups.node_id, None);
-            FlowError::NodeUnreachable { node, oldest }
+            FlowError::NodeUnreachable { node: self.groups.node_id, oldest: None }
         } else {
             FlowError::Unavailable
         })
@@ -202,15 +201,15 @@ impl FlowReads {
     ) -> Result<T, FlowError> {
         let mut failure = FlowError::Unavailable;
         for node in candidate_nodes(&self.groups) {
-            let peers = &self.groups.peers;
-            let response = peers
+            let response = self
+                .groups
+                .peers
                 .request::<Result<T, FlowError>>(node, MessageKind::Shard, request, timeout)
                 .await;
-            let oldest = None;
             failure = match response {
                 Ok(Ok(flows)) => return Ok(flows),
                 Ok(Err(error)) => failure.or(error),
-                Err(_) => failure.or(FlowError::NodeUnreachable { node, oldest }),
+                Err(_) => failure.or(FlowError::NodeUnreachable { node, oldest: None }),
             };
         }
         Err(failure)

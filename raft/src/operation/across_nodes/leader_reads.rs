@@ -49,14 +49,15 @@ impl LeaderReads {
     /// Whether the leader is reachable, judged by the latest heartbeats.
     pub fn contact(&self) -> LeaderContact {
         let groups = &self.groups;
-        let voters = groups.shards.with_metrics(|metrics| {
-            let voters = metrics.membership_config.membership().voter_ids();
-            voters.collect::<Vec<u64>>()
-        });
-        let voters = voters.filter(|voters| !voters.is_empty());
+        let voters = groups
+            .shards
+            .with_metrics(|metrics| {
+                metrics.membership_config.membership().voter_ids().collect::<Vec<u64>>()
+            })
+            .filter(|voters| !voters.is_empty());
 
         let since_contact = groups.since_leader_contact(SALES_GROUP);
-        let follows = since_contact.is_some_and(|it| it < groups.timing.quorum_timeout());
+        let follows = since_contact.is_some_and(|elapsed| elapsed < groups.timing.quorum_timeout());
 
         if voters.is_some_and(|voters| !groups.reaches_majority_of(&voters)) {
             LeaderContact::Lost
@@ -69,8 +70,7 @@ impl LeaderReads {
 
     /// Whether this node leads under a lease. Its read view then has every acknowledged change.
     pub fn is_local(&self) -> bool {
-        let term = self.groups.shards.leader_term();
-        term.is_some_and(|term| self.router.is_confirmed_leader(term))
+        self.groups.shards.leader_term().is_some_and(|term| self.router.is_confirmed_leader(term))
     }
 
     /// The commit index, if a leader with a quorum responds.
@@ -81,9 +81,12 @@ impl LeaderReads {
         } else {
             fetch_report(&self.groups.peers, leader).await?
         };
+        if report.fenced.is_some() {
+            return None;
+        }
 
         // All shards share one log, so the first shard stands for all.
-        let sales = report.groups.first().filter(|_| report.fenced.is_none())?;
+        let sales = report.groups.first()?;
         let serves = sales.leads && sales.has_quorum && sales.deciding;
         serves.then_some(sales.committed_index.max(sales.applied_index))
     }
@@ -100,9 +103,11 @@ impl LeaderReads {
             return None;
         }
         let request = ShardRequest::SkuLookup(lookup);
-        let peers = &self.groups.peers;
-        let response = peers.request(leader, MessageKind::Shard, &request, REPORT_TIMEOUT);
-        response.await.ok()?
+        self.groups
+            .peers
+            .request(leader, MessageKind::Shard, &request, REPORT_TIMEOUT)
+            .await
+            .ok()?
     }
 
     /// Looks up SKUs in this node's index. `None` unless this node is the leader.
@@ -122,8 +127,7 @@ impl LeaderReads {
 
         let find = |sku_id: &String| {
             let mut ids = Vec::new();
-            let read_view = &self.read_view;
-            read_view.find_by_sku(sku_id, &lookup.selection, |id| ids.push(id.clone()));
+            self.read_view.find_by_sku(sku_id, &lookup.selection, |id| ids.push(id.clone()));
             ids
         };
         let matches = lookup.sku_ids.iter().map(find).collect();

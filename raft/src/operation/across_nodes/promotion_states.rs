@@ -44,7 +44,8 @@ impl ReplicaReads {
 
     /// The promotion states from the replica of another node, which sends them in pages.
     pub async fn remote_states(&self, node: u64) -> Option<States> {
-        let (mut states, mut after) = (States::new(), None);
+        let mut states = States::new();
+        let mut after = None;
         loop {
             let (page, next) = self.remote_states_page(node, after).await?;
             states.extend(page);
@@ -73,9 +74,7 @@ impl ReplicaReads {
         node: u64,
         request: ShardRequest,
     ) -> Option<T> {
-        let peers = &self.groups.peers;
-        let response = peers.request(node, MessageKind::Shard, &request, REQUEST_TIMEOUT);
-        response.await.ok()?
+        self.groups.peers.request(node, MessageKind::Shard, &request, REQUEST_TIMEOUT).await.ok()?
     }
 
     /// The promotion states from the local replica. `None` if there is no local replica.
@@ -94,14 +93,15 @@ impl ReplicaReads {
             return None;
         }
 
-        let (read_view, now) = (self.read_view.clone(), self.clock.now());
+        let read_view = self.read_view.clone();
+        let now = self.clock.now();
         let read = move || {
             let state_of = |promotion: Promotion| {
                 let state = promotion.state_with_pools(read_view.pool_remaining(&promotion), now);
                 (promotion.id, state)
             };
-            let open = read_view.open_after(after).take(open_max);
-            let mut states: States = open.map(state_of).collect();
+            let mut states: States =
+                read_view.open_after(after).take(open_max).map(state_of).collect();
 
             let next = states.get(open_max - 1).map(|(id, _)| id.clone());
             if next.is_none() {

@@ -17,23 +17,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 /// Where this node serves Redis clients, and the way to ask the others.
 pub struct RedisAddresses {
     groups: Arc<Groups>,
-    own: OnceLock<String>,
+    own_address: OnceLock<String>,
 }
 
 impl RedisAddresses {
     pub(crate) fn new(groups: Arc<Groups>) -> Self {
-        let own = OnceLock::new();
-        RedisAddresses { groups, own }
+        RedisAddresses { groups, own_address: OnceLock::new() }
     }
 
     /// This node's address, if it serves Redis clients.
     pub(crate) fn own(&self) -> Option<&String> {
-        self.own.get()
+        self.own_address.get()
     }
 
     /// Sets the address that this node reports to the others. Later calls have no effect.
     pub fn set_own(&self, address: String) {
-        self.own.get_or_init(|| address);
+        self.own_address.get_or_init(|| address);
     }
 
     /// Asks all other nodes concurrently. Returns each node's id, with its address if it responded
@@ -45,9 +44,9 @@ impl RedisAddresses {
             }
 
             let request = &ShardRequest::RedisAddress;
-            let peers = &self.groups.peers;
-            let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT);
-            (node, response.await.unwrap_or(None))
+            let response =
+                self.groups.peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
+            (node, response.unwrap_or(None))
         };
 
         join_all(self.groups.other_nodes().into_iter().map(ask)).await

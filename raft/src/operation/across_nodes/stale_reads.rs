@@ -89,29 +89,35 @@ impl ReplicaReads {
     /// Reads a promotion from the local replica. `None` if there is no local replica.
     pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         let group = &self.groups.shards;
-        let raft = group.raft().filter(|_| self.has_usable_replica())?;
+        let raft = group.raft()?;
+        if !self.has_usable_replica() {
+            return None;
+        }
 
         let applied_index = group.read_view_index.load(Ordering::Acquire);
         let committed = raft
             .with_metrics(|metrics| metrics.local_committed.map_or(0, |committed| committed.index));
-        let since_contact =
-            self.groups.since_leader_contact(SALES_GROUP).filter(|_| !raft.is_leader());
-        let since_contact = since_contact
-            .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
+        let leader_heard_ms = match self.groups.since_leader_contact(SALES_GROUP) {
+            Some(elapsed) if !raft.is_leader() => {
+                Some(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
+            }
+            _ => None,
+        };
 
         let view = self.read_view.view(promotion_id);
         Some(StaleRead {
             waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
             pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
-            kept: Since(
-                view.as_ref()
-                    .and_then(|view| view.kept.0.clone())
-                    .filter(|_| self.groups.protocol_version() >= protocol::STOCK_DETAILS),
-            ),
+            kept: Since(match view.as_ref().and_then(|view| view.kept.0.clone()) {
+                Some(kept) if self.groups.protocol_version() >= protocol::STOCK_DETAILS => {
+                    Some(kept)
+                }
+                _ => None,
+            }),
             promotion: view.map(|view| view.promotion),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),
-            leader_heard_ms: since_contact,
+            leader_heard_ms,
         })
     }
 

@@ -68,29 +68,28 @@ impl Timelines {
             return Ok(LogChunk::End);
         }
 
-        let legacy = self.reader.old.as_ref();
-        if let Some(old) = legacy.filter(|old| index < old.next_index) {
-            let (may_fill, next) = (false, old.next_index);
-            return Ok(LogChunk::Gap { may_fill, next });
+        if let Some(old) = &self.reader.old
+            && index < old.next_index
+        {
+            return Ok(LogChunk::Gap { may_fill: false, next: old.next_index });
         }
 
         // Check the list of gaps before reading the entries. In the opposite order, an entry that
         // is backfilled between the two steps would look permanently lost.
-        let is_asked_for = log.log.gaps().iter().any(|gap| gap.contains(&index));
+        let is_in_gap = log.log.gaps().iter().any(|gap| gap.contains(&index));
         let entries = match log.read(index, READ_BYTES) {
             Err(FlowError::Unavailable) => return Ok(LogChunk::End),
             entries => entries?,
         };
 
         if entries.is_empty() {
-            let may_fill = is_asked_for && !candidate_nodes(&self.groups).is_empty();
+            let may_fill = is_in_gap && !candidate_nodes(&self.groups).is_empty();
             let next = log.resumes_after(index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
 
         let next = index + entries.len() as u64;
-        let change_sets = entries.into_iter().filter_map(|entry| entry.change_set);
-        let change_sets = change_sets.collect();
+        let change_sets = entries.into_iter().filter_map(|entry| entry.change_set).collect();
         Ok(LogChunk::Entries { change_sets, next })
     }
 
@@ -109,8 +108,8 @@ impl Timelines {
                 return (node, None);
             }
 
-            let peers = &self.groups.peers;
-            let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
+            let response =
+                self.groups.peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
             (node, response.unwrap_or(None))
         };
 

@@ -224,12 +224,12 @@ impl<W: Write> Writer<W> {
 
 impl<W: Write> Write for Writer<W> {
     fn write(&mut self, content: &[u8]) -> io::Result<usize> {
-        let taken = content.len().min(BLOCK_BYTES - self.block.len());
-        self.block.extend_from_slice(&content[..taken]);
+        let count = content.len().min(BLOCK_BYTES - self.block.len());
+        self.block.extend_from_slice(&content[..count]);
         if self.block.len() == BLOCK_BYTES {
             self.write_block()?;
         }
-        Ok(taken)
+        Ok(count)
     }
 
     /// Does nothing: a block is written when it is full or when the group ends.
@@ -246,7 +246,7 @@ pub struct Reader<R> {
     position: u64,
     header: Header,
     /// Number of groups started so far.
-    begun: usize,
+    groups_started: usize,
     in_group: bool,
     block: Vec<u8>,
     taken: usize,
@@ -260,7 +260,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// See [`BackupError`].
     pub fn begin(input: R) -> Result<Self, BackupError> {
-        let nothing = Header {
+        let empty_header = Header {
             cluster_id: String::new(),
             incarnation: 0,
             node_id: 0,
@@ -272,8 +272,8 @@ impl<R: Read> Reader<R> {
             input,
             checksum: 0,
             position: 0,
-            header: nothing,
-            begun: 0,
+            header: empty_header,
+            groups_started: 0,
             in_group: false,
             block: Vec::new(),
             taken: 0,
@@ -299,9 +299,9 @@ impl<R: Read> Reader<R> {
         let to_error = |error| damaged(format!("its header cannot be read: {error}"));
         reader.header = codec::decode(&payload).map_err(to_error)?;
 
-        let named = || reader.header.cuts.iter().map(|cut| cut.group_id());
-        let names_all = |log_layout| named().eq(groups_of(log_layout));
-        if !reader.header.log_layout().is_some_and(names_all) {
+        let listed_groups = || reader.header.cuts.iter().map(|cut| cut.group_id());
+        let lists_all = |log_layout| listed_groups().eq(groups_of(log_layout));
+        if !reader.header.log_layout().is_some_and(lists_all) {
             return Err(damaged("its header does not list every group"));
         }
         Ok(reader)
@@ -320,8 +320,8 @@ impl<R: Read> Reader<R> {
     /// See [`BackupError`].
     pub fn next_group(&mut self) -> Result<Option<Cut>, BackupError> {
         self.skip_group()?;
-        if let Some(cut) = self.header.cuts.get(self.begun) {
-            self.begun += 1;
+        if let Some(cut) = self.header.cuts.get(self.groups_started) {
+            self.groups_started += 1;
             self.in_group = true;
             self.group_bytes = 0;
             return Ok(Some(*cut));
@@ -439,7 +439,7 @@ impl<R: Read> Reader<R> {
             }
         }
 
-        bytes.is_empty().then_some(()).ok_or(BackupError::CutShort { bytes: self.position })
+        if bytes.is_empty() { Ok(()) } else { Err(BackupError::CutShort { bytes: self.position }) }
     }
 }
 
@@ -459,10 +459,10 @@ impl<R: Read> Read for Reader<R> {
             })?;
         }
 
-        let given = buffer.len().min(self.block.len() - self.taken);
-        buffer[..given].copy_from_slice(&self.block[self.taken..self.taken + given]);
-        self.taken += given;
-        Ok(given)
+        let count = buffer.len().min(self.block.len() - self.taken);
+        buffer[..count].copy_from_slice(&self.block[self.taken..self.taken + count]);
+        self.taken += count;
+        Ok(count)
     }
 }
 

@@ -76,8 +76,7 @@ pub struct Contents {
 impl Contents {
     /// The number of shard logs. An old backup has several.
     fn logs(&self) -> u16 {
-        let log_layout = self.header.log_layout();
-        log_layout.expect("a verified backup lists all groups").logs()
+        self.header.log_layout().expect("a verified backup lists all groups").logs()
     }
 
     /// An old backup has several shard logs, which a restore merges into one sales log. Returns the
@@ -217,8 +216,10 @@ fn inspect_shards(
 ) -> Result<Vec<(u16, GroupContents)>, BackupError> {
     let group = name(cut.group_id());
     let head = Head::read(reader).map_err(|error| undecodable(&group, &error))?;
-    let layout = reader.header().log_layout();
-    let layout = layout.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
+    let layout = reader
+        .header()
+        .log_layout()
+        .ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
     if head.shards != layout.shards_per_log() {
         return Err(undecodable(&group, &"it has the wrong number of shards"));
     }

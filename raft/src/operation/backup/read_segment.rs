@@ -48,12 +48,12 @@ impl Node {
         let now = self.status().earliest_now();
         let is_current = self.reach_leaders().await;
 
-        let own = self.history();
-        if own != history {
+        let own_history = self.history();
+        if own_history != history {
             // If this node has not caught up with the leaders, its own history id may be the
             // outdated one.
             return Err(if is_current {
-                FlowError::OtherHistory { history: own }
+                FlowError::OtherHistory { history: own_history }
             } else {
                 FlowError::Unavailable
             });
@@ -67,7 +67,7 @@ impl Node {
         }
 
         // A recovery may have replaced the entries.
-        if self.history() != own {
+        if self.history() != own_history {
             return Err(FlowError::Unavailable);
         }
 
@@ -75,7 +75,7 @@ impl Node {
         let mut configs = meta.versions.to_vec();
         configs.retain(|config| config.version > after.config_version);
         let mut segment = Segment {
-            history: own,
+            history: own_history,
             after,
             protocol: self.protocol_version().max(meta.protocol),
             current_at: None,
@@ -98,8 +98,7 @@ impl Node {
         log: &CommittedLog,
         from: u64,
     ) -> Result<Vec<SegmentEntry>, FlowError> {
-        let entries = read_entries(self.groups(), log, from, SEGMENT_BYTES).await;
-        let entries = entries.map_err(|failure| match failure {
+        let to_error = |failure| match failure {
             ReadFailure::Failed(error) => error,
             ReadFailure::Missing(missing) => match missing.unreachable {
                 // The entry may still exist. `Forgotten` would make the archiver end its series of
@@ -107,18 +106,22 @@ impl Node {
                 Some(node) => FlowError::NodeUnreachable { node, oldest: None },
                 None => FlowError::Forgotten { oldest: before(missing.resumes_at) },
             },
-        })?;
+        };
+        let entries =
+            read_entries(self.groups(), log, from, SEGMENT_BYTES).await.map_err(to_error)?;
 
-        let entries = entries.into_iter().map(|entry| {
-            let log_id = decode_log_id(entry.index, &entry.stored)
-                .map_err(|error| FlowError::in_entry(entry.index, error))?;
-            Ok(SegmentEntry {
-                term: log_id.leader_id.term,
-                leader: log_id.leader_id.node_id,
-                change_set: entry.change_set,
+        entries
+            .into_iter()
+            .map(|entry| {
+                let log_id = decode_log_id(entry.index, &entry.stored)
+                    .map_err(|error| FlowError::in_entry(entry.index, error))?;
+                Ok(SegmentEntry {
+                    term: log_id.leader_id.term,
+                    leader: log_id.leader_id.node_id,
+                    change_set: entry.change_set,
+                })
             })
-        });
-        entries.collect()
+            .collect()
     }
 
     /// Fetches the last log index of each group's leader, including uncommitted entries. Waits
@@ -135,13 +138,17 @@ impl Node {
                 None => None,
             };
 
-            let led = report.as_ref().and_then(|report| report.groups.get(position));
-            let Some(led) = led.filter(|led| led.leads && led.has_quorum && led.deciding) else {
+            let leader_status = report
+                .as_ref()
+                .and_then(|report| report.groups.get(position))
+                .filter(|status| status.leads && status.has_quorum && status.deciding);
+            let Some(leader_status) = leader_status else {
                 return false;
             };
 
             let deadline = Instant::now() + CATCH_UP_WAIT;
-            while self.status().group_statuses()[position].applied_index < led.last_index {
+            while self.status().group_statuses()[position].applied_index < leader_status.last_index
+            {
                 if Instant::now() >= deadline {
                     return false;
                 }

@@ -223,8 +223,7 @@ fn create_staged(
     let store = Store::open(&dir, &identity, &options.storage)?;
 
     let finished = fill(&store).and_then(|()| {
-        let begun = store.set_has_history();
-        begun.map_err(|error| RestoreError::System {
+        store.set_has_history().map_err(|error| RestoreError::System {
             doing: "finish",
             path: dir,
             source: io::Error::other(error),
@@ -251,7 +250,7 @@ fn fill_store(
 
     raise_format(store)?;
     let source_id = &contents.header.cluster_id;
-    let mut of_old_logs = Vec::new();
+    let mut legacy_replicas = Vec::new();
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
         let to_error = |source| write_error(&cut, source);
@@ -259,14 +258,13 @@ fn fill_store(
             write_meta(store, source_id, &contents.meta, &cut, options)?;
         } else if contents.logs() == 1 {
             let copy = |out: &mut SnapshotWriter| io::copy(&mut reader, out).map(drop);
-            let begin = GroupStart::new(&cut, options);
-            begin.write(store, copy).map_err(to_error)?;
+            GroupStart::new(&cut, options).write(store, copy).map_err(to_error)?;
         } else {
             let replica = Replica::load(&mut reader, random_u64(), &SingleThread);
-            of_old_logs.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
-            if of_old_logs.len() == usize::from(contents.logs()) {
+            legacy_replicas.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
+            if legacy_replicas.len() == usize::from(contents.logs()) {
                 // The shards now share one log, which continues after all legacy logs.
-                let mut joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
+                let mut joined = joined(std::mem::take(&mut legacy_replicas)).map_err(to_error)?;
                 write_shards(store, &mut joined, &contents.last_cut(cut), options)?;
             }
         }
@@ -276,8 +274,7 @@ fn fill_store(
 
 /// Sets the store's format to the newest protocol.
 fn raise_format(store: &Store) -> Result<(), RestoreError> {
-    let raised = store.raise_format(protocol::NEWEST.into());
-    raised.map_err(|error| RestoreError::System {
+    store.raise_format(protocol::NEWEST.into()).map_err(|error| RestoreError::System {
         doing: "set the format of",
         path: store.dir().to_path_buf(),
         source: io::Error::other(error),
@@ -291,9 +288,9 @@ fn write_shards(
     cut: &Cut,
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
-    let written =
-        GroupStart::new(cut, options).write(store, |out| replica.save(out, &SingleThread));
-    written.map_err(|source| write_error(cut, source))
+    GroupStart::new(cut, options)
+        .write(store, |out| replica.save(out, &SingleThread))
+        .map_err(|source| write_error(cut, source))
 }
 
 fn write_meta(
@@ -304,8 +301,9 @@ fn write_meta(
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
     let state = single_node_state(meta, source_id, cut, options).encode();
-    let written = GroupStart::new(cut, options).write(store, |out| out.write_all(&state));
-    written.map_err(|source| write_error(cut, source))
+    GroupStart::new(cut, options)
+        .write(store, |out| out.write_all(&state))
+        .map_err(|source| write_error(cut, source))
 }
 
 fn write_error(cut: &Cut, source: io::Error) -> RestoreError {
@@ -325,14 +323,16 @@ fn single_node_state(
     cut: &Cut,
     options: &RestoreOptions,
 ) -> MetaState {
-    let (before, node_id, info) = (&state.cluster, options.node_id, &options.info);
-    let mut removed: BTreeSet<u64> = before.removed.clone();
-    removed.extend(before.nodes.keys());
+    let source_cluster = &state.cluster;
+    let node_id = options.node_id;
+    let info = &options.info;
+    let mut removed: BTreeSet<u64> = source_cluster.removed.clone();
+    removed.extend(source_cluster.nodes.keys());
     removed.remove(&node_id);
 
     let member = Member { info: info.clone(), duty: Duty::Serves };
     let mut cluster = Cluster {
-        revision: before.revision + 1,
+        revision: source_cluster.revision + 1,
         history: codec::Since(None),
         restored_from: codec::Since((!options.is_copy()).then(|| source_id.to_owned())),
         primary: codec::Since(None),
@@ -400,8 +400,8 @@ impl<'a> GroupStart<'a> {
         let group = self.cut.group_id();
         let node_id = self.options.node_id;
         let nodes = BTreeMap::from([(node_id, self.options.info.clone())]);
-        let membership = Membership::new(vec![BTreeSet::from([node_id])], nodes);
-        let membership = membership.map_err(io::Error::other)?;
+        let membership =
+            Membership::new(vec![BTreeSet::from([node_id])], nodes).map_err(io::Error::other)?;
         let stored = StoredMembership::new(Some(self.last), membership.clone());
         let meta = codec::encode(&(Some(self.last), &stored));
 

@@ -71,8 +71,8 @@ impl BaseSummary {
 /// # Errors
 /// See [`BackupError`]. The messages do not include the file's path.
 pub fn oldest_promotion_at(path: &Path) -> Result<Option<UnixMs>, BackupError> {
-    let read = read_groups(path, |mut shards| Replica::oldest_promotion_at(&mut shards));
-    read.map(|(_, oldest, _)| oldest)
+    read_groups(path, |mut shards| Replica::oldest_promotion_at(&mut shards))
+        .map(|(_, oldest, _)| oldest)
 }
 
 /// Reads a whole backup that has one sales log. `read_shards` reads that group's state.
@@ -171,8 +171,9 @@ impl RollForward {
         segment.check_chain(self.cut.index, Some(self.replica.last_change_set))?;
 
         let change_sets = self.take_change_sets(segment)?;
-        let applied = self.replica.apply_entries(&change_sets, &SingleThread);
-        applied.map_err(|error| damaged(format!("log {error}")))?;
+        self.replica
+            .apply_entries(&change_sets, &SingleThread)
+            .map_err(|error| damaged(format!("log {error}")))?;
         self.replica.clear_dirty();
 
         if let Some(at) = last_event_at(&change_sets)? {
@@ -181,12 +182,12 @@ impl RollForward {
         if let Some(at) = last_use_at(&change_sets)? {
             // The base backup may be older than its generation's first change.
             let generation = &mut self.meta.lineage.generation;
-            *generation = generation.as_ref().map(|it| it.begun(at));
+            *generation = generation.as_ref().map(|generation| generation.begun(at));
         }
 
-        let known = self.meta.config_version();
-        let configs = segment.configs.iter();
-        let configs = configs.filter(|config| config.version > known).cloned();
+        let known_version = self.meta.config_version();
+        let configs =
+            segment.configs.iter().filter(|config| config.version > known_version).cloned();
         Arc::make_mut(&mut self.meta.versions).extend(configs);
         self.meta.protocol = self.meta.protocol.max(segment.protocol);
         Ok(())
@@ -204,9 +205,9 @@ impl RollForward {
             if let RestoreTarget::Before(cursor) = self.target
                 && cursor <= *cursors_of(index).end()
             {
-                let first = request_cursor(index, entry.change_set.as_deref(), cursor);
-                let first = first.map_err(|error| unreadable(index, &error))?;
-                self.target = RestoreTarget::Cursor(first - 1);
+                let request_start = request_cursor(index, entry.change_set.as_deref(), cursor)
+                    .map_err(|error| unreadable(index, &error))?;
+                self.target = RestoreTarget::Cursor(request_start - 1);
             }
 
             let mut change_set = entry.change_set.clone();
@@ -224,12 +225,16 @@ impl RollForward {
                 }
                 (RestoreTarget::Cursor(last), bytes) if last < cursor => {
                     self.has_reached_target = true;
-                    let part = bytes.as_ref().map(|bytes| part_until(bytes, last));
-                    let part = part.transpose().map_err(|error| unreadable(index, &error))?;
+                    let part = bytes
+                        .as_ref()
+                        .map(|bytes| part_until(bytes, last))
+                        .transpose()
+                        .map_err(|error| unreadable(index, &error))?;
                     let Some((part, reached)) = part.flatten() else {
                         break;
                     };
-                    (change_set, cursor) = (Some(part), reached);
+                    change_set = Some(part);
+                    cursor = reached;
                 }
                 (RestoreTarget::Cursor(last), _) => self.has_reached_target = last == cursor,
                 _ => {}
@@ -241,8 +246,9 @@ impl RollForward {
             // flows. A sink searches for lost flows only after the cut, where the new feed starts,
             // so the cut must stay before that entry.
             if cursor == *cursors_of(index).end() {
-                (self.cut.index, self.cut.term, self.cut.leader) =
-                    (index, entry.term, entry.leader);
+                self.cut.index = index;
+                self.cut.term = entry.term;
+                self.cut.leader = entry.leader;
             }
         }
         Ok(change_sets)
@@ -260,7 +266,8 @@ impl RollForward {
     ) -> Result<RestoredPoint, RestoreError> {
         let is_config_uncertain = self.drop_later_configs();
 
-        let (mut held_orders, mut overdue_orders) = (0, 0);
+        let mut held_orders = 0;
+        let mut overdue_orders = 0;
         for order in ShardSet::new(self.replica.shards()).all_orders() {
             if order.state == OrderState::Held {
                 held_orders += 1;

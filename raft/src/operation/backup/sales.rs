@@ -88,8 +88,7 @@ impl<'a> Promotions<'a> {
         let context = DecisionContext::at(UnixMs(0));
         let ids = shard.promotions().map(|promotion| &promotion.id);
         for view in ids.filter_map(|id| shard.view(id, &context)) {
-            let pools = view.promotion.terms.pools.iter();
-            self.pools.extend(pools.map(|pool| (pool.clone(), 0)));
+            self.pools.extend(view.promotion.terms.pools.iter().map(|pool| (pool.clone(), 0)));
             self.offsets.push(self.views.push(&view)?);
         }
         Ok(())
@@ -109,8 +108,9 @@ impl<'a> Promotions<'a> {
         // The remaining stock of every pool is known now.
         for offset in &self.offsets {
             let mut view: PromotionView = self.views.get(*offset)?;
-            let pools = view.promotion.terms.pools.iter();
-            view.pool_remaining = Since(pools.map(|pool| self.pools[pool]).min());
+            let pool_remaining =
+                view.promotion.terms.pools.iter().map(|pool| self.pools[pool]).min();
+            view.pool_remaining = Since(pool_remaining);
             view.attempts = 0;
             visit(&view)?;
         }
@@ -150,12 +150,13 @@ impl<'a> OtherSubOrders<'a> {
             return Ok(Order::join(first, []));
         }
 
-        let wanted = self.hasher.hash_one(&first.order_id);
-        let start = self.by_hash.partition_point(|(hash, _)| *hash < wanted);
-        let found = self.by_hash[start..].iter();
-        let found = found.take_while(|(hash, _)| *hash == wanted);
-        let candidates = found.map(|(_, offset)| self.sub_orders.get(*offset));
-        let candidates = candidates.collect::<io::Result<_>>()?;
+        let order_hash = self.hasher.hash_one(&first.order_id);
+        let start = self.by_hash.partition_point(|(hash, _)| *hash < order_hash);
+        let candidates = self.by_hash[start..]
+            .iter()
+            .take_while(|(hash, _)| *hash == order_hash)
+            .map(|(_, offset)| self.sub_orders.get(*offset))
+            .collect::<io::Result<_>>()?;
         Ok(Order::join_matching(first, candidates))
     }
 }

@@ -86,9 +86,10 @@ impl Segment {
 
     /// The encoded change sets after the log index `after`, each with its index.
     pub fn change_sets_after(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
-        let entries = (self.after.index.saturating_add(1)..=u64::MAX).zip(&self.entries);
-        let later = entries.filter(move |(index, _)| *index > after);
-        later.filter_map(|(index, entry)| Some((index, entry.change_set.as_ref()?)))
+        (self.after.index.saturating_add(1)..=u64::MAX)
+            .zip(&self.entries)
+            .filter(move |(index, _)| *index > after)
+            .filter_map(|(index, entry)| Some((index, entry.change_set.as_ref()?)))
     }
 
     /// Checks that the change sets after the log index `after` form a chain. The first must follow

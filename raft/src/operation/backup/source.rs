@@ -25,11 +25,11 @@ pub(super) fn open(store: &Store, cut: u64) -> io::Result<(ShardReplay, LogId)> 
 
 /// The newest intact snapshot at or before `index`.
 fn newest_up_to(snapshots: &SnapshotDir, index: u64) -> io::Result<Option<SnapshotReader>> {
-    for known in snapshots.list().map_err(io::Error::other)?.iter().rev() {
-        if known.index > index {
+    for snapshot in snapshots.list().map_err(io::Error::other)?.iter().rev() {
+        if snapshot.index > index {
             continue;
         }
-        let opened = snapshots.open(known.index);
+        let opened = snapshots.open(snapshot.index);
         match opened.and_then(|reader| reader.verify().map(|()| reader)) {
             Ok(reader) => return Ok(Some(reader)),
             Err(error) => tracing::warn!(%error, "cannot read a snapshot; the backup skips it"),
@@ -49,10 +49,11 @@ fn log_id_at(log: &GroupLog, index: u64, snapshot: Option<&SnapshotReader>) -> i
         Some(reader) => snapshot::read_meta(reader)?.last_log_id,
         None => None,
     };
-    let known = [of_snapshot, LogStore::new(log.clone()).floor()?];
-    let mut known = known.into_iter().flatten();
-    let found = known.find(|log_id| log_id.index == index);
-    found.ok_or_else(|| missing(index))
+    [of_snapshot, LogStore::new(log.clone()).floor()?]
+        .into_iter()
+        .flatten()
+        .find(|log_id| log_id.index == index)
+        .ok_or_else(|| missing(index))
 }
 
 fn missing(index: u64) -> io::Error {

@@ -70,7 +70,9 @@ impl<'a> Spill<'a> {
 
     /// A value is either wholly in the file or wholly in the buffer.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        if let Some(file) = self.file.as_ref().filter(|_| offset < self.file_bytes) {
+        if let Some(file) = &self.file
+            && offset < self.file_bytes
+        {
             return file.read_exact_at(bytes, offset);
         }
 

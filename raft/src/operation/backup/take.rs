@@ -133,17 +133,20 @@ impl Node {
         }
         self.check_holds_all()?;
 
-        let copy = timeout(MEMORY_WAIT, self.groups().shards.memory.wait_for_copy()).await;
-        let copy = copy.map_err(|_| TakeError::NoMemory)?;
+        let copy = timeout(MEMORY_WAIT, self.groups().shards.memory.wait_for_copy())
+            .await
+            .map_err(|_| TakeError::NoMemory)?;
 
         let history = self.history();
-        let reached = self.catch_up().await?;
-        let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
+        let commit_indexes = self.catch_up().await?;
+        let meta = self.meta_snapshot(commit_indexes[&META_GROUP]).await?;
 
-        let (groups, cut) = (self.groups().clone(), reached[&SALES_GROUP]);
-        let shards = blocking(move || source::open(&groups.store, cut)).await;
-        let shards = shards.and_then(|opened| opened);
-        let (shards, sales_cut) = shards.map_err(|error| unreadable(SALES_GROUP, error))?;
+        let groups = self.groups().clone();
+        let cut = commit_indexes[&SALES_GROUP];
+        let (shards, sales_cut) = blocking(move || source::open(&groups.store, cut))
+            .await
+            .and_then(|opened| opened)
+            .map_err(|error| unreadable(SALES_GROUP, error))?;
         slot.keep_from(shards.from);
 
         let meta_cut = snapshot::read_meta(&meta)
@@ -188,9 +191,8 @@ impl Node {
     }
 
     fn check_holds_all(&self) -> Result<(), TakeError> {
-        let missing = GROUPS.into_iter();
-        let missing = missing.filter(|group| self.groups().raft(*group).is_none());
-        let missing: Vec<GroupId> = missing.collect();
+        let missing: Vec<GroupId> =
+            GROUPS.into_iter().filter(|group| self.groups().raft(*group).is_none()).collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -203,8 +205,8 @@ impl Node {
     }
 
     fn committed_in(&self, group: GroupId) -> Result<u64, TakeError> {
-        let raft = self.groups().raft(group);
-        let raft = raft.ok_or_else(|| TakeError::Behind(group_label(group)))?;
+        let raft =
+            self.groups().raft(group).ok_or_else(|| TakeError::Behind(group_label(group)))?;
         Ok(raft
             .with_metrics(|metrics| metrics.local_committed.map_or(0, |committed| committed.index)))
     }
@@ -213,16 +215,16 @@ impl Node {
     /// committed up to those indexes.
     async fn catch_up(&self) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         let until = Instant::now() + CATCH_UP_WAIT;
-        let reached = self.fetch_commit_indexes(until).await?;
-        for (group, led) in &reached {
-            while self.committed_in(*group)? < *led {
+        let commit_indexes = self.fetch_commit_indexes(until).await?;
+        for (group, commit_index) in &commit_indexes {
+            while self.committed_in(*group)? < *commit_index {
                 if Instant::now() >= until {
                     return Err(TakeError::Behind(group_label(*group)));
                 }
                 sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(reached)
+        Ok(commit_indexes)
     }
 
     /// Every group's commit index, as reported by its leader. A leader that accepts writes has
@@ -233,21 +235,23 @@ impl Node {
     ) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         loop {
             let survey = self.status().survey().await;
-            let mut led: BTreeMap<GroupId, u64> = BTreeMap::new();
+            let mut commit_indexes: BTreeMap<GroupId, u64> = BTreeMap::new();
             for report in survey.into_values().filter_map(|(_, report)| report) {
                 for (group, status) in by_group(&report.groups) {
                     if status.leads && status.has_quorum && status.deciding {
-                        let index = led.entry(group).or_default();
+                        let index = commit_indexes.entry(group).or_default();
                         *index = status.committed_index.max(*index);
                     }
                 }
             }
 
-            let Some(without) = GROUPS.into_iter().find(|group| !led.contains_key(group)) else {
-                return Ok(led);
+            let Some(leaderless_group) =
+                GROUPS.into_iter().find(|group| !commit_indexes.contains_key(group))
+            else {
+                return Ok(commit_indexes);
             };
             if Instant::now() >= until {
-                return Err(TakeError::NoLeader(group_label(without)));
+                return Err(TakeError::NoLeader(group_label(leaderless_group)));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -269,15 +273,17 @@ impl Node {
         }
 
         let bytes = self.groups().meta_state.borrow().encode().len() as u64;
-        let made = make_snapshot(self.groups(), META_GROUP, &raft, bytes).await;
-        made.map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;
+        make_snapshot(self.groups(), META_GROUP, &raft, bytes)
+            .await
+            .map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;
 
         let snapshots = self.store().snapshots(META_GROUP);
-        let newest = blocking(move || snapshots.newest_good()).await;
-        let newest = newest.map_err(|error| unreadable(META_GROUP, error))?;
-        let newest = newest.map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;
-        let reaches = newest.filter(|snapshot| snapshot.index() >= index);
-        reaches.ok_or_else(|| unreadable(META_GROUP, io::Error::other("its snapshot is gone")))
+        blocking(move || snapshots.newest_good())
+            .await
+            .map_err(|error| unreadable(META_GROUP, error))?
+            .map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?
+            .filter(|snapshot| snapshot.index() >= index)
+            .ok_or_else(|| unreadable(META_GROUP, io::Error::other("its snapshot is gone")))
     }
 }
 

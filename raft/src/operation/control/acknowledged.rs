@@ -55,11 +55,11 @@ impl Acknowledged {
     fn of(metrics: &RaftMetrics<TypeConfig>) -> Option<(Self, u64)> {
         let progress = metrics.replication.as_ref()?;
         let committed = metrics.cluster_committed?.index;
-        let voters = metrics.membership_config.voter_ids();
-        let indexes = voters.filter(|id| *id != metrics.id).map(|id| {
-            let matched = progress.get(&id).copied().flatten();
-            (id, matched.map_or(0, |it| it.index.min(committed)))
-        });
+        let indexes =
+            metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).map(|id| {
+                let matched = progress.get(&id).copied().flatten();
+                (id, matched.map_or(0, |log_id| log_id.index.min(committed)))
+            });
         Some((Acknowledged(indexes.collect()), committed))
     }
 
@@ -70,18 +70,23 @@ impl Acknowledged {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let fields = text.split(' ').filter_map(|field| field.split_once(':'));
-        let indexes = fields.map(|(id, index)| id.parse::<u64>().ok().zip(index.parse().ok()));
-        let known = Acknowledged(indexes.collect::<Option<_>>()?);
+        let indexes = text
+            .split(' ')
+            .filter_map(|field| field.split_once(':'))
+            .map(|(id, index)| id.parse::<u64>().ok().zip(index.parse().ok()))
+            .collect::<Option<_>>()?;
+        let acknowledged = Acknowledged(indexes);
         // Encoding it again verifies the format and the checksum.
-        (known.text() == text).then_some(known)
+        (acknowledged.text() == text).then_some(acknowledged)
     }
 }
 
 /// Keeps the file up to date until the task is dropped.
 pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
-    let (mut saved, mut saved_lagging) = (Acknowledged::default(), BTreeSet::new());
-    let (mut saved_at, mut committed_before) = (Instant::now(), 0);
+    let mut saved = Acknowledged::default();
+    let mut saved_lagging = BTreeSet::new();
+    let mut saved_at = Instant::now();
+    let mut committed_before = 0;
     loop {
         sleep_to_tick(CHECK_INTERVAL).await;
         let Some((current, committed)) = groups.shards.with_metrics(Acknowledged::of).flatten()
@@ -103,7 +108,9 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
             continue;
         }
 
-        (saved, saved_lagging, saved_at) = (current.clone(), lagging, Instant::now());
+        saved = current.clone();
+        saved_lagging = lagging;
+        saved_at = Instant::now();
         let dir = groups.store.dir().to_owned();
         if let Ok(Err(error)) = blocking(move || current.save(&dir)).await {
             tracing::debug!(%error, "cannot write the file `acknowledged`");

@@ -11,6 +11,7 @@ use qiang_storage::{new_node_id, node_number};
 
 use crate::base::cluster::desired_state::ClusterChange;
 use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::PeerIdentity;
 use crate::base::peer::rpc::{self, MessageKind};
 use crate::base::runtime::random_u64;
 use crate::operation::control::admin::Admin;
@@ -29,56 +30,10 @@ impl Admin {
         dc: &str,
         learner: bool,
     ) -> Result<u64, MetaResponse> {
-        let refused = |why: String| Err(MetaResponse::Refused(why));
-        let info =
-            NodeInfo { peer_address: address.to_owned(), dc: dc.to_owned(), ..NodeInfo::default() };
-
         // Validate the request before contacting the new node.
-        let (known, alive) = (self.groups.cluster(), self.status.alive().await);
-        let there = known.find(number).ok().filter(|id| alive.contains(id));
-        let change = ClusterChange::Add {
-            node_id: there.or_else(|| new_node_id(number, random_u64())).unwrap_or(number),
-            info,
-            learner,
-        };
-        if known.revision > 0
-            && let Err(refusal) = known.decide(&change, &alive)
-            && !self.is_repeated_add(&change).await
-        {
-            return refused(refusal.to_string());
-        }
+        self.check_add_request(number, address, dc, learner).await?;
 
-        let peers = &self.groups.peers;
-        let response =
-            peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT).await;
-        let (who, introduction) = match response {
-            Ok(answer) => answer,
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                return refused(format!(
-                    "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
-                ));
-            }
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
-                return refused(format!("cannot add the node at {address}: {error}"));
-            }
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                return refused(format!(
-                    "{address} closed the connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither"
-                ));
-            }
-            Err(error) => {
-                return refused(format!(
-                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it is already running, restart it on an empty data directory"
-                ));
-            }
-        };
-
-        let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
-            Ok(introduction) => introduction,
-            Err(error) => {
-                return refused(format!("the service at {address} is not a qiang node: {error}"));
-            }
-        };
+        let (peer, introduction) = self.fetch_introduction(address).await?;
 
         let node_id = introduction.node_id;
         if node_number(node_id) != number {
@@ -87,11 +42,11 @@ impl Admin {
                 node_number(node_id)
             ));
         }
-        let own = peers.credentials().identity();
-        if who.cluster_id != own.cluster_id {
+        let own_identity = self.groups.peers.credentials().identity();
+        if peer.cluster_id != own_identity.cluster_id {
             return refused(format!(
                 "node {number} belongs to another cluster, {}",
-                who.cluster_id
+                peer.cluster_id
             ));
         }
         if introduction.info.dc != dc {
@@ -117,7 +72,73 @@ impl Admin {
 
         let info = NodeInfo { peer_address: address.to_owned(), ..introduction.info };
         let change = ClusterChange::Add { node_id, info, learner };
-        self.meta.change_cluster_in(who.incarnation, change).await
+        self.meta.change_cluster_in(peer.incarnation, change).await
+    }
+
+    /// Checks an `add-node` request against this node's copy of the desired state.
+    async fn check_add_request(
+        &self,
+        number: u64,
+        address: &str,
+        dc: &str,
+        learner: bool,
+    ) -> Result<(), MetaResponse> {
+        let info =
+            NodeInfo { peer_address: address.to_owned(), dc: dc.to_owned(), ..NodeInfo::default() };
+        let cluster = self.groups.cluster();
+        let alive = self.status.alive().await;
+        let running_member = cluster.find(number).ok().filter(|id| alive.contains(id));
+        let change = ClusterChange::Add {
+            node_id: running_member.or_else(|| new_node_id(number, random_u64())).unwrap_or(number),
+            info,
+            learner,
+        };
+
+        if cluster.revision > 0
+            && let Err(refusal) = cluster.decide(&change, &alive)
+            && !self.is_repeated_add(&change).await
+        {
+            return refused(refusal.to_string());
+        }
+        Ok(())
+    }
+
+    /// Asks the node at `address` to describe itself. Also returns its identity from the handshake.
+    async fn fetch_introduction(
+        &self,
+        address: &str,
+    ) -> Result<(PeerIdentity, Introduction), MetaResponse> {
+        let response = self
+            .groups
+            .peers
+            .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
+            .await;
+        let (peer, body) = match response {
+            Ok(answer) => answer,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return refused(format!(
+                    "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
+                ));
+            }
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                return refused(format!("cannot add the node at {address}: {error}"));
+            }
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                return refused(format!(
+                    "{address} closed the connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither"
+                ));
+            }
+            Err(error) => {
+                return refused(format!(
+                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it is already running, restart it on an empty data directory"
+                ));
+            }
+        };
+
+        match rpc::decode_response(Ok(body)) {
+            Ok(introduction) => Ok((peer, introduction)),
+            Err(error) => refused(format!("the service at {address} is not a qiang node: {error}")),
+        }
     }
 
     /// Whether `change` repeats an earlier `Add`: the node is already a member with the requested
@@ -132,13 +153,19 @@ impl Admin {
 
     /// Whether the node `node_id` responds at `address`. The node need not be a member.
     async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
-        let peers = &self.groups.peers;
-        let response =
-            peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT);
-        let introduction = match response.await {
+        let response = self
+            .groups
+            .peers
+            .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
+            .await;
+        let introduction = match response {
             Ok((_, answer)) => rpc::decode_response::<Introduction>(Ok(answer)).ok(),
             Err(_) => None,
         };
         introduction.is_some_and(|introduction| introduction.node_id == node_id)
     }
+}
+
+fn refused<T>(why: String) -> Result<T, MetaResponse> {
+    Err(MetaResponse::Refused(why))
 }

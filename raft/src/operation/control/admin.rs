@@ -83,7 +83,8 @@ impl Admin {
 
     /// The revision of the desired state, and what a rebalance would move in it.
     pub async fn planned_move(&self) -> (u64, Option<Move>) {
-        let (alive, cluster) = (self.status.alive().await, self.groups.cluster());
+        let alive = self.status.alive().await;
+        let cluster = self.groups.cluster();
         (cluster.revision, cluster.planned_move(&alive))
     }
 
@@ -92,8 +93,7 @@ impl Admin {
     pub async fn finalize_upgrade(&self) -> Result<u16, MetaResponse> {
         if self.groups.protocol_version() < self.upgrade.newest_protocol() {
             // An older leader would not understand the request.
-            let supported = self.upgrade.survey().await;
-            supported.map_err(MetaResponse::Refused)?;
+            self.upgrade.survey().await.map_err(MetaResponse::Refused)?;
             let response = self.meta.call(MetaRequest::FinalizeUpgrade).await;
             if !matches!(response, MetaResponse::Done(_)) {
                 return Err(response);
@@ -117,13 +117,14 @@ impl Admin {
             return Err(response);
         }
 
-        let is_known = || !covers_replaced || self.lineage.read(|it| it.knowledge.has_taken_over());
+        let is_known =
+            || !covers_replaced || self.lineage.read(|state| state.knowledge.has_taken_over());
         let may_sell = || is_known() && self.groups.shards.permit.allows_sales();
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
         // After a long stop, grabs fail at once until the leader reports that it commits again.
         while !(may_sell() && self.status.is_ready_for_sales()) {
             if Instant::now() >= deadline {
-                return may_sell().then_some(()).ok_or(MetaResponse::Unknown);
+                return if may_sell() { Ok(()) } else { Err(MetaResponse::Unknown) };
             }
             sleep(TAKE_OVER_POLL_INTERVAL).await;
         }
@@ -147,7 +148,7 @@ impl Admin {
         }
 
         let replacement = status.replacement.is_some().then_some(status);
-        let needed = match (verdicts.is_empty(), &replacement) {
+        let needed_protocol = match (verdicts.is_empty(), &replacement) {
             (false, _) => protocol::GENERATIONS,
             (true, Some(_)) => protocol::EARLY_TAKE_OVER,
             (true, None) => {
@@ -157,14 +158,14 @@ impl Admin {
         };
 
         let active = self.groups.protocol_version();
-        if active < needed {
+        if active < needed_protocol {
             let why = "the cluster cannot record a take-over before its upgrade is complete: run `qiang raft finalize-upgrade` first";
             return Err(why.to_owned());
         }
 
-        let replacement = replacement.filter(|_| active >= protocol::EARLY_TAKE_OVER);
+        let replacement = if active >= protocol::EARLY_TAKE_OVER { replacement } else { None };
         Ok(LineageRecord {
-            taken_over: Since(replacement.map(|it| it.own.generation.id)),
+            taken_over: Since(replacement.map(|status| status.own.generation.id)),
             ..verdicts.into()
         })
     }

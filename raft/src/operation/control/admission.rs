@@ -55,9 +55,9 @@ impl Admitter {
         }
 
         let cluster = self.groups.cluster();
-        let mut members = cluster.nodes.keys().copied();
-        let node_id = match members.find(|id| has_token(*id, candidate.token)) {
-            Some(admitted) => admitted,
+        let admitted_id = cluster.nodes.keys().copied().find(|id| has_token(*id, candidate.token));
+        let node_id = match admitted_id {
+            Some(id) => id,
             None => self.add_candidate(&cluster, &candidate).await?,
         };
 
@@ -112,8 +112,9 @@ impl Admitter {
 
         let former = cluster.find(number).ok();
         if let Some(former) = former.filter(|id| self.is_voter(cluster, *id)) {
-            let checked = cluster.check_same_dc(former, &candidate.info);
-            checked.map_err(|refusal| refusal.to_string())?;
+            cluster
+                .check_same_dc(former, &candidate.info)
+                .map_err(|refusal| refusal.to_string())?;
         }
 
         let former = former.map(|id| &cluster.nodes[&id]);
@@ -125,7 +126,8 @@ impl Admitter {
 
         match self.meta.handle(MetaRequest::Change(change)).await {
             MetaResponse::Done(_) => {
-                let (address, replaces) = (&candidate.info.peer_address, former.is_some());
+                let address = &candidate.info.peer_address;
+                let replaces = former.is_some();
                 tracing::info!(node = number, address, replaces, "admitted a node");
                 Ok(node_id)
             }
@@ -136,8 +138,9 @@ impl Admitter {
 
     /// Whether a node is a voter in the desired state, or is still a voter in a Raft group.
     fn is_voter(&self, cluster: &Cluster, id: u64) -> bool {
-        let votes_in =
-            |group| local_members(&self.groups, group).is_ok_and(|it| it.voters.contains(&id));
+        let votes_in = |group| {
+            local_members(&self.groups, group).is_ok_and(|members| members.voters.contains(&id))
+        };
         cluster.voters().contains(&id) || GROUPS.into_iter().any(votes_in)
     }
 
@@ -158,7 +161,8 @@ impl Admitter {
         // not replace the member if the two have different configured names.
         let owner = members().find(|(_, member)| member.info.peer_address == info.peer_address);
         if let Some((id, member)) = owner {
-            let (number, name) = (node_number(*id), &member.info.name);
+            let number = node_number(*id);
+            let name = &member.info.name;
             let is_named = *name != NodeInfo::default_name(number);
             if is_named && !info.name.is_empty() && *name != info.name {
                 return Err(format!(

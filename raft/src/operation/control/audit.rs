@@ -46,16 +46,19 @@ impl AuditReader<'_> {
     /// Reads the audit trails. `None` if this node has no running replica.
     pub async fn read(&self) -> Option<AuditTrails> {
         let groups = self.groups;
-        let both = async {
+        let catch_up = async {
             tokio::join!(
                 self.catch_up_with_leader(SALES_GROUP),
                 self.catch_up_with_leader(META_GROUP)
             )
         };
-        let caught_up = timeout_at(Instant::now() + CATCH_UP_TIMEOUT, both).await;
+        let caught_up = timeout_at(Instant::now() + CATCH_UP_TIMEOUT, catch_up).await;
 
         let has_state = groups.shards.is_alive() && *groups.shards.applied.borrow() > 0;
-        has_state.then(|| AuditTrails {
+        if !has_state {
+            return None;
+        }
+        Some(AuditTrails {
             sales: groups.shards.audit_trail(),
             meta: groups.meta_state.borrow().audit.clone(),
             is_stale: caught_up.is_err(),

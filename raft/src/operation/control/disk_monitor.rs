@@ -19,11 +19,12 @@ const READING_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn run_disk_monitor(groups: Arc<Groups>) {
     let mut has_warned = false;
     loop {
-        let measured = groups.clone();
-        let measured = blocking(move || measure(&measured)).await.flatten();
-        if let Err(error) = measured
-            && !std::mem::replace(&mut has_warned, true)
+        let shared_groups = groups.clone();
+        let result = blocking(move || measure(&shared_groups)).await.flatten();
+        if let Err(error) = result
+            && !has_warned
         {
+            has_warned = true;
             tracing::warn!(
                 %error,
                 "cannot keep a disk reserve, so another program that fills the disk can stop this node"
@@ -64,8 +65,7 @@ fn can_acknowledge(groups: &Groups, nodes: &BTreeSet<u64>) -> bool {
     let is_majority =
         |voters: &BTreeSet<u64>| 2 * voters.intersection(nodes).count() > voters.len();
     let has_quorum = groups.shards.with_metrics(|metrics| {
-        let sets = metrics.membership_config.membership().get_joint_config();
-        sets.iter().all(is_majority)
+        metrics.membership_config.membership().get_joint_config().iter().all(is_majority)
     });
     has_quorum.unwrap_or(true)
 }
@@ -77,6 +77,5 @@ fn covers_sites(groups: &Groups, nodes: &BTreeSet<u64>, reports: &BTreeMap<u64, 
     let cluster = groups.meta_state.borrow().cluster.clone();
     let dc_of = |id: &u64| cluster.nodes.get(id).map(|member| member.info.dc.as_str());
     let covered: BTreeSet<&str> = nodes.iter().filter_map(dc_of).collect();
-    let mut reporting = reports.keys().filter_map(dc_of);
-    reporting.all(|dc| !mode.requires(dc) || covered.contains(dc))
+    reports.keys().filter_map(dc_of).all(|dc| !mode.requires(dc) || covered.contains(dc))
 }

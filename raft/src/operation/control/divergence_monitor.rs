@@ -54,8 +54,8 @@ impl DivergenceMonitor {
         loop {
             sleep_to_tick(ROUND_INTERVAL).await;
             for group in GROUPS {
-                if let Some(found) = self.groups.divergence(group).contradiction() {
-                    self.review(group, found).await;
+                if let Some(contradiction) = self.groups.divergence(group).contradiction() {
+                    self.review(group, contradiction).await;
                 }
             }
 
@@ -64,39 +64,39 @@ impl DivergenceMonitor {
         }
     }
 
-    async fn review(&mut self, group: GroupId, found: Contradiction) {
+    async fn review(&mut self, group: GroupId, contradiction: Contradiction) {
         let groups = self.groups.clone();
         let state = groups.divergence(group);
-        let leader = node_number(found.leader.node_id);
+        let leader = node_number(contradiction.leader.node_id);
 
-        if let Some(own_leader) = leader_with_this_log(&self.groups, group, &found).await {
-            if found.is_current() && own_leader != found.leader.node_id {
+        if let Some(own_leader) = leader_with_this_log(&self.groups, group, &contradiction).await {
+            if contradiction.is_current() && own_leader != contradiction.leader.node_id {
                 self.log(&other_has_diverged(group, leader));
             }
             return state.clear();
         }
 
-        if !found.is_confirmed() {
+        if !contradiction.is_confirmed() {
             return;
         }
 
-        let is_superseded = found.has_committed
-            && found.is_current()
-            && leads_with_quorum(&self.groups, found.leader.node_id, group).await;
+        let is_superseded = contradiction.has_committed
+            && contradiction.is_current()
+            && leads_with_quorum(&self.groups, contradiction.leader.node_id, group).await;
         // The other side may just be electing a new leader, so keep the earlier advice.
-        if !is_superseded && found.is_current() && state.is_diverged() {
+        if !is_superseded && contradiction.is_current() && state.is_diverged() {
             return;
         }
 
-        let own = node_number(self.groups.node_id);
+        let own_number = node_number(self.groups.node_id);
         let description = if is_superseded {
             if group == SALES_GROUP {
                 self.find_old_copies().await;
             }
             let is_recovered = self.groups.store.identity().incarnation > FIRST_INCARNATION;
-            entries_are_lost(group, own, leader, &cause(&self.old_copies, is_recovered))
+            entries_are_lost(group, own_number, leader, &cause(&self.old_copies, is_recovered))
         } else {
-            neither_has_a_quorum(group, own, leader)
+            neither_has_a_quorum(group, own_number, leader)
         };
 
         self.log(&description);
@@ -113,8 +113,9 @@ impl DivergenceMonitor {
         let dir = self.groups.store.dir().to_owned();
         let acknowledged = blocking(move || Acknowledged::load(&dir)).await;
         for (voter, index) in acknowledged.unwrap_or_default().0 {
-            let found = find_contradiction(&self.groups, voter, SALES_GROUP, index, REPORT_TIMEOUT);
-            if matches!(found.await, Ok(Some(_))) {
+            let contradiction =
+                find_contradiction(&self.groups, voter, SALES_GROUP, index, REPORT_TIMEOUT).await;
+            if matches!(contradiction, Ok(Some(_))) {
                 self.old_copies.insert(node_number(voter));
             }
         }
@@ -131,13 +132,14 @@ impl DivergenceMonitor {
 async fn leader_with_this_log(
     groups: &Groups,
     group: GroupId,
-    found: &Contradiction,
+    contradiction: &Contradiction,
 ) -> Option<u64> {
     let leader = groups.raft(group)?.with_metrics(|metrics| {
-        let is_rejected = found.is_current() && metrics.vote.leader_id == found.leader;
+        let is_rejected =
+            contradiction.is_current() && metrics.vote.leader_id == contradiction.leader;
         // Heartbeats give a leader a quorum even if no follower accepts its entries.
         let is_stuck = metrics.state.is_leader() && !Leadership(metrics).is_caught_up();
-        metrics.current_leader.filter(|_| !is_rejected && !is_stuck)
+        if is_rejected || is_stuck { None } else { metrics.current_leader }
     })?;
 
     let agrees = groups.has_caught_up(group) && leads_with_quorum(groups, leader, group).await;
@@ -145,8 +147,7 @@ async fn leader_with_this_log(
 }
 
 async fn leads_with_quorum(groups: &Groups, node: u64, group: GroupId) -> bool {
-    let members = fetch_members(groups, node, group).await;
-    members.is_some_and(|members| members.leads)
+    fetch_members(groups, node, group).await.is_some_and(|members| members.leads)
 }
 
 fn entries_are_lost(group: GroupId, own: u64, leader: u64, cause: &str) -> String {

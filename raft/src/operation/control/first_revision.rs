@@ -29,8 +29,7 @@ pub(super) async fn write_first_revision(
         return;
     };
     let founders = raft.with_metrics(|metrics| {
-        let nodes = metrics.membership_config.nodes();
-        nodes.map(|(id, info)| (*id, info.clone())).collect()
+        metrics.membership_config.nodes().map(|(id, info)| (*id, info.clone())).collect()
     });
 
     let next = Cluster::founded_by(&founders);
@@ -40,13 +39,13 @@ pub(super) async fn write_first_revision(
 
 /// On the only node of a new cluster: starts all groups and writes the first revision.
 async fn bootstrap_alone(groups: &Arc<Groups>, meta: &MetaLeader, upgrade: &Upgrade) {
-    let own = groups.node_id;
+    let node_id = groups.node_id;
     for group in GROUPS {
-        let begun = match groups.start(group).await {
+        let result = match groups.start(group).await {
             Ok(_) => groups.lead_as_sole_voter(group, true).await,
             Err(error) => Err(error),
         };
-        if let Err(error) = begun {
+        if let Err(error) = result {
             tracing::error!(%error, "cannot start a group of the new cluster");
             return;
         }
@@ -56,7 +55,7 @@ async fn bootstrap_alone(groups: &Arc<Groups>, meta: &MetaLeader, upgrade: &Upgr
     upgrade.record_active_protocol().await;
 
     let info = groups.info.clone();
-    if let Err(answer) = meta.change_cluster(ClusterChange::Found { node_id: own, info }).await {
+    if let Err(answer) = meta.change_cluster(ClusterChange::Found { node_id, info }).await {
         tracing::debug!(?answer, "the cluster's first revision is not written yet");
     }
 }

@@ -96,9 +96,10 @@ impl Generations {
         let leads = meta_redirect(groups).is_none() && groups.is_confirmed_meta_leader();
         let meta = groups.meta_state.borrow().clone();
 
-        let raft = groups.raft(META_GROUP);
-        let leader = raft.and_then(|raft| raft.with_metrics(|metrics| metrics.current_leader));
-        let leader = leader.and_then(|leader| meta.cluster.nodes.get(&leader));
+        let leader = groups
+            .raft(META_GROUP)
+            .and_then(|raft| raft.with_metrics(|metrics| metrics.current_leader))
+            .and_then(|leader| meta.cluster.nodes.get(&leader));
 
         Observation {
             identity: groups.store.identity(),
@@ -120,8 +121,7 @@ impl Generations {
     /// A primary that waits for the other data centre has a quorum, but cannot sell. That time does
     /// not count, so that a recovery of the other data centre wins against it.
     fn quorum_at(&self) -> Option<Instant> {
-        let sites = self.status.site_status();
-        if sites.is_some_and(|it| it.awaits_other_dc()) {
+        if self.status.site_status().is_some_and(|sites| sites.awaits_other_dc()) {
             return None;
         }
 
@@ -139,7 +139,8 @@ impl Generations {
             |voter: &&u64| **voter == groups.node_id || groups.liveness.is_alive(**voter);
         let has_majority = 2 * voters.iter().filter(is_alive).count() > voters.len();
         let silence = groups.since_leader_contact(SALES_GROUP)?;
-        Instant::now().checked_sub(silence).filter(|_| has_majority)
+        let contact_at = Instant::now().checked_sub(silence);
+        if has_majority { contact_at } else { None }
     }
 
     /// Commits new generations, their beginnings, and verdicts. After a failure, the record is due
@@ -150,8 +151,8 @@ impl Generations {
             let due = tokio::select! {
                 biased;
                 () = self.groups.shards.permit.beginning_wanted.notified() => {
-                    let own = lineage.read(|state| state.generation().cloned());
-                    own.map(|own| own.begun(self.clock.now()).into())
+                    let own_generation = lineage.read(|state| state.generation().cloned());
+                    own_generation.map(|generation| generation.begun(self.clock.now()).into())
                 }
                 () = sleep_to_tick(OBSERVE_INTERVAL) => lineage.read(LineageState::due_record),
             };
@@ -166,25 +167,25 @@ impl Generations {
     /// Exchanges cards with the node at `address`. Returns its identity, even if it has no card.
     async fn exchange(&self, address: &str) -> Option<PeerIdentity> {
         let lineage = &self.lineage;
-        let own = lineage.read(LineageState::card)?.fit_for_request();
+        let own_card = lineage.read(LineageState::card)?.fit_for_request();
 
         let transport = &self.discovery.transport;
-        let (mut who, mut reply) = transport.meet(address, own.clone()).await?;
-        if matches!(reply, CardReply::NotUnderstood) && own.stake.0.is_some() {
-            (who, reply) = transport.meet(address, own.without_stake()).await?;
+        let (mut peer, mut reply) = transport.meet(address, own_card.clone()).await?;
+        if matches!(reply, CardReply::NotUnderstood) && own_card.stake.0.is_some() {
+            (peer, reply) = transport.meet(address, own_card.without_stake()).await?;
         }
 
         if let CardReply::Card(card) = &reply {
             let card = &self.prepare_for(card).await;
             lineage.update(|state| state.receive(card));
         } else if matches!(reply, CardReply::NotUnderstood)
-            && lineage.read(|state| state.may_stem_from(&who.cluster_id))
+            && lineage.read(|state| state.may_stem_from(&peer.cluster_id))
             && let Some(older) = transport.ask_older(address).await
-            && older.identity == who
+            && older.identity == peer
         {
             lineage.update(|state| state.receive_older(&older));
         }
-        Some(who)
+        Some(peer)
     }
 
     /// Brings this node's counts up to date for a comparison with `card`. Returns the part of the
@@ -206,7 +207,8 @@ impl Generations {
 
     /// The count of client changes at a log index. After a failure, the next card causes a retry.
     async fn client_changes_at(&self, index: u64) -> Option<u64> {
-        let (groups, shards) = (&self.groups, &self.groups.shards);
+        let groups = &self.groups;
+        let shards = &groups.shards;
         let applied = *shards.applied.borrow();
         if applied < index && !groups.has_applied_commits(SALES_GROUP) {
             return None;
@@ -235,9 +237,10 @@ impl Generations {
     pub(crate) async fn respond_to_card(&self, card: &Card) -> Option<Card> {
         let lineage = &self.lineage;
         let card = &self.prepare_for(card).await;
-        let (own, has_news) = lineage.update(|state| {
-            let own = state.receive(card).then(|| state.card()).flatten();
-            (own, state.has_news)
+        let (own_card, has_news) = lineage.update(|state| {
+            let is_same_lineage = state.receive(card);
+            let own_card = if is_same_lineage { state.card() } else { None };
+            (own_card, state.has_news)
         });
 
         if has_news {
@@ -247,8 +250,8 @@ impl Generations {
 
         // A node that has sent no stake may be unable to decode one.
         match card.stake.0 {
-            Some(_) => own,
-            None => own.map(Card::without_stake),
+            Some(_) => own_card,
+            None => own_card.map(Card::without_stake),
         }
     }
 
@@ -279,7 +282,9 @@ impl Surveyor<'_> {
 
             let mut has_news = interrupted_by_news(lineage, round).await;
             lineage.save(false).await;
-            has_news = has_news || interrupted_by_news(lineage, sleep_to_tick(SURVEY_PAUSE)).await;
+            if !has_news {
+                has_news = interrupted_by_news(lineage, sleep_to_tick(SURVEY_PAUSE)).await;
+            }
             if has_news {
                 self.informed.clear();
             }
@@ -299,14 +304,16 @@ impl Surveyor<'_> {
 
         let generations = self.generations;
         let exchanges = addresses.into_iter().map(|address| async move {
-            let who = timeout(EXCHANGE_TIMEOUT, generations.exchange(&address)).await;
-            Some((address, who.ok()??))
+            let peer = timeout(EXCHANGE_TIMEOUT, generations.exchange(&address)).await;
+            Some((address, peer.ok()??))
         });
 
-        let own = groups.peers.credentials().identity();
-        for (address, who) in join_all(exchanges).await.into_iter().flatten() {
-            if who.cluster_id == own.cluster_id && who.incarnation == own.incarnation {
-                self.informed.insert(address, who.node_id);
+        let own_identity = groups.peers.credentials().identity();
+        for (address, peer) in join_all(exchanges).await.into_iter().flatten() {
+            if peer.cluster_id == own_identity.cluster_id
+                && peer.incarnation == own_identity.incarnation
+            {
+                self.informed.insert(address, peer.node_id);
             }
         }
     }
@@ -314,16 +321,16 @@ impl Surveyor<'_> {
     async fn known_addresses(&self) -> BTreeSet<String> {
         let Generations { groups, lineage, discovery, .. } = self.generations;
         let book = groups.peers.addresses();
-        let members = groups.other_nodes().into_iter();
-        let mut all: BTreeSet<String> = members.filter_map(|id| book.address(id)).collect();
+        let mut addresses: BTreeSet<String> =
+            groups.other_nodes().into_iter().filter_map(|id| book.address(id)).collect();
 
-        all.extend(discovery.listed_addresses(EXCHANGE_TIMEOUT).await);
-        all.extend(lineage.read(|state| state.knowledge.addresses()));
+        addresses.extend(discovery.listed_addresses(EXCHANGE_TIMEOUT).await);
+        addresses.extend(lineage.read(|state| state.knowledge.addresses()));
         if groups.incarnation() > FIRST_INCARNATION {
-            all.extend(abandoned_addresses(groups.store.dir()).await);
+            addresses.extend(abandoned_addresses(groups.store.dir()).await);
         }
-        all.remove(&groups.info.peer_address);
-        all
+        addresses.remove(&groups.info.peer_address);
+        addresses
     }
 }
 

@@ -55,8 +55,7 @@ impl Heartbeats {
             groups.check_for_full_nodes();
             self.follow_older_leader();
 
-            let others = groups.other_nodes().into_iter();
-            for other in others.filter(|other| *other > groups.node_id) {
+            for other in groups.other_nodes().into_iter().filter(|other| *other > groups.node_id) {
                 let requested_at = Instant::now();
                 let kind = MessageKind::NodeHeartbeat as u8;
                 let call = groups.peers.call(other, TrafficClass::Control, kind, &heartbeat);
@@ -83,12 +82,13 @@ impl Heartbeats {
         let health = self.groups.health_of(self.groups.node_id);
         let reports_health = self.groups.protocol_version() >= protocol::NODE_HEALTH
             && health != PeerHealth::default();
+        let uptime = self.uptime.record();
 
         NodeHeartbeat {
             lease_ms: self.groups.timing.election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
             source_member: Since(None),
-            uptime: Since(self.uptime.record().filter(|_| reports_uptime)),
+            uptime: Since(if reports_uptime { uptime } else { None }),
             is_disk_full: Since(reports_full_disk.then_some(true)),
             health: Since(reports_health.then_some(health)),
         }
@@ -131,11 +131,12 @@ impl Heartbeats {
                 continue;
             }
 
-            let (clock, requested_at) = (clock.clone(), Instant::now());
+            let clock = clock.clone();
+            let requested_at = Instant::now();
             let groups = self.groups.clone();
             groups.liveness.record_request(other);
-            let peers = &groups.peers;
-            let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
+            let call =
+                groups.peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
 
             spawn(async move {
                 if let Ok(reported) =

@@ -61,12 +61,12 @@ impl LeaderTransfer {
         let transfer = self.clone();
         spawn(async move {
             for to in planned {
-                let handed = if transfer.can_take_over(group, to).await {
+                let result = if transfer.can_take_over(group, to).await {
                     transfer.transfer_leadership(group, to).await
                 } else {
                     Err("the target is shutting down, cannot commit or is behind".to_owned())
                 };
-                let Err(error) = handed else {
+                let Err(error) = result else {
                     break;
                 };
                 tracing::debug!(group = name(group), to, error, "leadership transfer failed");
@@ -112,9 +112,9 @@ impl LeaderTransfer {
             return Ok(());
         }
 
-        let votes = raft
+        let is_voter = raft
             .with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == to));
-        if !votes {
+        if !is_voter {
             return Err(format!("node {} is not a voter", node_number(to)));
         }
 
@@ -132,13 +132,13 @@ impl LeaderTransfer {
             shard.paused.store(true, Ordering::Release);
             shard.deciding.store(false, Ordering::Release);
         }
-        let handed = self.transfer_while_paused(group, &raft, to).await;
+        let result = self.transfer_while_paused(group, &raft, to).await;
         if let Some(shard) = shard {
             shard.paused.store(false, Ordering::Release);
             shard.mailbox.wake();
         }
 
-        handed
+        result
     }
 
     async fn transfer_while_paused(
@@ -166,8 +166,7 @@ impl LeaderTransfer {
 
         let vote = || raft.with_metrics(|metrics| metrics.vote);
         let own_vote = vote();
-        let triggered = raft.trigger().transfer_leader(to).await;
-        triggered.map_err(|error| error.to_string())?;
+        raft.trigger().transfer_leader(to).await.map_err(|error| error.to_string())?;
 
         let until = Instant::now() + TAKE_OVER_TIMEOUT;
         while vote() == own_vote && Instant::now() < until {
@@ -202,7 +201,7 @@ impl LeaderTransfer {
 
     /// Transfers all leaderships to other nodes, for a graceful shutdown.
     pub async fn transfer_all(&self) {
-        let led = GROUPS.into_iter().filter_map(|group| {
+        let led_groups = GROUPS.into_iter().filter_map(|group| {
             let raft = self.groups.raft(group).filter(|raft| raft.is_leader())?;
             let voters = raft.with_metrics(|metrics| {
                 metrics.membership_config.voter_ids().collect::<Vec<u64>>()
@@ -221,7 +220,7 @@ impl LeaderTransfer {
             Some((group, candidates))
         });
 
-        let all = led.map(|(group, candidates)| async move {
+        let transfers = led_groups.map(|(group, candidates)| async move {
             for to in candidates {
                 match self.transfer_leadership(group, to).await {
                     Ok(()) => return,
@@ -237,7 +236,7 @@ impl LeaderTransfer {
             }
         });
 
-        futures::future::join_all(all).await;
+        futures::future::join_all(transfers).await;
     }
 }
 

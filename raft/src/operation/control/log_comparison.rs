@@ -34,18 +34,17 @@ pub(super) async fn find_contradiction(
     if groups.protocol_version() < protocol::LOG_COMPARISON {
         return Ok(None);
     }
-    let Some(own) = groups.last_committed(group, u64::MAX) else {
+    let Some(own_last) = groups.last_committed(group, u64::MAX) else {
         return Ok(None);
     };
 
     let request =
-        ShardRequest::LastCommitted { group: group.0, index_max: index_max.min(own.index) };
-    let peers = &groups.peers;
-    let response = peers.request(node, MessageKind::Shard, &request, timeout);
-    let theirs: LastCommitted = response.await?;
+        ShardRequest::LastCommitted { group: group.0, index_max: index_max.min(own_last.index) };
+    let response: LastCommitted =
+        groups.peers.request(node, MessageKind::Shard, &request, timeout).await?;
 
-    let differs = theirs.log_id.is_some_and(|log_id| groups.contradicts(group, &log_id));
-    Ok(differs.then_some(theirs))
+    let differs = response.log_id.is_some_and(|log_id| groups.contradicts(group, &log_id));
+    Ok(differs.then_some(response))
 }
 
 /// Rejects a snapshot if the log of `sender` lacks entries that are committed on this node. The
@@ -56,8 +55,7 @@ pub(crate) async fn check_snapshot_sender(
     group: GroupId,
     sender: u64,
 ) -> Result<(), String> {
-    let found = find_contradiction(groups, sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT);
-    match found.await {
+    match find_contradiction(groups, sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT).await {
         Ok(Some(_)) => Err(groups.reject_snapshot_sender(group, sender)),
         Ok(None) => Ok(()),
         Err(error) if may_skip_comparison(group, &error) => Ok(()),

@@ -41,21 +41,22 @@ pub(super) async fn due_step(
 ) -> Option<MembershipStep> {
     match next_step(cluster, group, raft, groups.node_id)? {
         MembershipStep::RemoveLearners(leaving) => {
-            let free = removable_nodes(groups, cluster, group, leaving).await;
-            (!free.is_empty()).then_some(MembershipStep::RemoveLearners(free))
+            let removable = removable_nodes(groups, cluster, group, leaving).await;
+            (!removable.is_empty()).then_some(MembershipStep::RemoveLearners(removable))
         }
         MembershipStep::SetVoters(_) if !may_change_voters(groups, cluster, group, raft) => None,
         // Without a healthy majority of the new voters, the change would never complete.
         MembershipStep::SetVoters(wanted) => {
-            let is_there = |id: &&u64| **id == groups.node_id || groups.is_healthy(group, **id);
-            let there = wanted.iter().filter(is_there).count();
+            let is_healthy = |id: &&u64| **id == groups.node_id || groups.is_healthy(group, **id);
+            let healthy_count = wanted.iter().filter(is_healthy).count();
 
             // Never promote an unhealthy node: one more failure would stop the sale.
-            let votes =
+            let voter_ids =
                 |metrics: &RaftMetrics<TypeConfig>| metrics.membership_config.voter_ids().collect();
-            let voters: BTreeSet<u64> = raft.with_metrics(votes);
-            let come = wanted.difference(&voters).all(|id| is_there(&id));
-            (come && there > wanted.len() / 2).then_some(MembershipStep::SetVoters(wanted))
+            let voters: BTreeSet<u64> = raft.with_metrics(voter_ids);
+            let are_new_voters_healthy = wanted.difference(&voters).all(|id| is_healthy(&id));
+            (are_new_voters_healthy && healthy_count > wanted.len() / 2)
+                .then_some(MembershipStep::SetVoters(wanted))
         }
         step => Some(step),
     }
@@ -71,37 +72,37 @@ fn may_change_voters(groups: &Groups, cluster: &Cluster, group: GroupId, raft: &
     group == META_GROUP || cluster.primary.0.is_none() || waits_for_sites()
 }
 
-/// The next step towards the desired membership. The leader, `own`, remains a voter until it has
+/// The next step towards the desired membership. The leader, `own_id`, remains a voter until it has
 /// transferred leadership.
 fn next_step(
     cluster: &Cluster,
     group: GroupId,
     raft: &GroupRaft,
-    own: u64,
+    own_id: u64,
 ) -> Option<MembershipStep> {
     let mut wanted: BTreeSet<u64> = cluster.voters().iter().copied().collect();
     if wanted.is_empty() {
         return None;
     }
-    wanted.insert(own);
+    wanted.insert(own_id);
 
     // All other nodes are learners. A leaving node is removed from the sales group as soon as the
     // other nodes have its flows. It stays in the meta group, so that it learns of its removal.
     let is_learner = |(id, member): &(&u64, &Member)| {
         !wanted.contains(id) && (group == META_GROUP || member.duty != Duty::Leaving)
     };
-    let learners = cluster.nodes.iter().filter(is_learner);
-    let learners: BTreeSet<u64> = learners.map(|(id, _)| *id).collect();
+    let learners: BTreeSet<u64> =
+        cluster.nodes.iter().filter(is_learner).map(|(id, _)| *id).collect();
 
     raft.with_metrics(|metrics| {
         let config = &metrics.membership_config;
-        let present: BTreeMap<u64, NodeInfo> =
+        let members: BTreeMap<u64, NodeInfo> =
             config.nodes().map(|(id, info)| (*id, info.clone())).collect();
-        let known = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
+        let with_desired_info = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
         let missing: BTreeMap<u64, NodeInfo> = wanted
             .union(&learners)
-            .filter(|id| !present.contains_key(id))
-            .filter_map(known)
+            .filter(|id| !members.contains_key(id))
+            .filter_map(with_desired_info)
             .collect();
         if !missing.is_empty() {
             return Some(MembershipStep::AddLearners(missing));
@@ -113,16 +114,16 @@ fn next_step(
             return Some(MembershipStep::SetVoters(wanted));
         }
 
-        let moved: BTreeMap<u64, NodeInfo> = present
+        let moved: BTreeMap<u64, NodeInfo> = members
             .iter()
-            .filter_map(|(id, info)| known(id).filter(|(_, now)| now != info))
+            .filter_map(|(id, info)| with_desired_info(id).filter(|(_, desired)| desired != info))
             .collect();
         if !moved.is_empty() {
             return Some(MembershipStep::Readdress(moved));
         }
 
         // Removal comes last, because it may have to wait for backfill.
-        let superfluous: BTreeSet<u64> = present
+        let superfluous: BTreeSet<u64> = members
             .keys()
             .copied()
             .filter(|id| !wanted.contains(id) && !learners.contains(id))
@@ -140,8 +141,7 @@ pub(super) async fn take_step(
     let change = match step {
         MembershipStep::AddLearners(nodes) => {
             for (node_id, info) in nodes {
-                let added = raft.add_learner(node_id, info, false).await;
-                added.map_err(|error| error.to_string())?;
+                raft.add_learner(node_id, info, false).await.map_err(|error| error.to_string())?;
             }
             return Ok(());
         }
@@ -151,6 +151,5 @@ pub(super) async fn take_step(
         MembershipStep::Readdress(nodes) => ChangeMembers::SetNodes(nodes),
     };
 
-    let changed = raft.change_membership(change, true).await;
-    changed.map(drop).map_err(|error| error.to_string())
+    raft.change_membership(change, true).await.map(drop).map_err(|error| error.to_string())
 }

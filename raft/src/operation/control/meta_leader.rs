@@ -80,17 +80,18 @@ impl MetaLeader {
     /// Like [`MetaLeader::call`], but gives up when the cluster leaves `incarnation`.
     pub(super) async fn call_in(&self, incarnation: u64, request: MetaRequest) -> MetaResponse {
         let until = Instant::now() + META_TIMEOUT;
-        let (request, mut hint) = (self.with_requester(request), None);
+        let request = self.with_requester(request);
+        let mut hint = None;
 
         loop {
             if self.groups.incarnation() != incarnation {
                 return MetaResponse::NotLeader { leader: None };
             }
 
-            let known =
+            let known_leader =
                 || self.groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
             let peers = &self.groups.peers;
-            let answer = match hint.take().or_else(known) {
+            let answer = match hint.take().or_else(known_leader) {
                 Some(leader) if leader == self.groups.node_id => self.handle(request.clone()).await,
                 Some(leader) => {
                     match peers.request(leader, MessageKind::Meta, &request, META_TIMEOUT).await {
@@ -119,12 +120,12 @@ impl MetaLeader {
     /// follower forwards the request to the leader. The sender may be unable to reach the leader
     /// directly, because each may have an outdated address for the other.
     pub(crate) async fn handle_from(&self, from: u64, request: MetaRequest) -> MetaResponse {
-        let is_own = matches!(
+        let is_sender_address = matches!(
             &request,
             MetaRequest::Change(ClusterChange::Readdress { node_id, .. }) if *node_id == from
         );
 
-        if is_own && meta_redirect(&self.groups).is_some() {
+        if is_sender_address && meta_redirect(&self.groups).is_some() {
             self.call(request).await
         } else {
             self.handle(request).await
@@ -192,7 +193,7 @@ impl MetaLeader {
             MetaRequest::FinalizeUpgrade => {
                 let newest = self.upgrade.newest_protocol();
                 // The switch is proposed only if every node supports the newest protocol.
-                let requester = requester.filter(|_| newest >= protocol::AUDITED_SWITCHES);
+                let requester = if newest >= protocol::AUDITED_SWITCHES { requester } else { None };
                 let switch = MetaCommand::SetProtocol { protocol: newest };
                 let switch = self.audited(switch, requester, None);
                 self.upgrade.handle_finalize(&switch).await
@@ -204,60 +205,69 @@ impl MetaLeader {
             }
             MetaRequest::Number(address) => meta_redirect(&self.groups)
                 .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),
-            MetaRequest::Change(change) => {
-                let incarnation = self.groups.incarnation();
-                let alive = match &change {
-                    ClusterChange::Replace { .. } | ClusterChange::Remove { .. } => {
-                        with_working_disks(&self.groups, self.status.alive().await)
-                    }
-                    ClusterChange::Add { .. }
-                    | ClusterChange::Drain { .. }
-                    | ClusterChange::PreferDc { .. }
-                    | ClusterChange::SetPrimary { .. }
-                    | ClusterChange::ClearPrimary
-                    | ClusterChange::Rebalance => self.status.alive().await,
-                    _ => BTreeSet::new(),
-                };
+            MetaRequest::Change(change) => self.handle_change(requester, change).await,
+        }
+    }
 
-                loop {
-                    if let Some(elsewhere) = meta_redirect(&self.groups) {
-                        return elsewhere;
-                    }
+    /// Validates a change against the desired state, and proposes the next revision.
+    async fn handle_change(
+        &self,
+        requester: Option<&Requester>,
+        change: ClusterChange,
+    ) -> MetaResponse {
+        let incarnation = self.groups.incarnation();
+        let alive = match &change {
+            ClusterChange::Replace { .. } | ClusterChange::Remove { .. } => {
+                with_working_disks(&self.groups, self.status.alive().await)
+            }
+            ClusterChange::Add { .. }
+            | ClusterChange::Drain { .. }
+            | ClusterChange::PreferDc { .. }
+            | ClusterChange::SetPrimary { .. }
+            | ClusterChange::ClearPrimary
+            | ClusterChange::Rebalance => self.status.alive().await,
+            _ => BTreeSet::new(),
+        };
 
-                    let cluster = self.groups.cluster();
-                    let next = match cluster.decide(&change, &alive) {
-                        Ok(next) => next,
-                        Err(ClusterRefusal::NotFounded) => {
-                            return MetaResponse::NotLeader { leader: None };
-                        }
-                        // A deposed leader may lack newer changes, so its rejection may be wrong.
-                        Err(_) if !self.groups.is_confirmed_meta_leader() => {
-                            return MetaResponse::NotLeader { leader: None };
-                        }
-                        Err(_) if cluster.has_added(&change) => {
-                            return MetaResponse::Done(cluster.revision);
-                        }
-                        Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
-                    };
+        loop {
+            if let Some(redirect) = meta_redirect(&self.groups) {
+                return redirect;
+            }
 
-                    let requester = requester.filter(|_| is_audited(&change, &cluster, &next));
-                    if let ClusterChange::Add { node_id, .. } = &change
-                        && let Some(why) = replacement_blocker(&self.groups, *node_id).await
-                    {
-                        return MetaResponse::Refused(why);
-                    }
-                    if self.groups.incarnation() != incarnation {
-                        return MetaResponse::NotLeader { leader: None };
-                    }
-
-                    let put = MetaCommand::PutCluster { next };
-                    let put = self.audited(put, requester, Some(&change));
-                    match propose_meta(&self.groups, &put).await {
-                        // A concurrent change won. Validate again against the new revision.
-                        MetaResponse::Conflict(_) => sleep(RETRY_INTERVAL).await,
-                        answer => return answer,
-                    }
+            let cluster = self.groups.cluster();
+            let next = match cluster.decide(&change, &alive) {
+                Ok(next) => next,
+                Err(ClusterRefusal::NotFounded) => {
+                    return MetaResponse::NotLeader { leader: None };
                 }
+                // A deposed leader may lack newer changes, so its rejection may be wrong.
+                Err(_) if !self.groups.is_confirmed_meta_leader() => {
+                    return MetaResponse::NotLeader { leader: None };
+                }
+                Err(_) if cluster.has_added(&change) => {
+                    return MetaResponse::Done(cluster.revision);
+                }
+                Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
+            };
+            let requester = match requester {
+                Some(requester) if is_audited(&change, &cluster, &next) => Some(requester),
+                _ => None,
+            };
+
+            if let ClusterChange::Add { node_id, .. } = &change
+                && let Some(why) = replacement_blocker(&self.groups, *node_id).await
+            {
+                return MetaResponse::Refused(why);
+            }
+            if self.groups.incarnation() != incarnation {
+                return MetaResponse::NotLeader { leader: None };
+            }
+
+            let put = self.audited(MetaCommand::PutCluster { next }, requester, Some(&change));
+            match propose_meta(&self.groups, &put).await {
+                // A concurrent change won. Validate again against the new revision.
+                MetaResponse::Conflict(_) => sleep(RETRY_INTERVAL).await,
+                answer => return answer,
             }
         }
     }

@@ -25,10 +25,15 @@ pub(super) fn meta_redirect(groups: &Groups) -> Option<MetaResponse> {
     };
 
     let leads = raft.is_leader() && raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
-    let leader = || groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
-    (!leads).then(|| MetaResponse::NotLeader {
-        leader: leader().filter(|leader| *leader != groups.node_id),
-    })
+    if leads {
+        return None;
+    }
+
+    let leader = groups
+        .raft(META_GROUP)
+        .and_then(|raft| raft.with_metrics(|metrics| metrics.current_leader))
+        .filter(|leader| *leader != groups.node_id);
+    Some(MetaResponse::NotLeader { leader })
 }
 
 pub(super) async fn propose_meta(groups: &Groups, command: &MetaCommand) -> MetaResponse {

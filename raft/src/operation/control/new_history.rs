@@ -42,7 +42,7 @@ impl HistoryKeeper {
             let leadership = Leadership(metrics);
             let leads =
                 leadership.is_caught_up() && leadership.has_recent_quorum(groups.timing.lease());
-            metrics.local_committed.filter(|_| leads)
+            if leads { metrics.local_committed } else { None }
         });
         let Some(committed) = committed.flatten() else {
             return;
@@ -50,12 +50,12 @@ impl HistoryKeeper {
 
         let history = groups.history();
         // After a recovery in both data centres, the readers of the side that has lost move here.
-        let mut others = self.lineage.status().into_iter().flat_map(|it| it.others);
-        let twin = others.find(|other| {
-            other.standing == Standing::Lost
-                && other.round.is_some()
-                && other.side.history == history
-        });
+        let twin =
+            self.lineage.status().into_iter().flat_map(|status| status.others).find(|other| {
+                other.standing == Standing::Lost
+                    && other.round.is_some()
+                    && other.side.history == history
+            });
         if let Some(twin) = twin {
             return self.start_history(history, committed, twin.side.node_id).await;
         }
@@ -64,9 +64,10 @@ impl HistoryKeeper {
             if groups.is_follower_current(SALES_GROUP, node) {
                 continue;
             }
-            let found =
-                find_contradiction(groups, node, SALES_GROUP, committed.index, REPORT_TIMEOUT);
-            if matches!(found.await, Ok(Some(theirs)) if theirs.history == history) {
+            let contradiction =
+                find_contradiction(groups, node, SALES_GROUP, committed.index, REPORT_TIMEOUT)
+                    .await;
+            if matches!(contradiction, Ok(Some(response)) if response.history == history) {
                 return self.start_history(history, committed, node).await;
             }
         }
@@ -108,7 +109,8 @@ impl HistoryKeeper {
             return;
         }
 
-        let (store, history) = (self.groups.store.clone(), change.id.clone());
+        let store = self.groups.store.clone();
+        let history = change.id.clone();
         // This write fails if a recovery has started a later incarnation meanwhile. So it cannot
         // overwrite that incarnation's history id.
         let write = move || store.set_incarnation(identity.incarnation, Some(history));

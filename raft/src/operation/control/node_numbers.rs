@@ -24,9 +24,9 @@ impl MetaLeader {
         // Wait until this node is a member. Before that, it may not know all members, and could
         // assign a number that is in use.
         let mut state = self.groups.meta_state.subscribe();
-        let is_member =
+        let membership =
             state.wait_until(|state| state.cluster.nodes.contains_key(&self.groups.node_id));
-        let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();
+        let is_member = timeout(MEMBERSHIP_TIMEOUT, membership).await.is_ok();
         if !is_member || self.groups.peers.credentials().exclusion().is_some() {
             return Err(
                 "it is not a member of its cluster: join through a member, or give --node-id"
@@ -47,8 +47,8 @@ impl MetaLeader {
     /// Assigns a number from this node's own view of the cluster.
     pub(crate) fn assign_number_locally(&self, address: &str) -> u64 {
         let cluster = self.groups.cluster();
-        let number_reservations = self.number_reservations.lock();
-        let mut number_reservations = number_reservations.unwrap_or_else(PoisonError::into_inner);
+        let mut number_reservations =
+            self.number_reservations.lock().unwrap_or_else(PoisonError::into_inner);
         number_reservations.number_for(address, &cluster, self.groups.node_id)
     }
 }

@@ -35,12 +35,12 @@ pub(super) async fn replacement_blocker(groups: &Groups, new_node: u64) -> Optio
         |id| peers.request::<LivenessReport>(id, MessageKind::Shard, &request, REPORT_TIMEOUT);
     let answers = join_all(others.map(ask)).await;
 
-    let own = groups.liveness.report(former);
-    let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
+    let own_report = groups.liveness.report(former);
+    let time_left = remaining_wait(answers.into_iter().flatten().chain([own_report]))?;
     Some(format!(
         "node {number} may come back: it can be replaced only after it has been unreachable for {} s. If its data is lost, try again in {} s",
         GONE_AFTER.as_secs(),
-        left.as_secs() + 1
+        time_left.as_secs() + 1
     ))
 }
 
@@ -48,10 +48,10 @@ pub(super) async fn replacement_blocker(groups: &Groups, new_node: u64) -> Optio
 fn remaining_wait(reports: impl Iterator<Item = LivenessReport> + Clone) -> Option<Duration> {
     // Use the longest observation time of any node. A node that has just started has observed the
     // member only briefly, and must not prolong the wait.
-    let observed_for = reports.clone().map(|watch| watch.observed_for).max()?;
-    let last_seen = reports.filter_map(|watch| watch.last_seen).min();
-    let silent = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));
-    GONE_AFTER.checked_sub(silent).filter(|left| !left.is_zero())
+    let observed_for = reports.clone().map(|report| report.observed_for).max()?;
+    let last_seen = reports.filter_map(|report| report.last_seen).min();
+    let silent_for = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));
+    GONE_AFTER.checked_sub(silent_for).filter(|left| !left.is_zero())
 }
 
 #[cfg(test)]

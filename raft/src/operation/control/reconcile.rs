@@ -19,7 +19,7 @@ use crate::base::runtime::spawn;
 use crate::operation::control::first_revision::write_first_revision;
 use crate::operation::control::group_changes::GroupChanges;
 use crate::operation::control::leader_transfer::LeaderTransfer;
-use crate::operation::control::membership::{due_step, take_step};
+use crate::operation::control::membership::{MembershipStep, due_step, take_step};
 use crate::operation::control::meta_leader::{MetaLeader, with_working_disks};
 use crate::operation::control::upgrade::Upgrade;
 use crate::operation::messages::MetaResponse;
@@ -80,8 +80,8 @@ impl ReconcilerState {
     /// last one, then the last one failed or the leadership came back. In that case the backoff
     /// doubles.
     fn may_try(&mut self, group: GroupId, wanted: (u64, u64), now: Instant) -> bool {
-        let before = self.tried.get(&group);
-        let pause = match before.filter(|before| before.wanted == wanted) {
+        let last_attempt = self.tried.get(&group).filter(|attempt| attempt.wanted == wanted);
+        let pause = match last_attempt {
             Some(TransferAttempt { at, pause, .. }) if now < *at + *pause => return false,
             Some(TransferAttempt { at, pause, .. }) if now < *at + 4 * *pause => {
                 TRANSFER_BACKOFF_MAX.min(2 * *pause)
@@ -89,8 +89,7 @@ impl ReconcilerState {
             _ => LEADERSHIP_MIN / 2,
         };
 
-        let at = now;
-        self.tried.insert(group, TransferAttempt { wanted, at, pause });
+        self.tried.insert(group, TransferAttempt { wanted, at: now, pause });
         true
     }
 
@@ -103,9 +102,10 @@ impl ReconcilerState {
     /// Records that this node does not lead the group.
     fn on_not_leader(&mut self, group: GroupId, leader: Option<u64>) {
         self.leads_since.remove(&group);
-        let tried = self.tried.get_mut(&group);
-        if let Some(tried) = tried.filter(|tried| Some(tried.wanted.0) == leader) {
-            tried.pause = tried.pause.min(TRANSFER_BACKOFF_AFTER_SUCCESS);
+        if let Some(attempt) = self.tried.get_mut(&group)
+            && Some(attempt.wanted.0) == leader
+        {
+            attempt.pause = attempt.pause.min(TRANSFER_BACKOFF_AFTER_SUCCESS);
         }
     }
 }
@@ -137,17 +137,17 @@ impl Reconciler {
                 return;
             }
 
-            let known = state.borrow_and_update().clone();
+            let meta_state = state.borrow_and_update().clone();
             let credentials = self.groups.peers.credentials();
-            if credentials.upgrade_protocol(known.protocol).await.is_err() {
+            if credentials.upgrade_protocol(meta_state.protocol).await.is_err() {
                 // The store has logged the error, and the next round stops every group.
                 continue;
             }
 
-            self.apply_meta_state(&known);
+            self.apply_meta_state(&meta_state);
             self.upgrade.observe_readiness();
 
-            let cluster = known.cluster;
+            let cluster = meta_state.cluster;
             if cluster.revision == 0 {
                 write_first_revision(&self.groups, &self.meta, &self.upgrade).await;
                 continue;
@@ -174,94 +174,114 @@ impl Reconciler {
 
     async fn reconcile(&self, cluster: &Cluster, reconciler: &mut ReconcilerState) {
         for group in GROUPS {
-            let Some(raft) = self.groups.raft(group) else {
-                continue;
-            };
-            if !raft.is_leader() {
-                reconciler
-                    .on_not_leader(group, raft.with_metrics(|metrics| metrics.current_leader));
-                continue;
-            }
-
-            let since = *reconciler.leads_since.entry(group).or_insert_with(Instant::now);
-            let planned = self.planned_leaders(cluster, group, &raft);
-            // If this node must stop leading or must leave the group, it transfers leadership
-            // first. If it left the group while leading, a successor could be elected before this
-            // node's lease has expired.
-            let own = cluster.nodes.get(&self.groups.node_id);
-            let leads = own.is_some_and(Member::leads);
-            let goes = !leads || !cluster.voters().contains(&self.groups.node_id);
-            if goes && !planned.is_empty() {
-                self.transfer.transfer_as_planned(group, planned);
-            } else if let Some(step) = due_step(&self.groups, cluster, group, &raft).await {
-                if !self.changes.begin(group) {
-                    continue;
-                }
-                let changes = self.changes.clone();
-                spawn(async move {
-                    let taken = timeout(CHANGE_TIMEOUT, take_step(group, &raft, step)).await;
-                    if let Ok(Err(error)) = taken {
-                        tracing::debug!(
-                            group = name(group),
-                            error,
-                            "membership change failed; it will be retried"
-                        );
-                    }
-                    changes.end(group);
-                });
-            } else if let Some(node) = planned.first()
-                && since.elapsed() >= LEADERSHIP_MIN
-                && !self.changes.is_running(group)
-                && reconciler.may_try(group, (*node, cluster.revision), Instant::now())
-            {
-                self.transfer.transfer_as_planned(group, planned);
-            }
+            self.reconcile_group(cluster, group, reconciler).await;
         }
 
         // Check the nodes themselves less often than the groups.
         if reconciler.swept_at.is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL) {
             reconciler.swept_at = Some(Instant::now());
-            let is_stalled = |id: &u64| self.groups.health_of(*id).disk.is_stalled;
-            let stalled = cluster.nodes.keys().copied().filter(is_stalled);
-            reconciler.observe_stalled(stalled, Instant::now());
-
-            if self.groups.raft(META_GROUP).is_some_and(|raft| raft.is_leader()) {
-                self.retire_nodes(cluster).await;
-                self.replace_lost_voters(cluster, reconciler).await;
-                if reconciler.upgrade_check_at <= Some(Instant::now()) {
-                    let wait = self.upgrade.switch_if_due().await;
-                    reconciler.upgrade_check_at = Some(Instant::now() + wait);
-                }
-            }
-
-            self.readdress(cluster).await;
+            self.sweep_nodes(cluster, reconciler).await;
         }
+    }
+
+    /// On a group's leader: starts the next change of its membership or leadership, if one is due.
+    async fn reconcile_group(
+        &self,
+        cluster: &Cluster,
+        group: GroupId,
+        reconciler: &mut ReconcilerState,
+    ) {
+        let Some(raft) = self.groups.raft(group) else {
+            return;
+        };
+        if !raft.is_leader() {
+            reconciler.on_not_leader(group, raft.with_metrics(|metrics| metrics.current_leader));
+            return;
+        }
+
+        let leads_since = *reconciler.leads_since.entry(group).or_insert_with(Instant::now);
+        let successors = self.planned_leaders(cluster, group, &raft);
+
+        // If this node must stop leading or must leave the group, it transfers leadership first. If
+        // it left the group while leading, a successor could be elected before this node's lease
+        // has expired.
+        let may_lead = cluster.nodes.get(&self.groups.node_id).is_some_and(Member::leads);
+        let must_step_down = !may_lead || !cluster.voters().contains(&self.groups.node_id);
+        if must_step_down && !successors.is_empty() {
+            self.transfer.transfer_as_planned(group, successors);
+        } else if let Some(step) = due_step(&self.groups, cluster, group, &raft).await {
+            self.spawn_step(group, raft, step);
+        } else if let Some(node) = successors.first()
+            && leads_since.elapsed() >= LEADERSHIP_MIN
+            && !self.changes.is_running(group)
+            && reconciler.may_try(group, (*node, cluster.revision), Instant::now())
+        {
+            self.transfer.transfer_as_planned(group, successors);
+        }
+    }
+
+    /// Takes a membership step in the background, unless the group is already being changed.
+    fn spawn_step(&self, group: GroupId, raft: GroupRaft, step: MembershipStep) {
+        if !self.changes.begin(group) {
+            return;
+        }
+
+        let changes = self.changes.clone();
+        spawn(async move {
+            let result = timeout(CHANGE_TIMEOUT, take_step(group, &raft, step)).await;
+            if let Ok(Err(error)) = result {
+                tracing::debug!(
+                    group = name(group),
+                    error,
+                    "membership change failed; it will be retried"
+                );
+            }
+            changes.end(group);
+        });
+    }
+
+    /// Checks for stalled, leaving, lost and readdressed nodes, and for a due protocol switch.
+    async fn sweep_nodes(&self, cluster: &Cluster, reconciler: &mut ReconcilerState) {
+        let is_stalled = |id: &u64| self.groups.health_of(*id).disk.is_stalled;
+        let stalled = cluster.nodes.keys().copied().filter(is_stalled);
+        reconciler.observe_stalled(stalled, Instant::now());
+
+        if self.groups.raft(META_GROUP).is_some_and(|raft| raft.is_leader()) {
+            self.retire_nodes(cluster).await;
+            self.replace_lost_voters(cluster, reconciler).await;
+            if reconciler.upgrade_check_at <= Some(Instant::now()) {
+                let wait = self.upgrade.switch_if_due().await;
+                reconciler.upgrade_check_at = Some(Instant::now() + wait);
+            }
+        }
+
+        self.readdress(cluster).await;
     }
 
     /// On the meta leader: completes the removal of nodes that have left their groups.
     async fn retire_nodes(&self, cluster: &Cluster) {
         let leaving = cluster.nodes.iter().filter(|(_, member)| member.duty == Duty::Leaving);
         for (leaving, _) in leaving {
-            let mut gone = true;
+            let mut has_left = true;
             for group in GROUPS {
                 let mut leader_responded = false;
                 for other in cluster.voters() {
                     let members = fetch_members(&self.groups, *other, group).await;
                     if let Some(members) = members.filter(|members| members.leads) {
                         leader_responded = true;
-                        gone &= !members.voters.contains(leaving);
+                        has_left &= !members.voters.contains(leaving);
                         // The node stays a meta learner so that it learns of its removal.
-                        gone &= group == META_GROUP || !members.learners.contains(leaving);
+                        has_left &= group == META_GROUP || !members.learners.contains(leaving);
                         break;
                     }
                 }
-                if !leader_responded || !gone {
-                    gone = false;
+                if !leader_responded || !has_left {
+                    has_left = false;
                     break;
                 }
             }
 
-            if gone {
+            if has_left {
                 let change = ClusterChange::Retire { node_id: *leaving };
                 match self.meta.change_cluster(change).await {
                     Ok(_) => {
@@ -312,7 +332,7 @@ impl Reconciler {
 
     /// The healthy nodes that should lead a group instead of this node, best first.
     fn planned_leaders(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> Vec<u64> {
-        let own = self.groups.node_id;
+        let own_id = self.groups.node_id;
         let dc = |id: u64| cluster.nodes.get(&id).map(|member| member.info.dc.as_str());
         let leads = |id: u64| cluster.nodes.get(&id).is_some_and(Member::leads);
         let is_planned = |id: u64| match group {
@@ -320,46 +340,48 @@ impl Reconciler {
             _ => cluster.placement.leader == Some(id),
         };
 
-        let leaves = !cluster.voters().contains(&own);
-        let goes = leaves || !leads(own);
-        let is_stalled = self.groups.health_of(own).disk.is_stalled;
-        let stays = if is_stalled { !self.can_elect_successor(raft) } else { is_planned(own) };
-        if stays && !goes {
+        let leaves = !cluster.voters().contains(&own_id);
+        let must_step_down = leaves || !leads(own_id);
+        let is_stalled = self.groups.health_of(own_id).disk.is_stalled;
+        let stays = if is_stalled { !self.can_elect_successor(raft) } else { is_planned(own_id) };
+        if stays && !must_step_down {
             return Vec::new();
         }
 
-        let votes = |id: u64| {
+        let is_voter = |id: u64| {
             raft.with_metrics(|metrics| {
                 metrics.membership_config.voter_ids().any(|voter| voter == id)
             })
         };
-        let can = |id: &u64| {
+        let is_eligible = |id: &u64| {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
-            *id != own && !is_witness && votes(*id) && self.groups.is_healthy(group, *id)
+            *id != own_id && !is_witness && is_voter(*id) && self.groups.is_healthy(group, *id)
         };
 
         // If this node must not lead, any eligible node may take over, not just the planned one. If
         // this node leaves the group, any voter may take over.
-        let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
+        let primary = cluster.primary_dc().filter(|primary_dc| dc(own_id) == Some(*primary_dc));
         let is_slow = |id: u64| self.groups.health_of(id).disk.is_slow;
         // A slow disk is still better than a stalled one.
         let works = |id: u64| !self.groups.health_of(id).disk.is_failing();
-        let relieves =
-            |id: u64| leads(id) && works(id) && primary.is_none_or(|it| dc(id) == Some(it));
-        let takes = |id: &u64| {
-            if is_stalled && !goes {
+        let relieves = |id: u64| {
+            leads(id) && works(id) && primary.is_none_or(|primary_dc| dc(id) == Some(primary_dc))
+        };
+        let is_wanted = |id: &u64| {
+            if is_stalled && !must_step_down {
                 return relieves(*id);
             }
             // Another voter would time out and win while a slow target stores its vote. Each
             // attempt would then stop sales for an election.
-            is_planned(*id) && !is_slow(*id) || goes && leads(*id) || leaves
+            is_planned(*id) && !is_slow(*id) || must_step_down && leads(*id) || leaves
         };
 
-        let candidates = cluster.voters().iter().copied();
-        let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
+        let mut candidates: Vec<u64> =
+            cluster.voters().iter().copied().filter(is_wanted).filter(is_eligible).collect();
         let is_away = |id: u64| dc(id) != Some(&cluster.preferred_dc);
-        found.sort_by_key(|id| (is_slow(*id), !is_planned(*id), !leads(*id), is_away(*id), *id));
-        found
+        candidates
+            .sort_by_key(|id| (is_slow(*id), !is_planned(*id), !leads(*id), is_away(*id), *id));
+        candidates
     }
 
     /// Whether this leader has a quorum, and a majority of the voters can sync a vote. Otherwise a
@@ -380,10 +402,9 @@ impl Reconciler {
 
     /// Announces this node's addresses if they differ from those in the desired state.
     async fn readdress(&self, cluster: &Cluster) {
-        let own = self.groups.node_id;
         let info = &self.groups.info;
-        let known = cluster.nodes.get(&own).map(|member| &member.info);
-        if known.is_some_and(|known| known != info)
+        let recorded_info = cluster.nodes.get(&self.groups.node_id).map(|member| &member.info);
+        if recorded_info.is_some_and(|recorded_info| recorded_info != info)
             && let MetaResponse::Refused(why) = self.meta.announce_address(info.clone()).await
         {
             tracing::warn!(why, "the cluster rejected this node's new addresses");

@@ -59,8 +59,8 @@ impl Upgrade {
 
     /// On the meta leader: proposes `switch` now, if every node supports the newest protocol.
     pub(super) async fn handle_finalize(&self, switch: &MetaCommand) -> MetaResponse {
-        if let Some(elsewhere) = meta_redirect(&self.groups) {
-            return elsewhere;
+        if let Some(redirect) = meta_redirect(&self.groups) {
+            return redirect;
         }
         match self.survey().await {
             Ok(_) => self.propose_switch(self.newest_protocol(), switch).await,
@@ -107,16 +107,17 @@ impl Upgrade {
     /// The readiness of every node. Fails unless all of them support this node's newest protocol.
     pub(super) async fn survey(&self) -> Result<Vec<UpgradeReadiness>, String> {
         // Only a node that supports the protocol accepts these connections.
-        let ahead = &self.groups.peers.with_newest_protocol();
+        let peers = &self.groups.peers.with_newest_protocol();
         let cluster = self.groups.cluster();
         let calls = cluster.nodes.iter().map(|(id, member)| async move {
             if *id == self.groups.node_id {
                 return Ok(self.readiness());
             }
 
-            let (address, kind) = (&member.info.peer_address, MessageKind::Upgrade as u8);
-            let why = match ahead.call_address(address, kind, &[], REPORT_TIMEOUT).await {
-                Ok((who, response)) if who.node_id == *id => match decode_response(Ok(response)) {
+            let address = &member.info.peer_address;
+            let kind = MessageKind::Upgrade as u8;
+            let why = match peers.call_address(address, kind, &[], REPORT_TIMEOUT).await {
+                Ok((peer, response)) if peer.node_id == *id => match decode_response(Ok(response)) {
                     Ok(readiness) => return Ok(readiness),
                     Err(error) => error.to_string(),
                 },
@@ -143,8 +144,12 @@ impl Upgrade {
             && !report.draining
             && self.status.readiness_statuses().iter().all(serves);
 
-        let ready_since = || self.ready_since.get_or_init(Instant::now);
-        UpgradeReadiness { holds: self.holds, ready_for: is_ready.then(|| ready_since().elapsed()) }
+        let ready_for = if is_ready {
+            Some(self.ready_since.get_or_init(Instant::now).elapsed())
+        } else {
+            None
+        };
+        UpgradeReadiness { holds: self.holds, ready_for }
     }
 
     /// Starts the delay when this node has become ready during an upgrade.

@@ -29,15 +29,17 @@ pub type Leaderless = BTreeMap<GroupId, Instant>;
 /// voter that is alive.
 fn is_only_choice(groups: &Groups, raft: &GroupRaft, recently: Duration) -> bool {
     let voters: Vec<u64> =
-        raft.with_metrics(|it| it.membership_config.membership().voter_ids().collect());
+        raft.with_metrics(|metrics| metrics.membership_config.membership().voter_ids().collect());
     let is_alive = |id: &&u64| {
         **id != groups.node_id
             && groups.liveness.silent_for(**id) < groups.timing.liveness_timeout()
     };
     let is_recent = |at: Instant| at.elapsed() < recently;
 
-    voters.iter().filter(is_alive).count() == 1
-        && raft.shorter_log_met_at().take().is_some_and(is_recent)
+    if voters.iter().filter(is_alive).count() != 1 {
+        return false;
+    }
+    raft.shorter_log_met_at().take().is_some_and(is_recent)
 }
 
 /// On a witness: starts an election in each group that has had no leader for too long, or in which

@@ -94,8 +94,7 @@ impl Acceptor {
 
     fn save(&mut self, next: AcceptorState) -> Result<(), String> {
         let file = self.file.as_ref().ok_or("it has a cluster now")?;
-        let written = file.write(&codec::encode(&next));
-        written.map_err(|error| error.to_string())?;
+        file.write(&codec::encode(&next)).map_err(|error| error.to_string())?;
         self.state = next;
         Ok(())
     }
@@ -120,8 +119,10 @@ pub fn take_founding(store: &Store) -> Result<Option<Founding>, OpenError> {
 }
 
 fn read(file: &FoundingFile) -> Result<Option<AcceptorState>, OpenError> {
-    let state = file.read()?.map(|bytes| codec::decode(&bytes)).transpose();
-    state.map_err(|error| OpenError::Corrupt { file: file.path(), detail: error.to_string() })
+    file.read()?
+        .map(|bytes| codec::decode(&bytes))
+        .transpose()
+        .map_err(|error| OpenError::Corrupt { file: file.path(), detail: error.to_string() })
 }
 
 #[cfg(test)]

@@ -27,9 +27,11 @@ pub async fn request_admission(
     // Only the addresses in `--peers` determine which cluster to join. Other addresses may be
     // outdated. They may also lead to an unrelated cluster that once had a member at this node's
     // address.
-    let greeted = survey.listed_contacts().filter(|(_, contact)| contact.greeting.is_ok());
-    let clusters: BTreeSet<&str> =
-        greeted.filter_map(|(_, contact)| contact.cluster_id()).collect();
+    let clusters: BTreeSet<&str> = survey
+        .listed_contacts()
+        .filter(|(_, contact)| contact.greeting.is_ok())
+        .filter_map(|(_, contact)| contact.cluster_id())
+        .collect();
     let failures = survey.describe_failures();
     let Some(cluster_id) = clusters.first() else {
         return Err(format!(
@@ -54,9 +56,10 @@ pub async fn request_admission(
     };
 
     let request = DiscoveryRequest::Admit(candidate.clone());
-    let admission = transport.call(leader, &request, ADMIT_TIMEOUT).await;
-    let admission: Admission =
-        admission.map_err(|why| format!("the leader at {leader} has not added it: {why}"))?;
+    let admission: Admission = transport
+        .call(leader, &request, ADMIT_TIMEOUT)
+        .await
+        .map_err(|why| format!("the leader at {leader} has not added it: {why}"))?;
 
     Ok(Identity {
         incarnation: admission.incarnation,

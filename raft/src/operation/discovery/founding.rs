@@ -33,9 +33,9 @@ impl Founding {
     /// A new founding. Nodes without a number get the lowest free ones, in the order of their data
     /// centres and addresses.
     pub fn of(candidates: &[NodeCandidate]) -> Result<Self, String> {
-        let mut taken = BTreeSet::new();
+        let mut taken_numbers = BTreeSet::new();
         for number in candidates.iter().filter_map(|candidate| candidate.number) {
-            if !taken.insert(number) {
+            if !taken_numbers.insert(number) {
                 return Err(format!("two nodes have the id {number}"));
             }
         }
@@ -46,18 +46,18 @@ impl Founding {
         });
         let mut nodes = BTreeMap::new();
         for candidate in &candidates {
-            let free = || (1..=u64::MAX).find(|number| taken.insert(*number));
-            let number = candidate.number.or_else(free).unwrap_or(u64::MAX);
-            let id = new_node_id(number, candidate.token);
-            let id = id.ok_or_else(|| format!("the node id {number} is too large"))?;
+            let free_number = || (1..=u64::MAX).find(|number| taken_numbers.insert(*number));
+            let number = candidate.number.or_else(free_number).unwrap_or(u64::MAX);
+            let id = new_node_id(number, candidate.token)
+                .ok_or_else(|| format!("the node id {number} is too large"))?;
             nodes.insert(id, candidate.info_as(number));
         }
 
         let cluster = Cluster::founded_by(&nodes);
         let members: Vec<_> = cluster.nodes.values().collect();
         for (place, member) in members.iter().enumerate() {
-            let checked = check_dc(members[..place].iter().copied(), &member.info.dc);
-            checked.map_err(|error| error.to_string())?;
+            check_dc(members[..place].iter().copied(), &member.info.dc)
+                .map_err(|error| error.to_string())?;
         }
         if cluster.voters().is_empty() {
             return Err("all nodes are witnesses, which cannot lead".to_owned());
@@ -103,12 +103,12 @@ pub struct Electorate<'a> {
 }
 
 impl<'a> Electorate<'a> {
-    /// The empty nodes found by `survey`, plus this node. `own` is this node's state.
-    pub fn new(survey: &'a Survey, own: &Standing) -> Self {
+    /// The empty nodes found by `survey`, plus this node. `own_standing` is this node's state.
+    pub fn new(survey: &'a Survey, own_standing: &Standing) -> Self {
         let mut electorate =
             Electorate { survey, candidates: BTreeMap::new(), expect: 0, round: 0 };
         let others = survey.greetings().map(|greeting| &greeting.standing);
-        for standing in others.chain([own]) {
+        for standing in others.chain([own_standing]) {
             if let Standing::Waiting { candidate, promised } = standing
                 && candidate.expect > 0
             {
@@ -123,7 +123,8 @@ impl<'a> Electorate<'a> {
 
     /// Checks that the nodes with these tokens may found a cluster.
     fn check_quorum(&self, tokens: &BTreeSet<u64>) -> Result<(), String> {
-        let (count, expect) = (tokens.len(), self.expect);
+        let count = tokens.len();
+        let expect = self.expect;
         if count < expect {
             return Err(format!("{count} of the {expect} expected nodes have met"));
         }
@@ -149,26 +150,26 @@ impl<'a> Electorate<'a> {
     /// Runs one round of Paxos, and returns the chosen founding.
     pub async fn propose(&self, node: &WaitingNode) -> Result<Founding, String> {
         let ballot = Ballot { round: self.round.saturating_add(1), proposer: node.token() };
-        let all: Vec<NodeCandidate> = self.candidates.values().cloned().collect();
+        let candidates: Vec<NodeCandidate> = self.candidates.values().cloned().collect();
         let prepare = |to| DiscoveryRequest::Prepare { to, ballot };
         let promises: BTreeMap<u64, Option<(Ballot, Founding)>> =
-            self.call_quorum(node, &all, prepare).await?;
+            self.call_quorum(node, &candidates, prepare).await?;
         // The proposer must be among the nodes that promised. Its stored promise keeps it from
         // reusing this ballot after a restart.
         if !promises.contains_key(&node.token()) {
             return Err("another node has made a newer proposal".to_owned());
         }
 
-        let promised = promises.keys().map(|token| self.candidates[token].clone());
-        let promised: Vec<NodeCandidate> = promised.collect();
+        let promisers: Vec<NodeCandidate> =
+            promises.keys().map(|token| self.candidates[token].clone()).collect();
         let accepted = promises.into_values().flatten();
         let founding = match accepted.max_by_key(|(ballot, _)| *ballot) {
             Some((_, founding)) => founding,
-            None => Founding::of(&promised)?,
+            None => Founding::of(&promisers)?,
         };
 
         let accept = |to| DiscoveryRequest::Accept { to, ballot, founding: founding.clone() };
-        self.call_quorum::<()>(node, &promised, accept).await?;
+        self.call_quorum::<()>(node, &promisers, accept).await?;
         Ok(founding)
     }
 
@@ -181,7 +182,8 @@ impl<'a> Electorate<'a> {
         request: impl Fn(u64) -> DiscoveryRequest,
     ) -> Result<BTreeMap<u64, T>, String> {
         let calls = candidates.iter().map(|to| node.call(to, request(to.token)));
-        let (mut responses, mut failures) = (BTreeMap::new(), Vec::new());
+        let mut responses = BTreeMap::new();
+        let mut failures = Vec::new();
         for (to, response) in candidates.iter().zip(join_all(calls).await) {
             match response {
                 Ok(response) => drop(responses.insert(to.token, response)),
@@ -189,8 +191,8 @@ impl<'a> Electorate<'a> {
             }
         }
 
-        let agreed = self.check_quorum(&responses.keys().copied().collect());
-        agreed.map_err(|_| format!("too few nodes have agreed; {}", failures.join("; ")))?;
+        self.check_quorum(&responses.keys().copied().collect())
+            .map_err(|_| format!("too few nodes have agreed; {}", failures.join("; ")))?;
         Ok(responses)
     }
 }

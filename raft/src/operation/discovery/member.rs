@@ -59,16 +59,16 @@ impl MemberDiscovery {
     /// The addresses to which the listed peers resolve within `time_limit`.
     pub(crate) async fn listed_addresses(&self, time_limit: Duration) -> Vec<String> {
         let dial = &self.transport.dial;
-        let peers = self.listed_peers.iter();
-        let resolved = peers.map(|peer| within(time_limit, dial.resolve(peer)));
-        let resolved = join_all(resolved).await.into_iter();
-        resolved.flatten().flatten().collect()
+        let lookups = self.listed_peers.iter().map(|peer| within(time_limit, dial.resolve(peer)));
+        join_all(lookups).await.into_iter().flatten().flatten().collect()
     }
 
     /// Whether a node without data has this address. Such a node rejects the calls of members.
     pub(crate) async fn is_waiting_node_at(&self, address: &str) -> bool {
-        let probe = self.transport.connect(address).await;
-        probe.is_ok_and(|probe| probe.identity.cluster_id.is_empty())
+        self.transport
+            .connect(address)
+            .await
+            .is_ok_and(|probe| probe.identity.cluster_id.is_empty())
     }
 
     /// This node's response to a greeting.
@@ -82,7 +82,7 @@ impl MemberDiscovery {
         Greeting {
             address: self.transport.address.clone(),
             standing: Standing::Member { leads: self.groups.is_confirmed_meta_leader() },
-            chosen: self.founding.clone().filter(|_| !is_recovered),
+            chosen: if is_recovered { None } else { self.founding.clone() },
             addresses: members.chain(self.transport.callers()).collect(),
         }
     }
@@ -102,7 +102,8 @@ impl MemberDiscovery {
             let greets = self.groups.protocol_version() >= protocol::DISCOVERY;
             let survey = Survey::take(&self.transport, &self.listed_peers, greets).await;
             for (address, contact) in survey.contacts {
-                let Some(identity) = contact.identity.filter(|it| it.cluster_id == cluster_id)
+                let Some(identity) =
+                    contact.identity.filter(|identity| identity.cluster_id == cluster_id)
                 else {
                     continue;
                 };

@@ -67,9 +67,12 @@ impl Survey {
 
         survey.contact(transport, survey.listed.concat(), greets).await;
 
-        let known = survey.greetings().flat_map(|greeting| greeting.addresses.clone());
-        let known = known.chain(transport.callers()).collect();
-        survey.contact(transport, known, greets).await;
+        let further_addresses = survey
+            .greetings()
+            .flat_map(|greeting| greeting.addresses.clone())
+            .chain(transport.callers())
+            .collect();
+        survey.contact(transport, further_addresses, greets).await;
         survey
     }
 
@@ -81,12 +84,12 @@ impl Survey {
         greets: bool,
     ) {
         let is_new = |address: &String| {
-            let is_advertised = self.greetings().any(|known| known.address == *address);
+            let is_advertised = self.greetings().any(|greeting| greeting.address == *address);
             !is_advertised && !self.contacts.contains_key(address)
         };
-        let new: BTreeSet<String> = addresses.into_iter().filter(is_new).collect();
+        let new_addresses: BTreeSet<String> = addresses.into_iter().filter(is_new).collect();
 
-        let contacts = new.into_iter().take(ADDRESSES_MAX).map(|address| async move {
+        let contacts = new_addresses.into_iter().take(ADDRESSES_MAX).map(|address| async move {
             let contact = match transport.connect(&address).await {
                 Ok(probe) => Contact {
                     identity: Some(probe.identity.clone()),
@@ -106,13 +109,13 @@ impl Survey {
     /// The descriptions of all nodes that responded. A node with several addresses appears several
     /// times.
     pub fn greetings(&self) -> impl Iterator<Item = &Greeting> {
-        let contacts = self.contacts.values();
-        contacts.filter_map(|contact| contact.greeting.as_ref().ok())
+        self.contacts.values().filter_map(|contact| contact.greeting.as_ref().ok())
     }
 
     /// The contacts at the addresses in the list of peers.
     pub fn listed_contacts(&self) -> impl Iterator<Item = (&String, &Contact)> {
-        let is_listed = |address: &String| self.listed.iter().flatten().any(|it| it == address);
+        let is_listed =
+            |address: &String| self.listed.iter().flatten().any(|listed| listed == address);
         self.contacts.iter().filter(move |(address, _)| is_listed(address))
     }
 
@@ -127,7 +130,8 @@ impl Survey {
 
         let mut counted = BTreeSet::new();
         for addresses in &self.listed {
-            let (v6, v4): (Vec<_>, Vec<_>) = addresses.iter().partition(|it| it.starts_with('['));
+            let (v6, v4): (Vec<_>, Vec<_>) =
+                addresses.iter().partition(|address| address.starts_with('['));
             let uses_v6 = v4.is_empty() || covered(&v6) > covered(&v4);
             counted.extend(if uses_v6 { v6 } else { v4 });
         }
@@ -137,10 +141,11 @@ impl Survey {
 
     /// The listed addresses that did not respond, each with the reason, as a message suffix.
     pub fn describe_failures(&self) -> String {
-        let failures = self.listed_contacts().filter_map(|(address, contact)| {
-            Some(format!("; {address}: {}", contact.greeting.as_ref().err()?))
-        });
-        failures.collect()
+        self.listed_contacts()
+            .filter_map(|(address, contact)| {
+                Some(format!("; {address}: {}", contact.greeting.as_ref().err()?))
+            })
+            .collect()
     }
 }
 

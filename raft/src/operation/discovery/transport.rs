@@ -99,16 +99,15 @@ impl DiscoveryTransport {
     /// reply.
     pub async fn meet(&self, address: &str, card: Card) -> Option<(PeerIdentity, CardReply)> {
         let probe = self.connect(address).await.ok()?;
-        let who = probe.identity.clone();
+        let peer = probe.identity.clone();
 
         let request = DiscoveryRequest::Meet(Box::new(card));
-        let response = self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT);
-        let reply = match response.await {
+        let reply = match self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT).await {
             Ok(Some(card)) => CardReply::Card(Box::new(card)),
             Err(why) if why.contains(UNDECODABLE) => CardReply::NotUnderstood,
             Ok(None) | Err(_) => CardReply::Nothing,
         };
-        Some((who, reply))
+        Some((peer, reply))
     }
 
     /// Asks a member of another cluster what every version with discovery can tell. `None` unless
@@ -140,8 +139,7 @@ impl DiscoveryTransport {
             let stream = self.dial.dial(address, TrafficClass::Control).await?;
             ProbeConnection::open(stream, &self.credentials, TrafficClass::Control).await
         };
-        let probe = within(CALL_TIMEOUT, connect).await;
-        let probe = probe.map_err(|error| error.to_string())?;
+        let probe = within(CALL_TIMEOUT, connect).await.map_err(|error| error.to_string())?;
 
         self.send(probe, request, time_limit).await
     }
@@ -197,8 +195,7 @@ impl DiscoveryTransport {
 
     fn sign(&self, direction: u8, nonce: u64, body: Vec<u8>) -> SignedMessage {
         let sign = |key| hmac::sign(key, &signed_bytes(direction, nonce, &body));
-        let tag = self.keys.first().map(sign);
-        let tag = tag.map_or_else(Vec::new, |tag| tag.as_ref().to_vec());
+        let tag = self.keys.first().map(sign).map_or_else(Vec::new, |tag| tag.as_ref().to_vec());
         SignedMessage { nonce, body, tag }
     }
 
@@ -220,8 +217,11 @@ impl DiscoveryTransport {
     /// The addresses of the nodes that have recently sent a greeting.
     pub fn callers(&self) -> Vec<String> {
         let callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = callers.iter().filter(|(_, at)| at.elapsed() < CALLER_KEPT_FOR);
-        recent.map(|(address, _)| address.clone()).collect()
+        callers
+            .iter()
+            .filter(|(_, at)| at.elapsed() < CALLER_KEPT_FOR)
+            .map(|(address, _)| address.clone())
+            .collect()
     }
 }
 

@@ -65,8 +65,7 @@ struct Knowledge {
 impl Knowledge {
     /// The cluster that rules out a founding, if any.
     fn seen_cluster(&self) -> Option<String> {
-        let seen = self.cluster_id.as_ref().or(self.visible_cluster_id.as_ref());
-        seen.cloned()
+        self.cluster_id.as_ref().or(self.visible_cluster_id.as_ref()).cloned()
     }
 }
 
@@ -130,7 +129,8 @@ impl WaitingNode {
         // This fails only if the runtime is shutting down.
         let _ = closed.await;
 
-        let (cluster, node) = (&identity.cluster_id, node_number(identity.node_id));
+        let cluster = &identity.cluster_id;
+        let node = node_number(identity.node_id);
         tracing::info!(cluster, node, "this node has found its cluster");
         identity
     }
@@ -174,8 +174,8 @@ impl WaitingNode {
             return Ok(identity);
         }
 
-        let seen = self.knowledge().seen_cluster().unwrap_or_default();
-        request_admission(&self.0.transport, &self.0.candidate, survey, &seen).await
+        let seen_cluster_id = self.knowledge().seen_cluster().unwrap_or_default();
+        request_admission(&self.0.transport, &self.0.candidate, survey, &seen_cluster_id).await
     }
 
     fn learn_from(&self, survey: &Survey) {
@@ -223,8 +223,7 @@ impl WaitingNode {
         }
 
         *deferred = 0;
-        let chosen = electorate.propose(self).await;
-        chosen.map_err(|why| format!("cannot found a cluster: {why}"))
+        electorate.propose(self).await.map_err(|why| format!("cannot found a cluster: {why}"))
     }
 
     pub(super) fn token(&self) -> u64 {
@@ -255,12 +254,12 @@ impl WaitingNode {
             DiscoveryRequest::Admit(_) | DiscoveryRequest::Meet(_) => refusal("it has no cluster"),
             _ if !has_surveyed => refusal("it is still looking for its peers"),
             _ if has_seen_cluster => refusal("it has seen a cluster, and founds no other"),
-            DiscoveryRequest::Prepare { to, ballot } => {
-                response_body(&self.with_acceptor(move |it| it.prepare(to, ballot)).await)
-            }
-            DiscoveryRequest::Accept { to, ballot, founding } => {
-                response_body(&self.with_acceptor(move |it| it.accept(to, ballot, founding)).await)
-            }
+            DiscoveryRequest::Prepare { to, ballot } => response_body(
+                &self.with_acceptor(move |acceptor| acceptor.prepare(to, ballot)).await,
+            ),
+            DiscoveryRequest::Accept { to, ballot, founding } => response_body(
+                &self.with_acceptor(move |acceptor| acceptor.accept(to, ballot, founding)).await,
+            ),
         }
     }
 

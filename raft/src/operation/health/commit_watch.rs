@@ -32,12 +32,16 @@ const LATE_FOR_MAX: Duration = Duration::from_secs(4);
 /// Probes the disk and watches the commits, until the store fails or the task is dropped.
 pub async fn run_health_monitor(groups: Arc<Groups>) {
     let mut probe = DiskProbe::new(groups.timing, Instant::now());
-    let (mut watch, shards) = (CommitWatch::default(), &groups.shards);
+    let mut watch = CommitWatch::default();
+    let shards = &groups.shards;
     let mut last_round_at = Instant::now();
 
     while groups.store.fault().is_none() {
-        let logs = GROUPS.iter().filter_map(|id| groups.store.log(*id).ok());
-        let log_wait = logs.map(|log| groups.sync_progress.stalled_for(&log)).max();
+        let log_wait = GROUPS
+            .iter()
+            .filter_map(|id| groups.store.log(*id).ok())
+            .map(|log| groups.sync_progress.stalled_for(&log))
+            .max();
         shards.health().disk = probe.observe(&groups.store, log_wait.unwrap_or_default());
 
         let was_frozen = last_round_at.elapsed() > groups.lost_after();
@@ -141,7 +145,8 @@ impl LateCommits {
 
 impl CommitWatch {
     fn publish(&self, health: &mut OwnHealth) {
-        (health.commit_block, health.reported_block) = (self.block, self.reported_block);
+        health.commit_block = self.block;
+        health.reported_block = self.reported_block;
         health.has_slow_commits = !self.slow_disks.delay_for.is_zero();
     }
 
@@ -157,8 +162,8 @@ impl CommitWatch {
             self.block = block.map(|block| (block, Instant::now()));
         }
 
-        let timeout = groups.shards.health().request_timeout;
-        let (took, timeout) = (commit.map(|it| it.0), timeout.unwrap_or(GRAB_TIMEOUT));
+        let timeout = groups.shards.health().request_timeout.unwrap_or(GRAB_TIMEOUT);
+        let took = commit.map(|(took, _)| took);
         self.reported_block = match self.late_commits.observe(took, timeout) {
             Some(true) => block.or(self.known_block(groups, DiskHealth::is_too_slow)),
             Some(false) => None,
@@ -198,9 +203,9 @@ impl CommitWatch {
 
     /// What prevents a commit, if it cannot use the disks for which `fails` is true.
     fn known_block(&self, groups: &Groups, fails: fn(DiskHealth) -> bool) -> Option<CommitBlock> {
-        let (heartbeats, config) = groups
-            .shards
-            .with_metrics(|it| (it.heartbeat.clone(), it.membership_config.clone()))?;
+        let (heartbeats, config) = groups.shards.with_metrics(|metrics| {
+            (metrics.heartbeat.clone(), metrics.membership_config.clone())
+        })?;
 
         let mode = groups.shards.sites.mode();
         let is_blocked = |id: &u64| fails(groups.health_of(*id).disk);
@@ -214,15 +219,18 @@ impl CommitWatch {
             2 * voters.iter().filter(|id| stores(id)).count() <= voters.len()
         };
 
-        let mut voter_sets = config.membership().get_joint_config().iter();
-        if let Some(voters) = voter_sets.find(|voters| lacks_majority(voters)) {
+        let voter_sets = config.membership().get_joint_config();
+        if let Some(voters) = voter_sets.iter().find(|voters| lacks_majority(voters)) {
             // Without a blocked disk, the quorum is lost, which Raft's own metrics show.
             return voters.iter().any(is_blocked).then_some(CommitBlock::Disks);
         }
 
         let is_covered = |dc: &str| config.nodes().any(|(id, info)| info.dc == dc && stores(id));
-        let mut dcs = config.nodes().map(|(_, info)| info.dc.as_str());
-        dcs.any(|dc| mode.requires(dc) && !is_covered(dc)).then_some(CommitBlock::OtherDc)
+        let lacks_dc = config
+            .nodes()
+            .map(|(_, info)| info.dc.as_str())
+            .any(|dc| mode.requires(dc) && !is_covered(dc));
+        lacks_dc.then_some(CommitBlock::OtherDc)
     }
 }
 

@@ -182,7 +182,8 @@ impl DiskProbe {
 
         let was_blocked = self.last_took >= BLOCKED_AFTER;
         probe.observe(now);
-        (self.last_took, self.last_sync) = (probe.waited, probe.longest_sync);
+        self.last_took = probe.waited;
+        self.last_sync = probe.longest_sync;
 
         self.slow_probes = self.slow_probes.saturating_add(1);
         if self.last_took < self.slow_after {

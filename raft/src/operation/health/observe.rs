@@ -60,7 +60,8 @@ impl Reporter {
     }
 
     fn verdict(&self, catching_up: Option<String>) -> HealthVerdict {
-        let (groups, shards) = (&self.groups, &self.groups.shards);
+        let groups = &self.groups;
+        let shards = &groups.shards;
         let cluster = groups.meta_state.borrow().cluster.clone();
         let members = cluster.nodes.iter().map(|(id, member)| Member {
             id: *id,
@@ -69,8 +70,9 @@ impl Reporter {
             health: groups.health_of(*id),
         });
         let silent = cluster.nodes.keys().filter(|id| groups.is_silent(**id));
-        let own = *shards.health();
-        let (probed_at, leader) = (own.leader_probed_at, shards.leader());
+        let own_health = *shards.health();
+        let probed_at = own_health.leader_probed_at;
+        let leader = shards.leader();
 
         let observations = Observations {
             node_id: groups.node_id,
@@ -78,11 +80,11 @@ impl Reporter {
             fault: groups.store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
             is_in_recovery: groups.is_in_recovery(),
-            awaits_other_dc: self.site_status().is_some_and(|it| it.awaits_other_dc()),
+            awaits_other_dc: self.site_status().is_some_and(|sites| sites.awaits_other_dc()),
             is_draining: self.is_draining(),
             catching_up,
             has_data: groups.caught_up_index(SALES_GROUP).is_some(),
-            disk: own.disk,
+            disk: own_health.disk,
             silent_nodes: silent.copied().map(node_number).collect(),
             is_relayed: probed_at.is_some_and(|at| at.elapsed() < PROBE_VALID_FOR),
             commit_block: leader.and_then(|id| groups.health_of(id).commit_block),
@@ -106,7 +108,7 @@ impl NodeReport {
             is_stalled: reason == Some(DISK_FAILS),
             ..DiskHealth::default()
         };
-        self.health.0.as_ref().map_or(inferred, |it| it.disk)
+        self.health.0.as_ref().map_or(inferred, |health| health.disk)
     }
 
     fn stop(&self) -> Option<&NotSelling> {
@@ -115,12 +117,13 @@ impl NodeReport {
 
     /// Whether a disaster recovery has stopped the node's groups.
     pub fn is_in_recovery(&self) -> bool {
-        self.stop().is_some_and(|it| it.detail == IN_RECOVERY)
+        self.stop().is_some_and(|stop| stop.detail == IN_RECOVERY)
     }
 
     /// What is wrong with the node, other than that it is catching up.
     pub fn restart_obstacles(&self) -> RestartObstacles {
-        let (health, sites) = (self.health.0.as_ref(), self.sites.0.as_ref());
+        let health = self.health.0.as_ref();
+        let sites = self.sites.0.as_ref();
         let reported_stop = self.stop();
         let observations = Observations {
             node_id: self.node_id,
@@ -131,7 +134,7 @@ impl NodeReport {
             is_draining: self.draining,
             disk: self.disk_health(),
             is_disk_inferred: health.is_none(),
-            silent_nodes: health.map_or(Vec::new(), |it| it.silent_nodes.clone()),
+            silent_nodes: health.map_or(Vec::new(), |health| health.silent_nodes.clone()),
             is_relayed: reported_stop.is_none(),
             reported_stop,
             groups: &self.groups,

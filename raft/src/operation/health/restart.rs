@@ -34,12 +34,13 @@ impl ClusterHealth {
     /// Why no node should be stopped now.
     pub fn restart_obstacle(&self) -> Option<String> {
         // A stalled disk comes first, because it can make all other nodes unready.
-        if let Some(stalled) = self.disk_that("is stalled", |it| it.has_stalled_disk) {
+        if let Some(stalled) = self.disk_that("is stalled", |member| member.has_stalled_disk) {
             return Some(stalled);
         }
 
-        let not_ready =
-            |it: &MemberHealth| Some(format!("{} is {}", it.name, it.not_ready.as_ref()?));
+        let not_ready = |member: &MemberHealth| {
+            Some(format!("{} is {}", member.name, member.not_ready.as_ref()?))
+        };
         if let Some(not_ready) = self.members.iter().find_map(not_ready) {
             return Some(not_ready);
         }
@@ -54,20 +55,21 @@ impl ClusterHealth {
             return Some(format!("sales have stopped: {stop}"));
         }
 
-        self.hidden_fault().filter(|_| self.voters >= VOTERS_MIN)
+        let hidden_fault = self.hidden_fault();
+        if self.voters >= VOTERS_MIN { hidden_fault } else { None }
     }
 
     /// A fault that leaves every node ready, and stops sales once one more node is missing.
     fn hidden_fault(&self) -> Option<String> {
         let is_slow = "is too slow for a failover: repair it, or raise peer.election_timeout_ms";
         let link = |(from, to)| format!("node {to} does not respond to node {from}");
-        self.disk_that(is_slow, |it| it.has_slow_disk)
+        self.disk_that(is_slow, |member| member.has_slow_disk)
             .or_else(|| self.broken_link.map(link))
-            .or_else(|| self.disk_that("is full", |it| it.has_full_disk))
+            .or_else(|| self.disk_that("is full", |member| member.has_full_disk))
     }
 
     fn disk_that(&self, fault: &str, has: fn(&MemberHealth) -> bool) -> Option<String> {
-        let member = self.members.iter().find(|it| has(it))?;
+        let member = self.members.iter().find(|member| has(member))?;
         Some(format!("the disk of {} {fault}", member.name))
     }
 }

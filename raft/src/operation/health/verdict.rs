@@ -41,8 +41,7 @@ pub struct NotReady {
 
 impl From<String> for NotReady {
     fn from(detail: String) -> Self {
-        let groups = Vec::new();
-        NotReady { detail, groups }
+        NotReady { detail, groups: Vec::new() }
     }
 }
 
@@ -103,8 +102,8 @@ pub struct Member {
 impl Observations<'_> {
     pub fn verdict(&self) -> HealthVerdict {
         let outside = self.why_outside();
-        let known = outside.as_ref().or(self.reported_stop).cloned();
-        let mut not_selling = known.or_else(|| self.why_sales_stop());
+        let mut not_selling =
+            outside.as_ref().or(self.reported_stop).cloned().or_else(|| self.why_sales_stop());
         let cause = not_selling.as_ref().map(|stop| stop.cause);
         if self.is_relayed && cause == Some(Cause::NoLeader) {
             not_selling = None;
@@ -126,7 +125,7 @@ impl Observations<'_> {
     /// The reasons for which a node takes no part in its cluster.
     fn why_outside(&self) -> Option<NotSelling> {
         let number = node_number(self.node_id);
-        let mut stopped = self.groups.iter().filter_map(|it| it.stopped.as_deref());
+        let mut stopped = self.groups.iter().filter_map(|group| group.stopped.as_deref());
         let mut cause = Cause::OutOfCluster;
         let detail = if self.is_removed {
             format!("node {number} was removed from the cluster: stop it")
@@ -139,7 +138,7 @@ impl Observations<'_> {
             IN_RECOVERY.to_owned()
         } else if let Some(divergence) = stopped.find_map(divergence_in) {
             format!("this node's log has diverged: {divergence}")
-        } else if !self.groups.iter().any(|it| it.hosted && it.group == META) {
+        } else if !self.groups.iter().any(|group| group.hosted && group.group == META) {
             format!(
                 "this node waits to be added to its cluster, with `qiang raft add-node {number}`"
             )
@@ -165,7 +164,8 @@ impl Observations<'_> {
         let is_led = is_led(sales);
         // A leader sends heartbeats over its own connections, even if its peer port is closed.
         let is_silent = |id| self.silent_nodes.contains(&node_number(id));
-        let (cause, summary) = match self.commit_block.filter(|_| sales.has_quorum) {
+        let commit_block = if sales.has_quorum { self.commit_block } else { None };
+        let (cause, summary) = match commit_block {
             Some(CommitBlock::Disks) => DISKS,
             _ if !is_led && self.do_disks_block(&sales.voters) => DISKS,
             Some(CommitBlock::OtherDc) => (Cause::OtherDc, "grabs wait for the other data centre"),
@@ -195,17 +195,21 @@ impl Observations<'_> {
 
     /// Whether a majority of the voters runs, but only together with a blocked disk.
     fn do_disks_block(&self, voters: &[u64]) -> bool {
-        let runs = |it: &&Member| voters.contains(&it.id) && it.runs();
+        let runs = |member: &&Member| voters.contains(&member.id) && member.runs();
         let running = || self.members.iter().filter(runs);
-        let storing = running().filter(|it| !it.health.disk.is_blocked);
+        let storing = running().filter(|member| !member.health.disk.is_blocked);
         2 * running().count() > voters.len() && 2 * storing.count() <= voters.len()
     }
 
     /// One clause for each kind of fault that a member has.
     fn faults(&self) -> Vec<String> {
         let clause = |has: fn(&Member) -> bool, before: &str, after: &str| {
-            let found = self.members.iter().filter(|it| has(it));
-            let numbers: Vec<String> = found.map(|it| node_number(it.id).to_string()).collect();
+            let numbers: Vec<String> = self
+                .members
+                .iter()
+                .filter(|member| has(member))
+                .map(|member| node_number(member.id).to_string())
+                .collect();
             let nodes = match numbers.split_last()? {
                 (only, []) => format!("node {only}"),
                 (last, others) => format!("nodes {} and {last}", others.join(", ")),
@@ -213,28 +217,32 @@ impl Observations<'_> {
             Some(format!("{before}{nodes}{after}"))
         };
 
-        let is_slow = |it: &Member| it.health.disk.is_too_slow() && !it.health.disk.is_hanging;
+        let is_slow =
+            |member: &Member| member.health.disk.is_too_slow() && !member.health.disk.is_hanging;
         let clauses = [
-            clause(|it| it.health.disk.is_hanging, "syncs hang on ", ""),
+            clause(|member| member.health.disk.is_hanging, "syncs hang on ", ""),
             clause(is_slow, "syncs are slow on ", ""),
-            clause(|it| it.health.has_stopped_shards, "the shards of ", " have stopped"),
-            clause(|it| !it.is_reached, "", " cannot be reached"),
+            clause(|member| member.health.has_stopped_shards, "the shards of ", " have stopped"),
+            clause(|member| !member.is_reached, "", " cannot be reached"),
         ];
         clauses.into_iter().flatten().collect()
     }
 
     fn why_not_ready(&self, stop: Option<&NotSelling>) -> Option<NotReady> {
-        let is_stand_in = |it: &Member| {
-            it.id != self.node_id && it.takes_traffic && it.runs() && !it.health.disk.is_failing()
+        let is_stand_in = |member: &Member| {
+            member.id != self.node_id
+                && member.takes_traffic
+                && member.runs()
+                && !member.health.disk.is_failing()
         };
         let has_stand_in = self.members.iter().any(is_stand_in);
         let is_last_copy = !has_stand_in && self.has_data && self.disk.is_failing();
 
-        let disks = || self.members.iter().map(|it| it.health.disk);
+        let disks = || self.members.iter().map(|member| member.health.disk);
         let fails_requests = |stop: &&NotSelling| match stop.cause {
             // While disks are only slow, grabs may still commit in time.
             Cause::DiskStalled => {
-                disks().any(|it| it.is_stalled) || !disks().any(DiskHealth::is_too_slow)
+                disks().any(|disk| disk.is_stalled) || !disks().any(DiskHealth::is_too_slow)
             }
             Cause::NoCommit => true,
             Cause::NoLeader => self.groups.first().is_some_and(is_led),
@@ -243,7 +251,7 @@ impl Observations<'_> {
         };
 
         let draining = self.is_draining.then(|| DRAINING.to_owned().into());
-        if is_last_copy && stop.is_some_and(|it| it.cause == Cause::DiskStalled) {
+        if is_last_copy && stop.is_some_and(|stop| stop.cause == Cause::DiskStalled) {
             return draining;
         }
         if self.disk.is_stalled && has_stand_in && self.knows_peer_health {
@@ -271,26 +279,26 @@ impl Observations<'_> {
         };
 
         let (meta, shards) = self.groups.split_last()?;
-        let sales = shards.iter().find_map(problem);
-        let sales = sales.map(|(_, reason)| format!("sales: {reason}"));
+        let sales = shards.iter().find_map(problem).map(|(_, reason)| format!("sales: {reason}"));
         let meta = problem(meta).map(|(_, reason)| format!("{META}: {reason}"));
-        let found: Vec<String> = sales.into_iter().chain(meta).collect();
+        let problems: Vec<String> = sales.into_iter().chain(meta).collect();
 
-        let count = found.len();
+        let count = problems.len();
         (count > 0).then(|| NotReady {
-            detail: format!("{count} of 2 groups do not serve; {}", found.join("; ")),
+            detail: format!("{count} of 2 groups do not serve; {}", problems.join("; ")),
             groups: self.groups.iter().filter_map(problem).collect(),
         })
     }
 
     fn restart_obstacles(&self, not_ready: Option<&NotReady>) -> RestartObstacles {
-        let (disk, is_known) = (self.disk, !self.is_disk_inferred);
+        let disk = self.disk;
+        let is_known = !self.is_disk_inferred;
         let problem = if disk.is_stalled {
             Some(DISK_FAILS)
         } else if disk.is_blocked && !is_known {
             Some(DISK_WAITS)
         } else {
-            not_ready.map(|it| it.detail.as_str())
+            not_ready.map(|not_ready| not_ready.detail.as_str())
         };
 
         RestartObstacles {

@@ -65,8 +65,12 @@ impl StateFile {
         let name = self.name;
         let written = blocking(move || replace(&dir, name, &value).map(|()| value)).await;
         match written.flatten() {
-            Ok(value) => (self.saved, self.is_failing) = (value, false),
-            Err(error) if !std::mem::replace(&mut self.is_failing, true) => {
+            Ok(value) => {
+                self.saved = value;
+                self.is_failing = false;
+            }
+            Err(error) if !self.is_failing => {
+                self.is_failing = true;
                 tracing::warn!(%error, "cannot write the file `{name}`; it will be retried");
             }
             Err(_) => {}
@@ -80,7 +84,8 @@ const KNOWLEDGE_BYTES_MAX: u64 = 256 << 10;
 fn replace(dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
     let checksum = crc32c::crc32c(value).to_le_bytes();
     // A verdict must be stored even on a full disk.
-    let _claim = (name == KNOWLEDGE).then(|| Reserve::new(dir).claim(KNOWLEDGE_BYTES_MAX));
+    let _claim =
+        if name == KNOWLEDGE { Some(Reserve::new(dir).claim(KNOWLEDGE_BYTES_MAX)) } else { None };
     replace_file(dir, name, [value, &checksum].concat())?;
 
     // A power cut may undo the last seconds of the quorum times, but never a verdict.

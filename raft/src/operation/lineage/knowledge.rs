@@ -130,12 +130,13 @@ impl Knowledge {
     /// Takes `generation` as this node's. Verdicts on an earlier one no longer apply.
     pub fn adopt(&mut self, generation: &Generation) {
         match self.generation() {
-            Some(own) if generation.updates(own) => {
+            Some(own_generation) if generation.updates(own_generation) => {
                 self.record.generation = Some(generation.clone());
             }
-            Some(own) if own.id == generation.id => {}
+            Some(own_generation) if own_generation.id == generation.id => {}
             // The meta log is being replayed, and has not reached the record yet.
-            Some(own) if generation.is_implicit() && generation.may_be(own) => {}
+            Some(own_generation)
+                if generation.is_implicit() && generation.may_be(own_generation) => {}
             _ => self.record = generation.clone().into(),
         }
     }
@@ -164,10 +165,11 @@ impl Knowledge {
     /// Whether this generation's take-over applies to `other`. A binary without generations would
     /// obey no verdict.
     pub fn overrules(&self, other: &Side) -> bool {
-        let is_older = |own: &Generation| own.is_newer_than(&other.generation);
+        let is_older =
+            |own_generation: &Generation| own_generation.is_newer_than(&other.generation);
         self.has_taken_over()
             && self.generation().is_some_and(is_older)
-            && self.replaced().is_some_and(|it| it.includes(other))
+            && self.replaced().is_some_and(|replaced| replaced.includes(other))
             && !other.runs_older_binary()
     }
 
@@ -175,29 +177,36 @@ impl Knowledge {
     /// ordinary verdicts, so the other side obeys them without knowing of the take-over.
     ///
     /// They replace only a defeat by the rule. A take-over on the other side stands.
-    pub fn take_over_verdicts(&self, own: &Side) -> Vec<Verdict> {
+    pub fn take_over_verdicts(&self, own_side: &Side) -> Vec<Verdict> {
         let is_open = |other: &Side| {
-            let known = self.verdict_with(other.id());
-            known.is_none_or(|it| it.round == 0 && it.winner.id() == other.id())
+            self.verdict_with(other.id())
+                .is_none_or(|verdict| verdict.round == 0 && verdict.winner.id() == other.id())
         };
 
-        let judged = self.verdicts().iter();
-        let judged = judged.filter_map(|it| it.opponent_of(own.id()));
-        let others = self.rivals.iter().map(|rival| &rival.side).chain(judged);
-        let losers = others.filter(|other| self.overrules(other) && is_open(other));
+        let opponents =
+            self.verdicts().iter().filter_map(|verdict| verdict.opponent_of(own_side.id()));
+        let losers = self
+            .rivals
+            .iter()
+            .map(|rival| &rival.side)
+            .chain(opponents)
+            .filter(|other| self.overrules(other) && is_open(other));
 
         let verdict =
-            |loser: &Side| Verdict { round: 1, winner: own.clone(), loser: loser.clone() };
+            |loser: &Side| Verdict { round: 1, winner: own_side.clone(), loser: loser.clone() };
         losers.map(verdict).collect()
     }
 
     /// Whether every generation that this one replaces has lost a verdict to it.
     pub fn has_beaten_replaced(&self) -> bool {
-        let own = self.generation().map(|own| &own.id);
-        let won = self.verdicts().iter();
-        let won = won.filter(|it| Some(it.winner.id()) == own);
-        let losers: Vec<&Side> = won.map(|it| &it.loser).collect();
-        self.replaced().is_none_or(|it| it.are_all_among(&losers))
+        let own_id = self.generation().map(|generation| &generation.id);
+        let losers: Vec<&Side> = self
+            .verdicts()
+            .iter()
+            .filter(|verdict| Some(verdict.winner.id()) == own_id)
+            .map(|verdict| &verdict.loser)
+            .collect();
+        self.replaced().is_none_or(|replaced| replaced.are_all_among(&losers))
     }
 
     /// This generation's stake, if its log counts this many client changes.
@@ -220,7 +229,7 @@ impl Knowledge {
 
     /// Stores the verdicts that concern this generation. Returns those that are new.
     pub fn learn<'a>(&mut self, verdicts: &'a [Verdict]) -> Vec<&'a Verdict> {
-        let Some(own) = self.generation().map(|own| own.id.clone()) else {
+        let Some(own_id) = self.generation().map(|generation| generation.id.clone()) else {
             return Vec::new();
         };
 
@@ -229,15 +238,17 @@ impl Knowledge {
             (next.round, next.winner.id()) > (known.round, known.winner.id())
         };
 
-        let concerning = verdicts.iter().filter(|it| it.opponent_of(&own).is_some());
-        concerning.filter(|verdict| self.record.put((*verdict).clone(), replaces)).collect()
+        verdicts
+            .iter()
+            .filter(|verdict| verdict.opponent_of(&own_id).is_some())
+            .filter(|verdict| self.record.put((*verdict).clone(), replaces))
+            .collect()
     }
 
     /// Records the card of another generation's node. Returns whether the generation was unknown.
     pub fn meet(&mut self, card: &Card) -> bool {
-        let is_it = |rival: &Rival| rival.side.id() == card.side.id();
-        let known = self.rivals.iter().position(is_it);
-        let mut rival = match known {
+        let known_place = self.rivals.iter().position(|rival| rival.side.id() == card.side.id());
+        let mut rival = match known_place {
             Some(place) => self.rivals.remove(place),
             None => Rival {
                 side: card.side.clone(),
@@ -264,9 +275,12 @@ impl Knowledge {
         let now = Some(Instant::now());
         contact.quorum_times.merge(&card.quorum_times);
         contact.seen_at = now;
-        let winners = card.verdicts.iter().map(|verdict| &verdict.winner);
-        let winners = winners.filter(|winner| winner.id() != card.side.id());
-        let addresses = winners.map(|winner| winner.peer_address.clone());
+        let addresses = card
+            .verdicts
+            .iter()
+            .map(|verdict| &verdict.winner)
+            .filter(|winner| winner.id() != card.side.id())
+            .map(|winner| winner.peer_address.clone());
         contact.addresses.extend(addresses);
 
         if card.has_quorum {
@@ -277,59 +291,59 @@ impl Knowledge {
             contact.leader_seen_at = now;
         }
 
-        self.rivals.insert(known.unwrap_or(self.rivals.len()), rival);
+        self.rivals.insert(known_place.unwrap_or(self.rivals.len()), rival);
         if self.rivals.len() > RIVALS_MAX {
             self.rivals.remove(0);
         }
-        known.is_none()
+        known_place.is_none()
     }
 
     /// Records further addresses at which the rival `id` may have nodes.
     pub fn add_addresses(&mut self, id: &GenerationId, addresses: &[String]) {
-        if let Some(rival) = self.rivals.iter_mut().find(|it| it.side.id() == id) {
+        if let Some(rival) = self.rivals.iter_mut().find(|rival| rival.side.id() == id) {
             rival.contact.addresses.extend(addresses.iter().cloned());
         }
     }
 
     /// Forgets the rivals that have gone away and that no longer matter. A newer generation matters
     /// to a node without a quorum, because an operator might recover that node or let it take over.
-    pub fn forget_departed(&mut self, own: Contender<'_>) {
+    pub fn forget_departed(&mut self, own_contender: Contender<'_>) {
         let rivals = std::mem::take(&mut self.rivals);
         let matters = |rival: &Rival| {
-            let is_newer = rival.side.generation.is_newer_than(own.generation);
+            let is_newer = rival.side.generation.is_newer_than(own_contender.generation);
             is_within(rival.contact.seen_at, RUNNING_FOR)
-                || is_newer && !own.has_quorum
-                || self.standing_of(rival, own) == Standing::Supersedes
+                || is_newer && !own_contender.has_quorum
+                || self.standing_of(rival, own_contender) == Standing::Supersedes
         };
         self.rivals = rivals.into_iter().filter(matters).collect();
     }
 
     fn verdict_with(&self, other: &GenerationId) -> Option<&Verdict> {
-        let mut verdicts = self.verdicts().iter();
-        verdicts.find(|verdict| verdict.opponent_of(other).is_some())
+        self.verdicts().iter().find(|verdict| verdict.opponent_of(other).is_some())
     }
 
-    fn standing_of(&self, rival: &Rival, own: Contender<'_>) -> Standing {
+    fn standing_of(&self, rival: &Rival, own_contender: Contender<'_>) -> Standing {
         let other = rival.contender();
         if let Some(verdict) = self.verdict_with(rival.side.id()) {
             return standing_after(verdict, rival.side.id());
         }
-        if rival.superseded_by.iter().any(|by| *by != own.generation.id) {
+        if rival.superseded_by.iter().any(|by| *by != own_contender.generation.id) {
             return Standing::Lost;
         }
 
         // Before its upgrade is complete, a cluster has no times that the rule could compare. A
         // restored one then gives way to any other, and the incarnations settle a recovery.
-        if other.generation.is_implicit() && own.generation.is_implicit() {
-            let is_other_cluster = other.generation.id.cluster_id != own.generation.id.cluster_id;
-            if own.is_restored && is_other_cluster && other.has_quorum {
+        if other.generation.is_implicit() && own_contender.generation.is_implicit() {
+            let is_other_cluster =
+                other.generation.id.cluster_id != own_contender.generation.id.cluster_id;
+            if own_contender.is_restored && is_other_cluster && other.has_quorum {
                 Standing::Contests
             } else {
                 Standing::Undecided
             }
-        } else if own.beats(other) {
+        } else if own_contender.beats(other) {
             Standing::Undecided
-        } else if other.generation.is_newer_than(own.generation) {
+        } else if other.generation.is_newer_than(own_contender.generation) {
             Standing::Supersedes
         } else if other.has_quorum {
             Standing::Contests
@@ -339,65 +353,70 @@ impl Knowledge {
     }
 
     /// Every other generation that this node has met or has a verdict on.
-    pub fn others(&self, own: Contender<'_>) -> Vec<OtherGeneration> {
+    pub fn others(&self, own_contender: Contender<'_>) -> Vec<OtherGeneration> {
         let describe = |side: &Side, standing, is_running| OtherGeneration {
             side: side.clone(),
             standing,
-            is_newer: side.generation.is_newer_than(own.generation),
+            is_newer: side.generation.is_newer_than(own_contender.generation),
             is_running,
             round: self.verdict_with(side.id()).map(|verdict| verdict.round),
         };
 
-        let met = self.rivals.iter().map(|rival| {
+        let met_rivals = self.rivals.iter().map(|rival| {
             let is_running = is_within(rival.contact.seen_at, RUNNING_FOR);
-            describe(&rival.side, self.standing_of(rival, own), is_running)
+            describe(&rival.side, self.standing_of(rival, own_contender), is_running)
         });
 
         let only_judged = self.verdicts().iter().filter_map(|verdict| {
-            let side = verdict.opponent_of(&own.generation.id)?;
+            let side = verdict.opponent_of(&own_contender.generation.id)?;
             let is_met = self.rivals.iter().any(|rival| rival.side.id() == side.id());
             (!is_met).then(|| describe(side, standing_after(verdict, side.id()), false))
         });
 
-        met.chain(only_judged).collect()
+        met_rivals.chain(only_judged).collect()
     }
 
     /// The verdict that this generation's leader must commit next: on an older generation whose
     /// leader is in contact. A generation that has been superseded defeats no other.
-    pub fn due_verdict(&self, own: Contender<'_>, own_side: &Side) -> Option<Verdict> {
+    pub fn due_verdict(&self, own_contender: Contender<'_>, own_side: &Side) -> Option<Verdict> {
         let is_final = |other: &OtherGeneration| {
             matches!(other.standing, Standing::Won | Standing::Supersedes)
         };
-        if own.generation.is_implicit() || self.others(own).iter().any(is_final) {
+        if own_contender.generation.is_implicit() || self.others(own_contender).iter().any(is_final)
+        {
             return None;
         }
 
-        let with = |standing| {
+        let rival_with = |standing| {
             self.rivals.iter().find(|rival| {
                 rival.is_led()
-                    && !own.awaits_count_of(rival.contender())
-                    && own.generation.is_newer_than(&rival.side.generation)
-                    && self.standing_of(rival, own) == standing
+                    && !own_contender.awaits_count_of(rival.contender())
+                    && own_contender.generation.is_newer_than(&rival.side.generation)
+                    && self.standing_of(rival, own_contender) == standing
             })
         };
 
-        let (winner, loser) = match with(Standing::Contests) {
+        let (winner, loser) = match rival_with(Standing::Contests) {
             Some(rival) => (&rival.side, own_side),
-            None => (own_side, &with(Standing::Undecided)?.side),
+            None => (own_side, &rival_with(Standing::Undecided)?.side),
         };
         Some(Verdict { round: 0, winner: winner.clone(), loser: loser.clone() })
     }
 
     /// The peer addresses at which nodes of other generations have been seen.
     pub fn addresses(&self) -> Vec<String> {
-        let own = self.generation().map(|own| &own.id);
-        let judged = self.verdicts().iter().filter_map(|it| it.opponent_of(own?));
-        let sides = self.rivals.iter().map(|rival| &rival.side).chain(judged);
+        let own_id = self.generation().map(|generation| &generation.id);
+        let opponents = self.verdicts().iter().filter_map(|verdict| verdict.opponent_of(own_id?));
+        let contact_addresses =
+            self.rivals.iter().flat_map(|rival| rival.contact.addresses.iter().cloned());
 
-        let related = self.rivals.iter();
-        let related = related.flat_map(|rival| rival.contact.addresses.iter().cloned());
-        let nodes = sides.map(|side| side.peer_address.clone());
-        nodes.chain(related).collect()
+        self.rivals
+            .iter()
+            .map(|rival| &rival.side)
+            .chain(opponents)
+            .map(|side| side.peer_address.clone())
+            .chain(contact_addresses)
+            .collect()
     }
 }
 

@@ -88,7 +88,9 @@ impl Lineage {
             // An older binary has recorded no times. Assume a quorum for as long as it has run.
             let mut assumed = QuorumTimes::default();
             let is_older = on_disk.identity.has_history && on_disk.protocol < protocol::GENERATIONS;
-            if let Some(last_run) = latest_run(dir, on_disk.now).filter(|_| is_older) {
+            if let Some(last_run) = latest_run(dir, on_disk.now)
+                && is_older
+            {
                 assumed.add(UnixMs(0), last_run);
             }
             assumed

@@ -72,9 +72,13 @@ impl Observation {
 
     pub(super) fn lineages(&self) -> Vec<String> {
         let source = self.meta.cluster.restored_from.0.as_deref();
-        let ids = [self.identity.cluster_id.as_str(), self.identity.history()];
-        let ids = ids.into_iter().chain(source).filter(|id| !id.is_empty());
-        let mut lineages: Vec<String> = ids.map(|id| lineage_of(id).to_owned()).collect();
+        let mut lineages: Vec<String> =
+            [self.identity.cluster_id.as_str(), self.identity.history()]
+                .into_iter()
+                .chain(source)
+                .filter(|id| !id.is_empty())
+                .map(|id| lineage_of(id).to_owned())
+                .collect();
         lineages.dedup();
         lineages
     }

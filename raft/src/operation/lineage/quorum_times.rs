@@ -28,8 +28,8 @@ impl QuorumTimes {
 
         if self.0.len() > PERIODS_MAX {
             let outage_before = |at: &usize| self.0[*at].0.ms_since(self.0[at - 1].1);
-            let shortest = (1..self.0.len()).min_by_key(outage_before);
-            let shortest = shortest.expect("there are several periods");
+            let shortest =
+                (1..self.0.len()).min_by_key(outage_before).expect("there are several periods");
             self.0[shortest - 1].1 = self.0.remove(shortest).1;
         }
     }
@@ -41,8 +41,7 @@ impl QuorumTimes {
     }
 
     pub fn contains(&self, at: UnixMs) -> bool {
-        let mut periods = self.0.iter();
-        periods.any(|(from, until)| (*from..=*until).contains(&at))
+        self.0.iter().any(|(from, until)| (*from..=*until).contains(&at))
     }
 
     /// Whether no period ends after `at`.

@@ -52,16 +52,20 @@ impl Contender<'_> {
 
     /// Whether `other` has yet to report a count that a verdict needs.
     pub fn awaits_count_of(self, other: Contender<'_>) -> bool {
-        let wanted = self.rebuilt_at(other).zip(other.stake);
-        wanted.is_some_and(|(index, stake)| !stake.changes_at.contains_key(&index))
+        self.rebuilt_at(other)
+            .zip(other.stake)
+            .is_some_and(|(index, stake)| !stake.changes_at.contains_key(&index))
     }
 
     /// Whether this generation wins as a replacement of `old`. `None` if it is none, or if it holds
     /// no change that was accepted after they parted.
     fn wins_as_replacement(self, old: Contender<'_>) -> Option<bool> {
-        let (own, own_stake, old_stake) = (self.generation, self.stake?, old.stake?);
-        let has_change = own.has_begun || own.began_at > old.generation.began_at;
-        if !has_change || !own.is_newer_than(old.generation) {
+        let own_generation = self.generation;
+        let own_stake = self.stake?;
+        let old_stake = old.stake?;
+        let has_change =
+            own_generation.has_begun || own_generation.began_at > old.generation.began_at;
+        if !has_change || !own_generation.is_newer_than(old.generation) {
             return None;
         }
 
@@ -73,7 +77,7 @@ impl Contender<'_> {
         };
 
         let old_has_more = old_stake.changes.saturating_sub(uncounted) > own_stake.changes;
-        Some(!(old_has_more && old.was_running(own.began_at)))
+        Some(!(old_has_more && old.was_running(own_generation.began_at)))
     }
 
     /// The generation that began later wins, unless the other one was running at that time. To beat

@@ -92,13 +92,15 @@ impl LineageState {
         self.seen = seen;
 
         if let Some(generation) = self.seen.generation(false) {
-            let before = self.knowledge.generation().cloned();
+            let previous_generation = self.knowledge.generation().cloned();
             self.knowledge.adopt(&generation);
-            let is_same = |it: &Generation| it.id == generation.id || it.may_be(&generation);
-            if !before.as_ref().is_some_and(is_same) {
+            let is_same = |previous: &Generation| {
+                previous.id == generation.id || previous.may_be(&generation)
+            };
+            if !previous_generation.as_ref().is_some_and(is_same) {
                 self.ask_again();
             }
-            self.has_news |= before.as_ref() != self.knowledge.generation();
+            self.has_news |= previous_generation.as_ref() != self.knowledge.generation();
         }
 
         self.knowledge.adopt_replaced(&self.seen.meta.lineage);
@@ -172,8 +174,7 @@ impl LineageState {
     /// This node's generation. `None` on a node that has not joined yet, and between a restore or
     /// a recovery and the first leader.
     pub fn generation(&self) -> Option<&Generation> {
-        let known = self.knowledge.generation();
-        known.filter(|known| self.seen.is_current(known))
+        self.knowledge.generation().filter(|generation| self.seen.is_current(generation))
     }
 
     fn contender(&self) -> Option<Contender<'_>> {
@@ -199,8 +200,7 @@ impl LineageState {
     }
 
     pub fn others(&self) -> Vec<OtherGeneration> {
-        let others = self.contender().map(|own| self.knowledge.others(own));
-        others.unwrap_or_default()
+        self.contender().map(|contender| self.knowledge.others(contender)).unwrap_or_default()
     }
 
     pub fn card(&self) -> Option<Card> {
@@ -216,7 +216,7 @@ impl LineageState {
             has_quorum: self.has_quorum(),
             leads: self.leads(),
             leader_address: self.seen.leader_address.clone(),
-            superseded_by: winners.iter().map(|it| it.side.id().clone()).collect(),
+            superseded_by: winners.iter().map(|winner| winner.side.id().clone()).collect(),
             verdicts: self.knowledge.verdicts().to_vec(),
             stake: Since(self.stake.clone()),
         })
@@ -224,26 +224,28 @@ impl LineageState {
 
     /// The log index whose count of client changes the rule needs for `card`, if that is unknown.
     pub fn uncounted_index(&self, card: &Card) -> Option<u64> {
-        let (own, other) = (self.stake.as_ref()?, card.stake.0.as_ref()?);
-        let index = other.rebuilt_at(self.seen.identity.history())?;
-        (!own.changes_at.contains_key(&index)).then_some(index)
+        let own_stake = self.stake.as_ref()?;
+        let other_stake = card.stake.0.as_ref()?;
+        let index = other_stake.rebuilt_at(self.seen.identity.history())?;
+        (!own_stake.changes_at.contains_key(&index)).then_some(index)
     }
 
     /// Takes in another node's card. Returns whether that node belongs to this lineage.
     pub fn receive(&mut self, card: &Card) -> bool {
-        let (lineages, was_stopped) = (self.seen.lineages(), self.is_stopped());
-        if !card.lineages.iter().any(|it| lineages.contains(it)) {
+        let lineages = self.seen.lineages();
+        let was_stopped = self.is_stopped();
+        if !card.lineages.iter().any(|lineage| lineages.contains(lineage)) {
             return false;
         }
 
-        let Some(own) = self.generation() else {
+        let Some(own_generation) = self.generation() else {
             return true;
         };
 
-        if own.id == *card.side.id() || own.may_be(&card.side.generation) {
+        if own_generation.id == *card.side.id() || own_generation.may_be(&card.side.generation) {
             self.quorum_times.merge(&card.quorum_times);
         } else {
-            let known = self.knowledge.addresses();
+            let known_addresses = self.knowledge.addresses();
             if self.knowledge.meet(card) {
                 tracing::warn!(
                     generation = %card.side.id(),
@@ -258,8 +260,11 @@ impl LineageState {
                     self.ask_again();
                 }
             }
-            let leader = card.leader_address.as_ref().filter(|_| card.has_quorum);
-            self.has_news |= leader.is_some_and(|leader| !known.contains(leader));
+            if card.has_quorum
+                && let Some(leader) = &card.leader_address
+            {
+                self.has_news |= !known_addresses.contains(leader);
+            }
         }
 
         self.learn(&card.verdicts, was_stopped);
@@ -271,7 +276,7 @@ impl LineageState {
         let lineage = lineage_of(cluster_id);
         self.seen.is_restored()
             && cluster_id != self.seen.identity.cluster_id
-            && self.seen.lineages().iter().any(|it| it == lineage)
+            && self.seen.lineages().iter().any(|own_lineage| own_lineage == lineage)
     }
 
     /// Takes in what a node without a card has said. Its leader is among its peers.
@@ -290,15 +295,15 @@ impl LineageState {
     fn learn(&mut self, verdicts: &[Verdict], was_stopped: bool) {
         self.store_verdicts(verdicts, was_stopped);
         if self.knowledge.has_taken_over()
-            && let Some(own) = self.side()
+            && let Some(own_side) = self.side()
         {
-            let implied = self.knowledge.take_over_verdicts(&own);
+            let implied = self.knowledge.take_over_verdicts(&own_side);
             self.store_verdicts(&implied, was_stopped);
         }
     }
 
     fn store_verdicts(&mut self, verdicts: &[Verdict], was_stopped: bool) {
-        let Some(own) = self.generation().map(|own| own.id.clone()) else {
+        let Some(own_id) = self.generation().map(|generation| generation.id.clone()) else {
             return;
         };
 
@@ -315,28 +320,29 @@ impl LineageState {
             // After a reversal, the other side must hear of it before this one sells. A replacement
             // that has taken over in advance is selling already, and does not pause.
             let is_foreseen = !was_stopped && self.knowledge.overrules(&verdict.loser);
-            if verdict.round > 0 && *verdict.winner.id() == own && !is_foreseen {
+            if verdict.round > 0 && *verdict.winner.id() == own_id && !is_foreseen {
                 self.ask_again();
             }
         }
     }
 
     pub fn permission(&self) -> Permission {
-        let is_superseded = self.others().iter().any(|it| it.standing.stops_sales());
+        let is_superseded = self.others().iter().any(|other| other.standing.stops_sales());
         if is_superseded || self.seen.is_excluded {
             return Permission::Refuse;
         }
 
-        let (Some(own), Some((quorum_at, _))) = (self.generation(), self.last_quorum) else {
+        let (Some(generation), Some((quorum_at, _))) = (self.generation(), self.last_quorum) else {
             return Permission::Wait;
         };
 
-        let is_unused_restore = !own.has_begun && own.id.incarnation == FIRST_INCARNATION;
+        let is_unused_restore =
+            !generation.has_begun && generation.id.incarnation == FIRST_INCARNATION;
         if !self.has_asked() || is_unused_restore && self.started_at.elapsed() < LISTENS_FOR {
             return Permission::Wait;
         }
 
-        Permission::Sell { until: quorum_at + self.outage_min(), has_begun: own.has_begun }
+        Permission::Sell { until: quorum_at + self.outage_min(), has_begun: generation.has_begun }
     }
 
     /// What this node must commit next, if it leads the meta group.
@@ -346,26 +352,31 @@ impl LineageState {
             return None;
         }
 
-        let Some(own) = self.contender() else {
+        let Some(contender) = self.contender() else {
             return (seen.meta.cluster.revision > 0).then(|| self.next_record());
         };
 
-        let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
+        let is_first =
+            contender.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
         // A record has a new id, to which a verdict against the implicit one would not apply.
-        if own.generation.is_implicit() && !is_first && !self.is_stopped() {
+        if contender.generation.is_implicit() && !is_first && !self.is_stopped() {
             // An older protocol has restored or recovered this cluster. It has been in use since an
             // unknown time.
             return Some(self.next_generation().begun(seen.now).into());
         }
 
-        let side = self.side().filter(|_| self.leads())?;
-        Some(vec![self.knowledge.due_verdict(own, &side)?].into())
+        let side = self.side()?;
+        if !self.leads() {
+            return None;
+        }
+        Some(vec![self.knowledge.due_verdict(contender, &side)?].into())
     }
 
     fn next_record(&self) -> LineageRecord {
         let replaced = self.seen.meta.lineage.replaced_by_child();
+        let has_replacements = self.seen.protocol >= protocol::REPLACEMENTS;
         LineageRecord {
-            replaced: Since(replaced.filter(|_| self.seen.protocol >= protocol::REPLACEMENTS)),
+            replaced: Since(if has_replacements { replaced } else { None }),
             ..self.next_generation().into()
         }
     }
@@ -413,9 +424,13 @@ impl LineageState {
     pub fn overruled_incarnation(&self) -> u64 {
         let mut defeated = self.others();
         defeated.retain(|other| other.standing == Standing::Lost && other.round.is_some());
-        let ids = defeated.iter().map(|other| other.side.id());
-        let ids = ids.filter(|id| id.cluster_id == self.seen.identity.cluster_id);
-        ids.map(|id| id.incarnation).max().unwrap_or(0)
+        defeated
+            .iter()
+            .map(|other| other.side.id())
+            .filter(|id| id.cluster_id == self.seen.identity.cluster_id)
+            .map(|id| id.incarnation)
+            .max()
+            .unwrap_or(0)
     }
 }
 

@@ -28,30 +28,32 @@ pub struct Replacement {
 impl LineageStatus {
     /// The generation because of which this one does not sell.
     pub fn superseded_by(&self) -> Option<&OtherGeneration> {
-        let stopping = self.others.iter().filter(|it| it.standing.stops_sales());
-        stopping.min_by_key(|other| (other.standing != Standing::Won, !other.is_running))
+        self.others
+            .iter()
+            .filter(|other| other.standing.stops_sales())
+            .min_by_key(|other| (other.standing != Standing::Won, !other.is_running))
     }
 
     /// The other side of a split brain: a generation that has stopped this one, or one that has
     /// lost a verdict and is still running.
     pub fn split_brain(&self) -> Option<&OtherGeneration> {
-        let mut others = self.others.iter();
-        let loser = others.find(|other| other.round.is_some() && other.is_running);
+        let loser = self.others.iter().find(|other| other.round.is_some() && other.is_running);
         self.superseded_by().or(loser)
     }
 
     /// A generation that may have replaced this one. A recovery here must then be forced.
     pub fn successor(&self) -> Option<&OtherGeneration> {
-        let mut others = self.others.iter();
-        let newer = others.find(|other| other.is_newer && other.standing != Standing::Lost);
+        let newer =
+            self.others.iter().find(|other| other.is_newer && other.standing != Standing::Lost);
         self.superseded_by().or(newer)
     }
 
     /// If a cluster that would obey no verdict stops this one: a message that names it.
     pub fn older_source(&self) -> Option<String> {
-        let mut others = self.others.iter();
-        let other =
-            others.find(|it| it.standing == Standing::Contests && it.side.runs_older_binary())?;
+        let other = self
+            .others
+            .iter()
+            .find(|other| other.standing == Standing::Contests && other.side.runs_older_binary())?;
         Some(format!(
             "{} has the same stock and a quorum, and runs a version before 0.3.0, which cannot give way. To sell here, stop all its nodes. For a staging cluster, restore with --copy",
             other.describe()

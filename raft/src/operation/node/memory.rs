@@ -33,8 +33,11 @@ impl Node {
             reports.clear();
         }
 
-        let own = (self.node_id(), self.groups().is_memory_full());
-        let all = reports.into_iter().chain([own]);
-        all.map(|(id, is_full)| (node_number(id), is_full)).collect()
+        let own_report = (self.node_id(), self.groups().is_memory_full());
+        reports
+            .into_iter()
+            .chain([own_report])
+            .map(|(id, is_full)| (node_number(id), is_full))
+            .collect()
     }
 }

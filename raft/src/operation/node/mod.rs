@@ -191,8 +191,7 @@ impl Node {
     /// Clock skew by node number: how many milliseconds each clock is ahead of the agreed time.
     /// Covers this node and the members with a recent reading.
     pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
-        let offsets = self.inner.clock.offsets_ms().into_iter();
-        offsets.map(|(id, ms)| (node_number(id), ms)).collect()
+        self.inner.clock.offsets_ms().into_iter().map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
     /// The hold of expiry that is in effect, as far as this node knows.
@@ -286,8 +285,8 @@ impl Node {
     pub fn stop_simulated_shards(&self) {
         assert!(is_simulated(), "only a simulation injects faults");
         let shards = &self.groups().shards;
-        let (index, bytes) = (*shards.applied.borrow() + 1, Bytes::new());
-        let damaged = LogEvent::ChangeSet { index, bytes };
+        let index = *shards.applied.borrow() + 1;
+        let damaged = LogEvent::ChangeSet { index, bytes: Bytes::new() };
         shards.mailbox.push_log(damaged);
     }
 

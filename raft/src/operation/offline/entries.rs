@@ -50,7 +50,8 @@ impl Missing {
 
 impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (shards, first) = (list(&self.shards), self.first);
+        let shards = list(&self.shards);
+        let first = self.first;
         match (self.last, self.cursors()) {
             (Some(last), (first_cursor, Some(last_cursor))) => write!(
                 f,
@@ -105,7 +106,10 @@ impl EntryReader {
     ) -> Self {
         EntryReader {
             next: log.first_index().unwrap_or(0),
-            end: last.filter(|_| log.first_index().is_some()).map_or(0, |last| last + 1),
+            end: match last {
+                Some(last) if log.first_index().is_some() => last + 1,
+                _ => 0,
+            },
             log,
             shards,
             read: Vec::new().into_iter(),
@@ -151,16 +155,14 @@ impl EntryReader {
 
             match self.log.read(index, self.end, READ_BYTES) {
                 Ok(values) if values.is_empty() => {
-                    let mut runs = self.log.runs().into_iter();
-                    let behind = runs.find(|run| run.start > index);
-                    self.next = behind.map_or(self.end, |run| run.start.min(self.end));
+                    let next_run = self.log.runs().into_iter().find(|run| run.start > index);
+                    self.next = next_run.map_or(self.end, |run| run.start.min(self.end));
                     self.record_missing(index..=self.next - 1, Ok(()))?;
                 }
                 Ok(values) => self.read = values.into_iter(),
                 Err(error) if self.missing.is_none() => return Err(error.into()),
                 Err(_) => {
-                    let mut runs = self.log.runs().into_iter();
-                    let run = runs.find(|run| run.contains(&index));
+                    let run = self.log.runs().into_iter().find(|run| run.contains(&index));
                     let run_end = run.map_or(index + 1, |run| run.end);
                     self.single_reads_until = run_end.min(index + SINGLE_READS).min(self.end);
                 }
@@ -214,11 +216,11 @@ impl EntryReader {
         let shards = self.shards.clone();
         let missing = Missing { shards, first: *entries.start(), last: Some(*entries.end()), why };
 
-        let Some(known) = &mut self.missing else {
+        let Some(ranges) = &mut self.missing else {
             return Err(OfflineError::Missing(missing));
         };
 
-        match known.last_mut() {
+        match ranges.last_mut() {
             Some(last)
                 if last.last.map(|last| last + 1) == Some(missing.first)
                     && matches!(
@@ -228,7 +230,7 @@ impl EntryReader {
             {
                 last.last = missing.last;
             }
-            _ => known.push(missing),
+            _ => ranges.push(missing),
         }
         Ok(())
     }

@@ -109,7 +109,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     let log_layout = log_layout_in(&store)?;
 
     let cluster = cluster_in(&store);
-    let unknown = cluster.as_ref().err().map(|error| {
+    let meta_damage = cluster.as_ref().err().map(|error| {
         format!("the meta group's state is damaged ({error}): flows that the node did not know to be committed are left out")
     });
 
@@ -118,7 +118,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
 
     let offline =
         Offline { store, log_layout, cluster: cluster.ok(), is_damaged: true, is_end_lost };
-    Ok((offline, damage.into_iter().chain(unknown).collect()))
+    Ok((offline, damage.into_iter().chain(meta_damage).collect()))
 }
 
 /// How the shards are distributed over logs. An old directory may still have several logs.
@@ -127,8 +127,7 @@ fn log_layout_in(store: &Store) -> Result<LogLayout, OfflineError> {
     if identity.old_logs.is_some_and(|old| !old.is_joined) {
         return Err(OfflineError::Joining { dir: store.dir().to_owned() });
     }
-    let log_layout = log_layout_of(usize::from(identity.logs));
-    log_layout.map_err(|error| replay_error(SALES_GROUP.0, error))
+    log_layout_of(usize::from(identity.logs)).map_err(|error| replay_error(SALES_GROUP.0, error))
 }
 
 fn cluster_in(store: &Store) -> io::Result<Arc<Cluster>> {
@@ -158,7 +157,8 @@ impl Offline {
         let to_error = |error: io::Error| replay_error(log, error);
 
         let old = self.legacy_log(shard)?;
-        let (mut first_index, mut missing) = (self.first_index(log)?, Vec::new());
+        let mut first_index = self.first_index(log)?;
+        let mut missing = Vec::new();
         let mut next = first_index;
         if let Some(old) = &old {
             first_index = self.whole_from(log, Some(old))?;
@@ -167,9 +167,9 @@ impl Offline {
         }
 
         let snapshot = self.newest_snapshot(log)?;
-        let reached = snapshot.as_ref().map(SnapshotReader::index);
+        let snapshot_index = snapshot.as_ref().map(SnapshotReader::index);
         let mut chain = ChangeSetChain::new(next, snapshot).map_err(to_error)?;
-        let mut entries = self.entries(log, reached)?;
+        let mut entries = self.entries(log, snapshot_index)?;
 
         while let Some((index, value)) = entries.next()? {
             chain.advance_to(index);
@@ -232,8 +232,10 @@ impl Offline {
             }
 
             let records = change_set_in(index, &value).and_then(|bytes| {
-                let records = bytes.map(|bytes| ChangeSet::records_of(old.shard_index, &bytes));
-                records.transpose().map_err(io::Error::other)
+                bytes
+                    .map(|bytes| ChangeSet::records_of(old.shard_index, &bytes))
+                    .transpose()
+                    .map_err(io::Error::other)
             });
 
             match records {
@@ -364,8 +366,7 @@ impl Offline {
     }
 
     fn newest_snapshot(&self, log: u16) -> Result<Option<SnapshotReader>, OfflineError> {
-        let newest = self.store.snapshots(GroupId(log)).newest();
-        newest.map_err(|error| replay_error(log, error))
+        self.store.snapshots(GroupId(log)).newest().map_err(|error| replay_error(log, error))
     }
 }
 

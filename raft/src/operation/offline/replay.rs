@@ -80,7 +80,7 @@ impl Replayed {
 
     /// The index of the snapshot from which the replay started, if it started from one.
     pub fn starting_snapshot(&self) -> Option<u64> {
-        self.snapshot_index.filter(|_| !self.is_whole)
+        if self.is_whole { None } else { self.snapshot_index }
     }
 }
 
@@ -105,13 +105,17 @@ impl Offline {
 
         let mut parts = Vec::new();
         for log in 0..self.log_layout.logs() {
-            let snapshots = self.store.snapshots(GroupId(log)).list();
-            let newest = snapshots.map_err(|error| replay_error(log, error))?.pop();
+            let newest = self
+                .store
+                .snapshots(GroupId(log))
+                .list()
+                .map_err(|error| replay_error(log, error))?
+                .pop();
             let is_large = newest.is_some_and(|newest| newest.bytes > LARGE_SNAPSHOT_BYTES);
-            let all = self.log_layout.shards_per_log();
-            let at_once = if is_large { FEW_SHARDS } else { all };
-            let part = |first: usize| (log, first..all.min(first + at_once));
-            parts.extend((0..all).step_by(at_once).map(part));
+            let shard_count = self.log_layout.shards_per_log();
+            let at_once = if is_large { FEW_SHARDS } else { shard_count };
+            let part = |first: usize| (log, first..shard_count.min(first + at_once));
+            parts.extend((0..shard_count).step_by(at_once).map(part));
         }
         Ok(parts)
     }
@@ -135,24 +139,18 @@ impl Offline {
         from: ReplaySource,
         mut each: impl FnMut(ShardId, &FlowRecord),
     ) -> Result<Replayed, OfflineError> {
-        let to_error = |error: io::Error| replay_error(log, error);
-
         let newest = match from {
             ReplaySource::FlowsWithoutSnapshots => None,
             _ => self.newest_snapshot(log)?,
         };
         let snapshot_index = newest.as_ref().map(SnapshotReader::index);
         let first_index = self.first_index(log)?;
-        let is_whole = self.is_whole(&(log, shard_indexes.clone()))?;
+        let range = (log, shard_indexes.clone());
+        let is_whole = self.is_whole(&range)?;
 
         let (mut replay, mut comparison) = match newest {
             newest if is_whole && from != ReplaySource::Snapshot => {
-                let nothing = Replica::new(self.log_layout.shards_per_log(), random_u64());
-                let nothing = nothing.shard_range(shard_indexes.clone());
-                let replay = match self.legacy_log_of(log, &shard_indexes)? {
-                    Some((shard, old)) => replay_legacy(&old, shard, nothing, &mut each)?,
-                    None => Replay::new(nothing, first_index),
-                };
+                let replay = self.replay_from_start(&range, first_index, &mut each)?;
                 let is_thorough = from == ReplaySource::Flows;
                 let compare = |snapshot| Comparison::new(snapshot, &shard_indexes, is_thorough);
                 (replay, newest.map(compare))
@@ -160,8 +158,9 @@ impl Offline {
             Some(mut newest)
                 if matches!(from, ReplaySource::BestAvailable | ReplaySource::Snapshot) =>
             {
-                let begun = load(&mut newest, shard_indexes.clone()).map_err(to_error)?;
-                (Replay::new(begun, newest.index() + 1), None)
+                let replica = load(&mut newest, shard_indexes.clone())
+                    .map_err(|error| replay_error(log, error))?;
+                (Replay::new(replica, newest.index() + 1), None)
             }
             _ => {
                 let old = self.legacy_log_of(log, &shard_indexes)?.map(|(_, old)| old);
@@ -179,8 +178,57 @@ impl Offline {
         if from == ReplaySource::Snapshot {
             entries = entries.after(replay.last_index);
         }
-        let mut left_out = 0;
+        let left_out =
+            self.replay_entries(log, &mut entries, &mut replay, comparison.as_mut(), &mut each)?;
 
+        let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
+        let mut counted = comparison.map(|comparison| comparison.differing).unwrap_or_default();
+        let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
+            id: self.log_layout.shard_at(log, ShardIndex::from_index(shard_index)),
+            state,
+            counted: counted.remove(&shard_index).and_then(|replica| replica.into_shards().next()),
+        };
+        Ok(Replayed {
+            skipped_entries: std::mem::take(&mut replay.replica.skipped_entries),
+            shards: shard_indexes.zip(replay.replica.into_shards()).map(rebuilt).collect(),
+            is_whole: is_whole && from != ReplaySource::Snapshot,
+            first_index: replay.first_index,
+            last_index: replay.last_index,
+            entries: replay.entries,
+            snapshot_index: if is_compared { snapshot_index } else { None },
+            missing: entries.missing(),
+            left_out,
+        })
+    }
+
+    /// Starts a replay from empty shards, and replays their legacy log if they have one. Otherwise
+    /// the replay begins at `first_index`.
+    fn replay_from_start(
+        &self,
+        (log, shard_indexes): &ShardRange,
+        first_index: u64,
+        each: impl FnMut(ShardId, &FlowRecord),
+    ) -> Result<Replay, OfflineError> {
+        let empty_replica = Replica::new(self.log_layout.shards_per_log(), random_u64())
+            .shard_range(shard_indexes.clone());
+        match self.legacy_log_of(*log, shard_indexes)? {
+            Some((shard, old)) => replay_legacy(&old, shard, empty_replica, each),
+            None => Ok(Replay::new(empty_replica, first_index)),
+        }
+    }
+
+    /// Applies `entries` up to the first missing one, and compares the snapshot on reaching its
+    /// index. Returns the number of entries that exist after the first missing one.
+    fn replay_entries(
+        &self,
+        log: u16,
+        entries: &mut EntryReader,
+        replay: &mut Replay,
+        mut comparison: Option<&mut Comparison>,
+        mut each: impl FnMut(ShardId, &FlowRecord),
+    ) -> Result<u64, OfflineError> {
+        let to_error = |error: io::Error| replay_error(log, error);
+        let mut left_out = 0;
         while let Some((index, value)) = entries.next()? {
             if entries.has_missing() {
                 left_out += 1;
@@ -212,35 +260,17 @@ impl Offline {
                 comparison.advance(index, &change_set).map_err(to_error)?;
             }
             if is_effective {
-                let records = change_set.records();
-                records.for_each(|(shard_index, record)| {
+                change_set.records().for_each(|(shard_index, record)| {
                     each(self.log_layout.shard_at(log, shard_index), record);
                 });
             }
         }
 
-        if let Some(comparison) = &mut comparison {
+        // The snapshot may be at the last entry.
+        if let Some(comparison) = comparison {
             comparison.compare_at(replay.last_index, &mut replay.replica).map_err(to_error)?;
         }
-        let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
-        let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
-
-        let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
-            id: self.log_layout.shard_at(log, ShardIndex::from_index(shard_index)),
-            state,
-            counted: counted.remove(&shard_index).and_then(|one| one.into_shards().next()),
-        };
-        Ok(Replayed {
-            skipped_entries: std::mem::take(&mut replay.replica.skipped_entries),
-            shards: shard_indexes.zip(replay.replica.into_shards()).map(rebuilt).collect(),
-            is_whole: is_whole && from != ReplaySource::Snapshot,
-            first_index: replay.first_index,
-            last_index: replay.last_index,
-            entries: replay.entries,
-            snapshot_index: snapshot_index.filter(|_| is_compared),
-            missing: entries.missing(),
-            left_out,
-        })
+        Ok(left_out)
     }
 }
 
@@ -255,8 +285,8 @@ fn replay_legacy(
     let to_error = |error: io::Error| replay_error(old.log.group().0, error);
 
     let shard_index = old.shard_index.index();
-    let nothing = Replica::new(old.shards, random_u64());
-    let mut replay = Replay::new(nothing.shard_range(shard_index..shard_index + 1), 0);
+    let empty_replica = Replica::new(old.shards, random_u64());
+    let mut replay = Replay::new(empty_replica.shard_range(shard_index..shard_index + 1), 0);
     let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
 
     while let Some((index, value)) = entries.next()? {
@@ -264,11 +294,15 @@ fn replay_legacy(
             break;
         }
 
-        let bytes = change_set_in(index, &value).map_err(to_error)?;
-        let change_set = bytes.map(|bytes| replay.replica.decode(&bytes)).transpose();
-        let change_set = change_set.map_err(|error| to_error(io::Error::other(error)))?;
+        let change_set = change_set_in(index, &value)
+            .map_err(to_error)?
+            .map(|bytes| replay.replica.decode(&bytes))
+            .transpose()
+            .map_err(|error| to_error(io::Error::other(error)))?;
         let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
-        if let Some(change_set) = change_set.filter(|_| is_effective) {
+        if let Some(change_set) = change_set
+            && is_effective
+        {
             change_set.records().for_each(|(_, record)| each(shard, record));
         }
     }
@@ -303,12 +337,13 @@ impl Replay {
             return Ok(self.replica.skipped_entries.binary_search(&index).is_err());
         }
 
-        let applied = change_set.map(|change_set| self.replica.apply_change_set(index, change_set));
-        let applied = applied.transpose();
-        let applied =
-            applied.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+        let applied = change_set
+            .map(|change_set| self.replica.apply_change_set(index, change_set))
+            .transpose()
+            .map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
 
-        (self.last_index, self.entries) = (index, self.entries + 1);
+        self.last_index = index;
+        self.entries += 1;
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
             self.replica.clear_dirty();
         }
@@ -365,8 +400,7 @@ impl Comparison {
 
     fn advance(&mut self, index: u64, change_set: &ChangeSet) -> io::Result<()> {
         for replica in self.differing.values_mut() {
-            let applied = replica.apply_change_set(index, change_set);
-            applied.map_err(|error| {
+            replica.apply_change_set(index, change_set).map_err(|error| {
                 io::Error::other(format!("log entry {index}, after the newest snapshot: {error}"))
             })?;
         }
@@ -394,7 +428,6 @@ fn load_shard_range(
     shard_indexes: Range<usize>,
     snapshot: &mut SnapshotReader,
 ) -> io::Result<Replica> {
-    let loaded =
-        Replica::load_shard_range(head, shard_indexes, snapshot, random_u64(), &SingleThread);
-    loaded.map_err(|error| in_file(snapshot, &error))
+    Replica::load_shard_range(head, shard_indexes, snapshot, random_u64(), &SingleThread)
+        .map_err(|error| in_file(snapshot, &error))
 }

@@ -38,20 +38,24 @@ impl KnownReaders {
     pub fn record(&self, name: String, stalled_ms: Option<u64>, lag_ms: Option<u64>, now: UnixMs) {
         let mut readers = self.lock();
 
-        let before = readers.get(&name);
-        let known = before.map(|reader| reader.progress_at);
-        let lag_ms = lag_ms.or_else(|| before.filter(|_| stalled_ms.is_none())?.lag_ms);
-        let reported = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
+        let previous = readers.get(&name);
+        let previous_progress_at = previous.map(|reader| reader.progress_at);
+        let lag_ms = if lag_ms.is_none() && stalled_ms.is_none() {
+            previous.and_then(|reader| reader.lag_ms)
+        } else {
+            lag_ms
+        };
+        let reported_progress_at = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
 
         let reader = KnownReader {
-            progress_at: known.max(reported).unwrap_or(now),
+            progress_at: previous_progress_at.max(reported_progress_at).unwrap_or(now),
             lag_ms,
             reported_at: Instant::now(),
         };
         readers.insert(name, reader);
 
         if readers.len() > READERS_MAX
-            && let Some((oldest, _)) = readers.iter().min_by_key(|(_, it)| it.reported_at)
+            && let Some((oldest, _)) = readers.iter().min_by_key(|(_, reader)| reader.reported_at)
         {
             let oldest = oldest.clone();
             readers.remove(&oldest);

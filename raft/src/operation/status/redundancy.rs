@@ -37,10 +37,14 @@ impl Reporter {
         let expected: BTreeSet<u64> = voters.iter().chain(cluster.voters()).copied().collect();
         let is_missing =
             |id: &u64| *id != groups.node_id && groups.liveness.silent_for(*id) >= MISSING_AFTER;
-        let counts = cluster.voters_by_dc(&voters).into_iter();
+        let voters_by_dc = cluster
+            .voters_by_dc(&voters)
+            .into_iter()
+            .map(|(dc, count)| (dc.to_owned(), count))
+            .collect();
 
         Redundancy {
-            voters_by_dc: counts.map(|(dc, count)| (dc.to_owned(), count)).collect(),
+            voters_by_dc,
             missing_voters: expected.into_iter().filter(is_missing).count(),
             has_majority_in_one_dc: cluster.dc_with_majority(&voters).is_some()
                 && self.site_status().is_none(),
@@ -57,7 +61,6 @@ impl Reporter {
 
     /// The certificates that this node uses.
     pub fn certificates(&self) -> Vec<CertificateExpiry> {
-        let source = self.certificates.get();
-        source.map_or_else(Vec::new, |source| source())
+        self.certificates.get().map_or_else(Vec::new, |source| source())
     }
 }

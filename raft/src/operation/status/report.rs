@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
 use super::Reporter;
@@ -31,8 +31,8 @@ impl Reporter {
 
         // A leader that has just stopped accepting writes still counts as ready. It needs time to
         // resume: it must first regain its quorum, and then commit an entry.
-        let ended = self.groups.shards.since_write_session_ended();
-        if ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
+        let since_session_ended = self.groups.shards.since_write_session_ended();
+        if since_session_ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
             for status in &mut statuses[..usize::from(SHARDS)] {
                 status.deciding |= status.leads;
             }
@@ -49,11 +49,12 @@ impl Reporter {
     /// The group statuses, treating a quorum's acknowledgement as valid for `lease`.
     fn statuses_with(&self, lease: Duration) -> Vec<GroupStatus> {
         let groups = &self.groups;
-        let shards = || (0..SHARDS).map(ShardId);
         let lacking_entries = self.lacking_entries();
-        let statuses =
-            groups.shards.statuses(lease).map(|status| GroupStatus { lacking_entries, ..status });
-        let mut statuses: Vec<GroupStatus> = statuses.collect();
+        let mut statuses: Vec<GroupStatus> = groups
+            .shards
+            .statuses(lease)
+            .map(|status| GroupStatus { lacking_entries, ..status })
+            .collect();
 
         let mut meta = GroupStatus::default();
         if let Some(raft) = groups.raft(META_GROUP) {
@@ -64,8 +65,8 @@ impl Reporter {
         statuses.push(meta);
 
         let timeout = groups.timing.quorum_timeout();
-        let ids = shards().map(|_| SALES_GROUP);
-        for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
+        let group_ids = (0..SHARDS).map(|_| SALES_GROUP).chain([META_GROUP]);
+        for (status, group) in statuses.iter_mut().zip(group_ids) {
             // A follower's metrics keep naming a leader that is gone, so check for recent contact.
             let follows =
                 groups.since_leader_contact(group).is_some_and(|elapsed| elapsed < timeout);
@@ -102,9 +103,11 @@ impl Reporter {
             fault: store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
             groups: self.group_statuses(),
-            snapshot_progress: Since(snapshot_progress.filter(|_| catching_up.is_some())),
+            snapshot_progress: Since(if catching_up.is_some() { snapshot_progress } else { None }),
             catching_up: Since(catching_up),
-            certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
+            certificate: Since(
+                self.certificates().into_iter().min_by_key(|certificate| certificate.at),
+            ),
             sinks: Since(self.sinks.progress()),
             archivers: Since(self.archivers.progress()),
             memory: Since(self.groups.shards.memory.status()),
@@ -137,7 +140,8 @@ impl Reporter {
             report.snapshot_progress = Since(None);
         }
         if protocol < protocol::CERTIFICATE_EXPIRY {
-            (report.certificate, report.sinks) = (Since(None), Since(None));
+            report.certificate = Since(None);
+            report.sinks = Since(None);
         }
         if protocol < protocol::READINESS_CHECKS {
             report.archivers = Since(None);
@@ -162,7 +166,8 @@ impl Reporter {
 
     /// Why this node cannot yet replace another voter in a quorum. `None` if it can.
     pub(crate) fn catching_up(&self) -> Option<String> {
-        let (groups, own) = (&self.groups, self.groups.node_id);
+        let groups = &self.groups;
+        let own_id = groups.node_id;
         if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
             let group = name(behind);
             return Some(format!("it lacks committed entries of group {group}"));
@@ -174,13 +179,13 @@ impl Reporter {
             return Some("it lacks the cluster's list of nodes".to_owned());
         }
 
-        let should_vote = cluster.voters().contains(&own);
+        let should_vote = cluster.voters().contains(&own_id);
         // During a joint consensus, a new voter is not in the old set, so it cannot help the old
         // set reach a majority.
         let votes = |raft: GroupRaft| {
             raft.with_metrics(|metrics| {
                 let sets = metrics.membership_config.membership().get_joint_config();
-                sets.iter().all(|voters| voters.contains(&own))
+                sets.iter().all(|voters| voters.contains(&own_id))
             })
         };
         let lacks_vote = |id: &GroupId| should_vote && !groups.raft(*id).is_some_and(votes);
@@ -190,12 +195,12 @@ impl Reporter {
 
     /// This node's description, for nodes that do not know it yet.
     pub(crate) fn introduction(&self) -> Introduction {
-        let held = self.groups.stored_groups().map_or(true, |held| !held.is_empty());
+        let has_groups = self.groups.stored_groups().map_or(true, |groups| !groups.is_empty());
         let identity = self.groups.store.identity();
         Introduction {
             node_id: self.groups.node_id,
             info: self.groups.info.clone(),
-            fresh: !held,
+            fresh: !has_groups,
             history: identity.history,
             old_logs: identity.old_logs,
         }

@@ -29,7 +29,9 @@ impl Confirmation {
     pub fn set_needed(&self, is_needed: bool) {
         let mut state = self.lock();
         state.is_needed = is_needed;
-        state.given_by.take_if(|_| !is_needed);
+        if !is_needed {
+            state.given_by = None;
+        }
     }
 
     /// Records the confirmation if one is needed. Returns whether it is.
@@ -63,10 +65,14 @@ impl Reporter {
             return None;
         }
 
-        let members = groups.cluster().nodes.into_iter();
-        let others = members.filter(|(_, member)| member.info.dc != groups.info.dc);
-        let silences = others.filter_map(|(id, _)| groups.liveness.report(id).last_seen);
-        let silent_ms = silences.min().and_then(|it| u64::try_from(it.as_millis()).ok());
+        let silent_ms = groups
+            .cluster()
+            .nodes
+            .into_iter()
+            .filter(|(_, member)| member.info.dc != groups.info.dc)
+            .filter_map(|(id, _)| groups.liveness.report(id).last_seen)
+            .min()
+            .and_then(|silence| u64::try_from(silence.as_millis()).ok());
 
         Some(SiteStatus {
             mode,

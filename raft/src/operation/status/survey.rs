@@ -25,12 +25,12 @@ impl Reporter {
     /// Every node of the cluster with its status report, or `None` if it does not respond.
     pub async fn survey(&self) -> BTreeMap<u64, (NodeInfo, Option<NodeReport>)> {
         let cluster = self.groups.cluster();
-        let mut known: BTreeMap<u64, NodeInfo> =
+        let mut nodes: BTreeMap<u64, NodeInfo> =
             cluster.nodes.iter().map(|(id, member)| (*id, member.info.clone())).collect();
         // Always include this node, even if it is not a member.
-        known.entry(self.groups.node_id).or_insert_with(|| self.groups.info.clone());
+        nodes.entry(self.groups.node_id).or_insert_with(|| self.groups.info.clone());
 
-        let response = known.into_iter().map(|(id, info)| async move {
+        let calls = nodes.into_iter().map(|(id, info)| async move {
             let report = if id == self.groups.node_id {
                 Some(self.report())
             } else {
@@ -38,23 +38,24 @@ impl Reporter {
             };
             (id, (info, report))
         });
-        join_all(response).await.into_iter().collect()
+        join_all(calls).await.into_iter().collect()
     }
 
     /// The nodes that can take part in commits. Being reachable is not enough: for example, a node
     /// with a full disk still responds.
     pub(crate) async fn alive(&self) -> BTreeSet<u64> {
-        let survey = self.survey().await.into_iter();
-        let alive =
-            survey.filter(|(_, (_, report))| report.as_ref().is_some_and(NodeReport::can_commit));
-        alive.map(|(id, _)| id).collect()
+        self.survey()
+            .await
+            .into_iter()
+            .filter(|(_, (_, report))| report.as_ref().is_some_and(NodeReport::can_commit))
+            .map(|(id, _)| id)
+            .collect()
     }
 }
 
 /// Fetches another node's status report. `None` if it does not respond.
 pub(crate) async fn fetch_report(peers: &Peers, node: u64) -> Option<NodeReport> {
-    let response = peers.request(node, MessageKind::Report, &(), REPORT_TIMEOUT);
-    response.await.ok()
+    peers.request(node, MessageKind::Report, &(), REPORT_TIMEOUT).await.ok()
 }
 
 /// The members of a group, as this node knows them.
@@ -74,7 +75,5 @@ pub(crate) async fn fetch_members(groups: &Groups, node: u64, group: GroupId) ->
     }
 
     let request = ShardRequest::Members { group: group.0 };
-    let peers = &groups.peers;
-    let response = peers.request(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT);
-    response.await.ok()
+    groups.peers.request(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT).await.ok()
 }

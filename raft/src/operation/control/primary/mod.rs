@@ -100,16 +100,18 @@ impl Sites {
         let config = &metrics.membership_config;
         let members = || config.nodes().filter(|(_, info)| info.dc != WITNESS_DC);
         let ids_in = |dc: &str, is_inside: bool| -> Vec<u64> {
-            let found = members().filter(|(_, info)| (info.dc == dc) == is_inside);
-            found.map(|(id, _)| *id).collect()
+            members().filter(|(_, info)| (info.dc == dc) == is_inside).map(|(id, _)| *id).collect()
         };
 
         let has_majority = |dc: &&str| {
-            let there = ids_in(dc, true);
+            let ids_in_dc = ids_in(dc, true);
             let votes =
-                |voters: &BTreeSet<u64>| there.iter().filter(|id| voters.contains(id)).count();
-            let mut sets = config.membership().get_joint_config().iter();
-            sets.all(|voters| 2 * votes(voters) > voters.len())
+                |voters: &BTreeSet<u64>| ids_in_dc.iter().filter(|id| voters.contains(id)).count();
+            config
+                .membership()
+                .get_joint_config()
+                .iter()
+                .all(|voters| 2 * votes(voters) > voters.len())
         };
 
         let dcs: BTreeSet<&str> = members().map(|(_, info)| info.dc.as_str()).collect();
@@ -234,7 +236,8 @@ impl SiteSwitcher {
     /// Silence counts too, not only a waiting entry. So an idle cluster switches before its next
     /// sale, and a new leader need not wait for another whole timeout.
     fn other_site(&mut self, cluster: &Cluster, sites: &Sites) -> OtherSite {
-        let (groups, far) = (&self.groups, &sites.far);
+        let groups = &self.groups;
+        let far = &sites.far;
         let timeout = Duration::from_millis(cluster.primary_timeout_ms());
         let is_alive = |id: &u64| *id == groups.node_id || groups.liveness.is_alive(*id);
         let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
@@ -242,8 +245,8 @@ impl SiteSwitcher {
         let disks = disk_reports(groups);
         let is_full = |id: &u64| disks.get(id) == Some(&true);
         // A primary that is full itself would sell nothing alone, and only lose its second copy.
-        let mut near_voters = sites.near.iter().filter(|id| cluster.voters().contains(id));
-        let is_primary_full = near_voters.any(is_full);
+        let is_primary_full =
+            sites.near.iter().filter(|id| cluster.voters().contains(id)).any(is_full);
         let can_store = |id: &u64| is_alive(id) && (is_primary_full || !is_full(id));
         let lacks_room = far.iter().any(is_full) && !far.iter().any(can_store);
         let lacked_room_for = self.lacks_room.observe(lacks_room);
@@ -273,23 +276,25 @@ impl SiteSwitcher {
     /// Whether any running node of the primary has had a heartbeat of the other site since it
     /// started. Nodes of different incarnations exchange no heartbeats.
     async fn has_had_contact(&self, sites: &Sites) -> bool {
-        let own = self.groups.node_id;
+        let own_id = self.groups.node_id;
         let liveness = &self.groups.liveness;
-        let is_known = |id: &u64| *id == own || liveness.report(*id).last_seen.is_some();
+        let is_known = |id: &u64| *id == own_id || liveness.report(*id).last_seen.is_some();
         if sites.far.iter().any(is_known) {
             return true;
         }
 
         let ask = async |peer: u64, node: u64| {
             let request = ShardRequest::Liveness { node };
-            let peers = &self.groups.peers;
-            let report = peers.request(peer, MessageKind::Shard, &request, CONTACT_TIMEOUT);
-            let report: Result<LivenessReport, _> = report.await;
+            let report: Result<LivenessReport, _> = self
+                .groups
+                .peers
+                .request(peer, MessageKind::Shard, &request, CONTACT_TIMEOUT)
+                .await;
             report.is_ok_and(|report| report.last_seen.is_some())
         };
 
         let mut questions = Vec::new();
-        for peer in sites.near.iter().filter(|id| **id != own) {
+        for peer in sites.near.iter().filter(|id| **id != own_id) {
             questions.extend(sites.far.iter().map(|node| ask(*peer, *node)));
         }
         join_all(questions).await.contains(&true)

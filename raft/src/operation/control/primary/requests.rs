@@ -30,29 +30,35 @@ impl Admin {
     pub async fn continue_alone(&self) -> Result<(), MetaResponse> {
         self.check_primary_is_supported()?;
         if self.groups.shards.permit.is_refused() {
-            let why = self.status.superseded();
-            let why = why.unwrap_or_else(|| "the cluster has excluded this node".to_owned());
+            let why = self
+                .status
+                .superseded()
+                .unwrap_or_else(|| "the cluster has excluded this node".to_owned());
             return Err(MetaResponse::Refused(format!(
                 "split brain: this side cannot continue alone, because {why}. See docs/operations/split-brain.md"
             )));
         }
 
-        let by = self.meta.requester.as_ref().and_then(|it| it.by.clone());
+        let by = self.meta.requester.as_ref().and_then(|requester| requester.by.clone());
         let requester = Requester { by };
         let was_needed = match self.groups.shards.leader() {
             None => return Err(MetaResponse::NotLeader { leader: None }),
             Some(leader) if leader == self.groups.node_id => self.confirmation.give(requester),
             Some(leader) => {
                 let request = ShardRequest::ContinueAlone(requester);
-                let peers = &self.groups.peers;
-                let response = peers.request(leader, MessageKind::Shard, &request, REPORT_TIMEOUT);
-                response.await.map_err(|_| MetaResponse::Unknown)?
+                self.groups
+                    .peers
+                    .request(leader, MessageKind::Shard, &request, REPORT_TIMEOUT)
+                    .await
+                    .map_err(|_| MetaResponse::Unknown)?
             }
         };
 
-        let why = "no primary data centre is waiting for a confirmation: see `qiang status`";
-        let refused = || MetaResponse::Refused(why.to_owned());
-        was_needed.then_some(()).ok_or_else(refused)
+        if !was_needed {
+            let why = "no primary data centre is waiting for a confirmation: see `qiang status`";
+            return Err(MetaResponse::Refused(why.to_owned()));
+        }
+        Ok(())
     }
 
     fn check_primary_is_supported(&self) -> Result<(), MetaResponse> {

@@ -25,10 +25,13 @@ pub(super) async fn record_abandoned(groups: &Groups, cluster: &Cluster) -> io::
 }
 
 /// All nodes but this one, with their addresses.
-fn others(own: u64, cluster: &Cluster) -> Vec<(u64, String)> {
-    let others = cluster.nodes.iter().filter(|(id, _)| **id != own);
-    let others = others.map(|(id, member)| (*id, member.info.peer_address.clone()));
-    others.collect()
+fn others(own_id: u64, cluster: &Cluster) -> Vec<(u64, String)> {
+    cluster
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != own_id)
+        .map(|(id, member)| (*id, member.info.peer_address.clone()))
+        .collect()
 }
 
 /// Adds nodes to the file of abandoned nodes. The update is atomic and durable.
@@ -39,11 +42,11 @@ fn append_abandoned(dir: &Path, others: Vec<(u64, String)>) -> io::Result<()> {
     });
     abandoned.extend(others);
 
-    let new = dir.join(format!("{ABANDONED_FILE}.new"));
-    let mut file = File::create(&new)?;
+    let new_path = dir.join(format!("{ABANDONED_FILE}.new"));
+    let mut file = File::create(&new_path)?;
     file.write_all(&codec::encode(&abandoned))?;
     file.sync_all()?;
-    fs::rename(new, dir.join(ABANDONED_FILE))?;
+    fs::rename(new_path, dir.join(ABANDONED_FILE))?;
     File::open(dir)?.sync_all()
 }
 

@@ -33,22 +33,26 @@ pub(super) struct Discovery {
 impl Discovery {
     /// The newest incarnation that any responder is in or knows of.
     pub(super) fn newest_incarnation(&self) -> u64 {
-        let states = self.answers.values().flatten();
-        states.map(SurvivorState::newest_incarnation).max().unwrap_or(0)
+        self.answers.values().flatten().map(SurvivorState::newest_incarnation).max().unwrap_or(0)
     }
 
     /// Whether these nodes have the same history id. The ids differ if an interrupted attempt
     /// started a new history on only some of the nodes.
     pub(super) fn share_history(&self, nodes: &BTreeSet<u64>) -> bool {
-        let states = nodes.iter().filter_map(|id| self.answers[id].as_ref().ok());
-        let histories: BTreeSet<&str> = states.map(|state| state.history.as_str()).collect();
+        let histories: BTreeSet<&str> = nodes
+            .iter()
+            .filter_map(|id| self.answers[id].as_ref().ok())
+            .map(|state| state.history.as_str())
+            .collect();
         histories.len() <= 1
     }
 
     /// Whether no active node responds outside data centre `dc`.
     pub(super) fn only_dc_responds(&self, dc: &str) -> bool {
-        let mut outside = self.nodes.iter().filter(|(_, info)| info.dc != dc);
-        outside.all(|(id, _)| !is_present(&self.answers[id]))
+        self.nodes
+            .iter()
+            .filter(|(_, info)| info.dc != dc)
+            .all(|(id, _)| !is_present(&self.answers[id]))
     }
 
     /// Merges in one node's copy of the desired state.
@@ -75,42 +79,41 @@ impl Coordinator<'_> {
     /// node may have been offline when another node joined.
     pub(super) async fn discover_nodes(&self) -> Discovery {
         let groups = self.groups;
-        let own = groups.node_id;
         let mut discovery = Discovery::default();
-        discovery.nodes.insert(own, groups.info.clone());
+        discovery.nodes.insert(groups.node_id, groups.info.clone());
 
         loop {
             let is_new = |id: &u64| !discovery.answers.contains_key(id);
-            let new: Vec<u64> = discovery.nodes.keys().copied().filter(is_new).collect();
-            if new.is_empty() {
+            let new_nodes: Vec<u64> = discovery.nodes.keys().copied().filter(is_new).collect();
+            if new_nodes.is_empty() {
                 return discovery;
             }
 
-            for id in &new {
+            for id in &new_nodes {
                 let address = &discovery.nodes[id].peer_address;
                 groups.peers.set_address(*id, address);
             }
 
-            let response = new.into_iter().map(|id| {
+            let calls = new_nodes.into_iter().map(|id| {
                 let address = discovery.nodes[&id].peer_address.clone();
                 async move {
                     let state = RecoverRequest::State;
                     let answer = self.call_survivor(id, &state, ALIVE_TIMEOUT).await;
-                    let otherwise = match answer {
+                    let incompatibility = match answer {
                         Err(rpc::RpcError::Call(_)) => self.incompatibility(id, &address).await,
                         _ => None,
                     };
-                    (id, answer, otherwise)
+                    (id, answer, incompatibility)
                 }
             });
             let answers: Vec<(u64, Result<SurvivorState, rpc::RpcError>, _)> =
-                join_all(response).await;
+                join_all(calls).await;
 
-            for (id, answer, otherwise) in answers {
+            for (id, answer, incompatibility) in answers {
                 if let Ok(state) = &answer {
                     discovery.merge(&state.cluster);
                 }
-                discovery.incompatible.extend(otherwise.map(|why| (id, why)));
+                discovery.incompatible.extend(incompatibility.map(|why| (id, why)));
                 discovery.answers.insert(id, answer);
             }
         }
@@ -121,13 +124,15 @@ impl Coordinator<'_> {
     /// Also `None` if the address now belongs to a new member, or to an empty node that waits to
     /// join.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
-        let peers = &self.groups.peers;
-        let response =
-            peers.call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT);
-        match response.await {
-            Ok((who, _)) => (who.node_id == node).then(|| "it responded too late".to_owned()),
+        let response = self
+            .groups
+            .peers
+            .call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT)
+            .await;
+        match response {
+            Ok((peer, _)) => (peer.node_id == node).then(|| "it responded too late".to_owned()),
             Err(error) => {
-                let is_said = matches!(
+                let is_rejected = matches!(
                     error.kind(),
                     ErrorKind::PermissionDenied
                         | ErrorKind::InvalidData
@@ -135,8 +140,11 @@ impl Coordinator<'_> {
                         | ErrorKind::ConnectionReset
                         | ErrorKind::BrokenPipe
                 );
-                (is_said && !self.discovery.is_waiting_node_at(address).await)
-                    .then(|| error.to_string())
+                if is_rejected && !self.discovery.is_waiting_node_at(address).await {
+                    Some(error.to_string())
+                } else {
+                    None
+                }
             }
         }
     }

@@ -43,6 +43,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use self::checks::check_fenced;
+use self::discovery::Discovery;
 use self::plan::plan;
 use crate::base::cluster::desired_state::ClusterChange;
 use crate::base::cluster::member::NodeInfo;
@@ -53,7 +54,7 @@ use crate::operation::control::meta_leader::MetaLeader;
 use crate::operation::control::new_history::new_history_id;
 use crate::operation::discovery::MemberDiscovery;
 use crate::operation::lineage::Lineage;
-use crate::operation::messages::{Fenced, MetaResponse, RecoverRequest};
+use crate::operation::messages::{Fenced, MetaResponse, RecoverRequest, ResumePlan};
 use crate::replication::group::groups::Groups;
 use crate::replication::log::group_id::META_GROUP;
 
@@ -141,46 +142,69 @@ impl Coordinator<'_> {
         sleep(self.groups.timing.liveness_timeout()).await;
 
         let plan = plan(&discovery, &ends)?;
+        self.resume_survivors(&survivors, &plan, attempt).await?;
+
+        self.record_recovery(ClusterChange::Recovered { dc: dc.to_owned() }).await?;
+        self.remove_lost_nodes(&discovery, dc, lost).await?;
+
+        let stored_groups: BTreeSet<u16> = ends.values().flatten().map(|end| end.group).collect();
+        let shards = |group| match GroupId(group) {
+            META_GROUP => 1,
+            _ => usize::from(SHARDS),
+        };
+        let number = |id: &u64| node_number(*id);
+        Ok(Recovered {
+            incarnation,
+            survivors: survivors.iter().map(number).collect(),
+            abandoned: discovery
+                .nodes
+                .keys()
+                .filter(|id| !survivors.contains(id))
+                .map(number)
+                .collect(),
+            groups: stored_groups.into_iter().map(shards).sum(),
+        })
+    }
+
+    /// Restarts the groups of each survivor, according to `plan`.
+    async fn resume_survivors(
+        &self,
+        survivors: &BTreeSet<u64>,
+        plan: &BTreeMap<u64, Vec<ResumePlan>>,
+        attempt: u64,
+    ) -> Result<(), RecoverError> {
         // The nodes that write a membership resume last, so that they find the others running.
         let writes_membership =
             |node: &u64| plan[node].iter().filter(|group| group.writes_membership).count();
         let mut order: Vec<u64> = survivors.iter().copied().collect();
         order.sort_by_key(writes_membership);
+
         for node in order {
             let groups = plan[&node].clone();
             let resume = RecoverRequest::Resume { attempt, groups };
             self.step::<()>(node, &resume).await?;
         }
+        Ok(())
+    }
 
-        let change = ClusterChange::Recovered { dc: dc.to_owned() };
-        self.record_recovery(change).await?;
-
+    /// Removes the nodes of data centre `dc` that the operator has declared lost.
+    async fn remove_lost_nodes(
+        &self,
+        discovery: &Discovery,
+        dc: &str,
+        lost: &[u64],
+    ) -> Result<(), RecoverError> {
         let is_lost_too =
             |(id, info): &(&u64, &NodeInfo)| info.dc == dc && lost.contains(&node_number(**id));
-        for (node_id, _) in discovery.nodes.iter().filter(is_lost_too) {
-            let (node_id, force) = (*node_id, true);
-            let change = ClusterChange::Remove { node_id, force };
+        for (&node_id, _) in discovery.nodes.iter().filter(is_lost_too) {
+            let change = ClusterChange::Remove { node_id, force: true };
             let removed = self.record_recovery(change).await;
             // The surviving desired state may never have listed this node.
             if self.groups.cluster().nodes.contains_key(&node_id) {
                 removed?;
             }
         }
-
-        let held: BTreeSet<u16> = ends.values().flatten().map(|end| end.group).collect();
-        let shards = |group| match GroupId(group) {
-            META_GROUP => 1,
-            _ => usize::from(SHARDS),
-        };
-        let abandoned = discovery.nodes.keys();
-        let abandoned = abandoned.filter(|id| !survivors.contains(id));
-        let number = |id: &u64| node_number(*id);
-        Ok(Recovered {
-            incarnation,
-            survivors: survivors.iter().map(number).collect(),
-            abandoned: abandoned.map(number).collect(),
-            groups: held.into_iter().map(shards).sum(),
-        })
+        Ok(())
     }
 
     async fn step<T: DeserializeOwned>(

@@ -21,12 +21,12 @@ pub(super) fn plan(
     discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,
 ) -> Result<BTreeMap<u64, Vec<ResumePlan>>, RecoverError> {
-    let term = ends
+    let highest_term = ends
         .values()
         .flatten()
         .map(|end| end.term.max(end.last.map_or(0, |last| last.leader_id.term)))
         .max();
-    let term = term.unwrap_or(0) + TERMS_SKIPPED;
+    let term = highest_term.unwrap_or(0) + TERMS_SKIPPED;
 
     let mut plan: BTreeMap<u64, Vec<ResumePlan>> =
         ends.keys().map(|node| (*node, Vec::new())).collect();
@@ -56,8 +56,9 @@ pub(super) fn plan(
             )));
         };
 
-        let voters = holders.iter().map(|(node, _)| node);
-        let voters: Vec<(u64, NodeInfo)> = voters
+        let voters: Vec<(u64, NodeInfo)> = holders
+            .iter()
+            .map(|(node, _)| node)
             .filter(|node| votes(node) || *node == best)
             .filter_map(|node| Some((*node, discovery.nodes.get(node)?.clone())))
             .collect();

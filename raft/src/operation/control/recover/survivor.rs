@@ -52,12 +52,17 @@ impl Survivor {
         // newer incarnation that is recorded on its disk.
         let identity = self.groups.store.identity();
         // A card may name that incarnation before any handshake does.
-        let others = self.lineage.status().into_iter().flat_map(|it| it.others);
-        let ids = others.map(|other| other.side.generation.id);
-        let ids = ids.filter(|id| id.cluster_id == identity.cluster_id);
-        let met = ids.map(|id| id.incarnation).max();
-        let met = met.filter(|incarnation| *incarnation > identity.incarnation);
-        let outlived = identity.outlived_by.max(met).map(Exclusion::SupersededBy);
+        let newer_incarnation = self
+            .lineage
+            .status()
+            .into_iter()
+            .flat_map(|status| status.others)
+            .map(|other| other.side.generation.id)
+            .filter(|id| id.cluster_id == identity.cluster_id)
+            .map(|id| id.incarnation)
+            .max()
+            .filter(|incarnation| *incarnation > identity.incarnation);
+        let outlived = identity.outlived_by.max(newer_incarnation).map(Exclusion::SupersededBy);
 
         let has_generations = self.groups.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
@@ -69,13 +74,17 @@ impl Survivor {
             alive_peers: self.groups.liveness.alive(),
             is_fenced: recovery_fence.is_some(),
             exclusion: outlived.max(self.groups.peers.credentials().exclusion()),
-            successor: Since(successor_of(&self.lineage).filter(|_| has_generations)),
+            successor: Since(match successor_of(&self.lineage) {
+                Some(successor) if has_generations => Some(successor),
+                _ => None,
+            }),
         })
     }
 
     async fn desired_state_on_disk(&self) -> Result<Cluster, String> {
-        let on_disk = MetaState::in_store(&self.groups.store).await;
-        let on_disk = on_disk.map_err(|error| format!("group {}: {error}", name(META_GROUP)))?;
+        let on_disk = MetaState::in_store(&self.groups.store)
+            .await
+            .map_err(|error| format!("group {}: {error}", name(META_GROUP)))?;
         Ok(on_disk.cluster.as_ref().clone())
     }
 
@@ -109,56 +118,51 @@ impl Survivor {
 
         // For a running group, use its latest voters. If an earlier attempt stopped the group, use
         // the voters that were recorded by that attempt.
-        let before = recovery_fence.take().map(|before| before.voters);
-        let mut voters = before.unwrap_or_default();
+        let mut voters =
+            recovery_fence.take().map(|earlier_fence| earlier_fence.voters).unwrap_or_default();
         voters.extend(voters_of(&running));
         let RecoveryFence { voters, .. } = recovery_fence.insert(RecoveryFence { attempt, voters });
 
         let ends = self.ends(voters)?;
         let cluster = self.desired_state_on_disk().await?;
-        let noted = record_abandoned(groups, &cluster).await;
-        noted.map_err(|error| format!("cannot record the abandoned nodes: {error}"))?;
+        record_abandoned(groups, &cluster)
+            .await
+            .map_err(|error| format!("cannot record the abandoned nodes: {error}"))?;
         Ok(Fenced { cluster, ends })
     }
 
     /// The groups that are running on this node.
     fn running(&self) -> Vec<(GroupId, GroupRaft)> {
-        let groups = &self.groups;
-        let running = GROUPS.into_iter().filter_map(|id| Some((id, groups.raft(id)?)));
-        running.collect()
+        GROUPS.into_iter().filter_map(|id| Some((id, self.groups.raft(id)?))).collect()
     }
 
     /// The log end of each group stored on this node, together with its `voters`.
     fn ends(&self, voters: &Voters) -> Result<Vec<GroupEnd>, String> {
-        let held = self.groups.stored_groups().map_err(|error| error.to_string())?;
+        let stored_groups = self.groups.stored_groups().map_err(|error| error.to_string())?;
         let end_of = |group: GroupId| {
             let voters = voters.get(&group.0).cloned();
             self.end_of(group, voters.unwrap_or_default())
         };
-        held.into_iter().map(end_of).collect()
+        stored_groups.into_iter().map(end_of).collect()
     }
 
     fn end_of(&self, group: GroupId, voters: Vec<Vec<u64>>) -> Result<GroupEnd, String> {
         let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(group));
-        let log = self.groups.store.log(group);
-        let store = LogStore::new(log.map_err(|error| to_error(&error))?);
+        let log = self.groups.store.log(group).map_err(|error| to_error(&error))?;
+        let store = LogStore::new(log);
         let last = store.last().map_err(|error| to_error(&error))?;
-        let voted = store.vote().map_err(|error| to_error(&error))?;
+        let vote = store.vote().map_err(|error| to_error(&error))?;
 
         Ok(GroupEnd {
             group: group.0,
             last,
-            term: voted.map_or(0, |vote| vote.leader_id.term),
+            term: vote.map_or(0, |vote| vote.leader_id.term),
             voters,
         })
     }
 
     /// Restarts the groups according to this attempt's plan.
-    pub(crate) async fn resume(
-        &self,
-        attempt: u64,
-        resumed: Vec<ResumePlan>,
-    ) -> Result<(), String> {
+    pub(crate) async fn resume(&self, attempt: u64, plans: Vec<ResumePlan>) -> Result<(), String> {
         let groups = &self.groups;
         let mut recovery_fence = groups.recovery_fence.write().await;
         // Resume only if this attempt's fence still holds. Otherwise the logs may have changed
@@ -169,22 +173,22 @@ impl Survivor {
             );
         }
 
-        for group in resumed.iter().filter(|group| group.writes_membership) {
+        for group in plans.iter().filter(|group| group.writes_membership) {
             self.write_new_membership(group).await?;
         }
 
         groups.reopen().await;
-        for group in &resumed {
+        for group in &plans {
             groups.start(GroupId(group.group)).await.map_err(|error| error.to_string())?;
         }
 
-        for group in resumed.iter().filter(|group| group.writes_membership) {
+        for group in plans.iter().filter(|group| group.writes_membership) {
             if let Some(raft) = groups.raft(GroupId(group.group)) {
                 raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
             }
         }
 
-        tracing::warn!(groups = resumed.len(), "recovery: the groups have restarted");
+        tracing::warn!(groups = plans.len(), "recovery: the groups have restarted");
         Ok(())
     }
 
@@ -224,9 +228,13 @@ impl Survivor {
 fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
     let voters = |raft: &GroupRaft| {
         raft.with_metrics(|metrics| {
-            let membership = metrics.membership_config.membership();
-            let sets = membership.get_joint_config().iter();
-            sets.map(|set| set.iter().copied().collect()).collect()
+            metrics
+                .membership_config
+                .membership()
+                .get_joint_config()
+                .iter()
+                .map(|set| set.iter().copied().collect())
+                .collect()
         })
     };
     running.iter().map(|(id, raft)| (id.0, voters(raft))).collect()

@@ -130,32 +130,31 @@ impl Changes {
     }
 
     /// The lines to write now.
-    pub fn observe(&mut self, seen: &Observation, now: Instant) -> Vec<Line> {
+    pub fn observe(&mut self, observation: &Observation, now: Instant) -> Vec<Line> {
         let gap = now - std::mem::replace(&mut self.now, now);
         if gap >= self.lost_after {
             self.on_pause(gap);
         }
 
-        self.compare_disk(seen.disk);
-        self.compare_peers(&seen.peers);
-        if let Some(membership) = &seen.membership {
+        self.compare_disk(observation.disk);
+        self.compare_peers(&observation.peers);
+        if let Some(membership) = &observation.membership {
             self.compare_membership(membership);
         }
-        if let Some(leader) = &seen.leader {
+        if let Some(leader) = &observation.leader {
             self.compare_leader(leader);
         }
-        if let Some(mode) = &seen.site_mode {
-            self.compare_site_mode(mode, seen.now);
+        if let Some(mode) = &observation.site_mode {
+            self.compare_site_mode(mode, observation.now);
         }
 
-        match &seen.not_selling {
+        match &observation.not_selling {
             Some(why) => self.on_not_selling(why),
             None => self.on_selling(),
         }
-        self.compare_hold(seen.hold, seen.now);
+        self.compare_hold(observation.hold, observation.now);
 
-        let throttles = self.throttles.values_mut();
-        throttles.filter_map(|throttle| throttle.pop(now)).collect()
+        self.throttles.values_mut().filter_map(|throttle| throttle.pop(now)).collect()
     }
 
     fn push(&mut self, subject: Subject, line: Line) {
@@ -229,16 +228,20 @@ impl Changes {
         }
 
         let throttle = self.throttles.entry(Subject::Sales).or_default();
-        let becomes_long = lasted >= LONG_STOP && !std::mem::replace(&mut stop.is_long, true);
+        let becomes_long = lasted >= LONG_STOP && !stop.is_long;
+        if becomes_long {
+            stop.is_long = true;
+        }
         // The end of an outage passes through brief causes, which explain nothing.
         let is_new_cause = self.now - stop.cause.1 >= STOP_MIN
-            && stop.logged.iter().all(|it| it.cause != why.cause);
+            && stop.logged.iter().all(|logged| logged.cause != why.cause);
         // The first line may have come too early to name all nodes at fault.
         let is_outdated = becomes_long && stop.logged.last() != Some(why);
 
         if stop.logged.is_empty() || is_new_cause || is_outdated {
             stop.logged.push(why.clone());
-            let (why, lasted) = (&why.detail, spell(lasted));
+            let why = &why.detail;
+            let lasted = spell(lasted);
             let text = match (stop.logged.len(), self.has_sold) {
                 (1, true) => format!("this node stopped selling {lasted} ago: {why}"),
                 (_, true) => format!("this node is still not selling after {lasted}: {why}"),
@@ -287,7 +290,8 @@ impl Changes {
                 continue;
             };
 
-            let is_lost = |id: &u64| self.peers.get(id).is_some_and(|it| it.lost_since.is_some());
+            let is_lost =
+                |id: &u64| self.peers.get(id).is_some_and(|state| state.lost_since.is_some());
             let mut neighbours = peers.iter().filter(|(_, other)| other.dc == peer.dc);
             if peer.is_in_other_dc && neighbours.all(|(id, _)| is_lost(id)) {
                 let _ = write!(line.text, "; no node of data centre {} is reachable", peer.dc);
@@ -303,19 +307,23 @@ impl Changes {
         }
 
         let before = std::mem::replace(&mut self.membership, members.clone());
-        let gone = before.keys().filter(|id| !members.contains_key(id));
-        let gone = gone.map(|id| format!("node {} has left", node_number(*id)));
-        let others = members.iter().filter_map(|(id, member)| {
-            let (number, (_, role)) = (node_number(*id), member);
+        let departures = before
+            .keys()
+            .filter(|id| !members.contains_key(id))
+            .map(|id| format!("node {} has left", node_number(*id)));
+        let other_changes = members.iter().filter_map(|(id, member)| {
+            let number = node_number(*id);
+            let (_, role) = member;
             match before.get(id) {
                 None => Some(format!("node {number} has joined")),
                 Some(old) if old == member => None,
                 Some((_, old)) => Some(format!("node {number} went from {old} to {role}")),
             }
         });
-        let changes = gone.chain(others).collect::<Vec<_>>().join(", ");
+        let changes = departures.chain(other_changes).collect::<Vec<_>>().join(", ");
 
-        let mut listed: Vec<_> = members.iter().map(|(id, it)| (node_number(*id), it)).collect();
+        let mut listed: Vec<_> =
+            members.iter().map(|(id, member)| (node_number(*id), member)).collect();
         listed.sort_unstable();
         let describe =
             |(number, (dc, role)): (u64, &(String, &str))| format!("{number} ({dc}, {role})");
@@ -402,7 +410,8 @@ impl PeerState {
     ) -> Option<Line> {
         let name = format!("node {} in data centre {}", node_number(id), peer.dc);
         let failure = peer.failure.as_ref();
-        let absent_for = (peer.silent_for).max(failure.map_or(Duration::ZERO, |it| it.lasted));
+        let absent_for =
+            peer.silent_for.max(failure.map_or(Duration::ZERO, |failure| failure.lasted));
 
         if absent_for < lost_after {
             let lost_for = spell(now - self.lost_since.take()?);
@@ -411,7 +420,7 @@ impl PeerState {
         }
 
         let absent_for = absent_for.min(now - self.watched_since);
-        let new_error = failure.map(|it| &it.why).filter(|why| {
+        let new_error = failure.map(|failure| &failure.why).filter(|why| {
             self.logged_errors.len() < ERRORS_MAX && !self.logged_errors.contains(why)
         });
         let mut text = match self.lost_since {

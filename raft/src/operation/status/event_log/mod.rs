@@ -56,7 +56,8 @@ impl EventLog {
     }
 
     fn observe(&self) -> Observation {
-        let (groups, now) = (&self.status.groups, self.status.clock.now());
+        let groups = &self.status.groups;
+        let now = self.status.clock.now();
         let cluster = groups.meta_state.borrow().cluster.clone();
         // A replica that is catching up passes through states that are long over.
         let is_current = groups.has_caught_up(SALES_GROUP) && groups.has_caught_up(META_GROUP);
@@ -77,11 +78,15 @@ impl EventLog {
     fn leader(&self, cluster: &Cluster) -> Option<Leader> {
         let groups = &self.status.groups;
         let raft = groups.raft(SALES_GROUP)?;
-        let (leader, term) = raft.with_metrics(|it| (it.current_leader, it.current_term));
+        let (leader, term) =
+            raft.with_metrics(|metrics| (metrics.current_leader, metrics.current_term));
 
         // After a restart, Raft names the leader for which it once voted.
         let has_contact = groups.since_leader_contact(SALES_GROUP).is_some();
-        let id = leader.filter(|_| raft.is_leader() || has_contact)?;
+        let id = leader?;
+        if !raft.is_leader() && !has_contact {
+            return None;
+        }
 
         Some(Leader {
             number: node_number(id),
@@ -95,9 +100,14 @@ impl EventLog {
         let groups = &self.status.groups;
         // A node with a failed store sends no heartbeats, so the silence of others means nothing.
         let has_heartbeats = groups.store.fault().is_none();
-        let nodes = cluster.nodes.iter();
-        let others = nodes.filter(|(id, _)| has_heartbeats && **id != groups.node_id);
-        others
+        if !has_heartbeats {
+            return BTreeMap::new();
+        }
+
+        cluster
+            .nodes
+            .iter()
+            .filter(|(id, _)| **id != groups.node_id)
             .map(|(id, member)| {
                 let peer = Peer {
                     dc: member.info.dc.clone(),
@@ -114,8 +124,9 @@ impl EventLog {
     fn membership(&self, cluster: &Cluster) -> Membership {
         let raft = self.status.groups.raft(SALES_GROUP);
         let voters = raft.map_or_else(Vec::new, |raft| raft.with_metrics(members).0);
-        let nodes = cluster.nodes.iter();
-        nodes
+        cluster
+            .nodes
+            .iter()
             .map(|(id, member)| {
                 let role = match (member.duty, voters.contains(id)) {
                     (Duty::Leaving, _) => "leaving",
@@ -131,7 +142,8 @@ impl EventLog {
 }
 
 fn write(line: &Line) {
-    let (event, text) = (line.event, &line.text);
+    let event = line.event;
+    let text = &line.text;
     if line.is_warning {
         tracing::warn!(event, "{text}");
     } else {

@@ -57,7 +57,10 @@ impl Throttle {
     pub fn pop(&mut self, now: Instant) -> Option<Line> {
         let rested_at = self.rested_at.map_or(now, |at| at.max(now));
         let is_allowed = rested_at - now <= (BURST - 1) * INTERVAL;
-        let (mut line, at) = self.held.take_if(|_| is_allowed || self.is_urgent)?;
+        if !is_allowed && !self.is_urgent {
+            return None;
+        }
+        let (mut line, at) = self.held.take()?;
 
         self.is_urgent = false;
         if is_allowed {
