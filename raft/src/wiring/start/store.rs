@@ -41,7 +41,7 @@ pub(super) async fn open_store(
         }
         // The configured number differs from the stored one. Opening the store then fails, unless
         // the operator has configured the node's full id instead of its number.
-        (Some(stored_identity), _) => Identity { node_id: options.node_id, ..known },
+        (Some(stored_identity), _) => Identity { node_id: options.node_id, ..stored_identity },
         (None, StartMode::Bootstrap) => {
             let cluster_id = format!("{:016x}", random_u64());
             Identity::new(cluster_id, options.node_id, 1)
