@@ -87,7 +87,7 @@ impl Handler for PeerHandler {
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
             MessageKind::Report => {
-                to.respond(&reply(&Ok(node.status().report_in(node.protocol_version()))))
+                to.respond(&reply(&Ok(node.status().report_in(node.protocol_version()))));
             }
             MessageKind::Introduce => {
                 to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
