@@ -37,12 +37,14 @@ impl BodyReader {
         body: &[u8],
     ) -> Result<ResponseStatus, BadResponse> {
         self.id.clear();
+
         let (start, expected, response) = match *step {
             LoadStep::Grab { order } | LoadStep::Repeat { order } => {
                 self.run.push_order(order, &mut self.id);
                 let response = ResponseStatus::new(200, self.fields.grant(body));
                 (ORDER, "a grant of order", response)
             }
+
             LoadStep::Confirm { order, .. }
             | LoadStep::Cancel { order, .. }
             | LoadStep::ReadOrder { order, .. } => {
@@ -53,11 +55,13 @@ impl BodyReader {
                     .ok_or_else(|| self.mismatch("the state of order", body))?;
                 (ORDER, "order", ResponseStatus::of_order(state))
             }
+
             LoadStep::ReadPromotion { promotion } => {
                 self.run.push_promotion(promotion, &mut self.id);
                 let response = ResponseStatus::new(200, ResponseCode::OK);
                 (PROMOTION, "promotion", response)
             }
+
             LoadStep::Batch { .. } | LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
                 unreachable!("a batch has its own reader")
             }

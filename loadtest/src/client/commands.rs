@@ -51,10 +51,12 @@ impl Codec for CommandCodec {
                     push_written(out, |out| push_number(u64::from(item.quantity), out));
                 }
             }
+
             LoadStep::Confirm { order, promotion } => {
                 begin(b"GRAB.CONFIRM", order, 1, out);
                 push_promotion(promotion, out);
             }
+
             LoadStep::Cancel { order, item, ahead } => {
                 begin(b"GRAB.CANCEL", order, if ahead { 3 } else { 1 }, out);
                 push_bulk(b"user", out);
@@ -63,10 +65,12 @@ impl Codec for CommandCodec {
                     push_promotion(item.promotion, out);
                 }
             }
+
             LoadStep::ReadOrder { order, promotion } => {
                 begin(b"GRAB.ORDER", order, 1, out);
                 push_promotion(promotion, out);
             }
+
             LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
             LoadStep::Batch { .. } | LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
                 unreachable!("the command line refuses batches with --redis")

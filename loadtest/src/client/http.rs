@@ -115,6 +115,7 @@ impl Codec for HttpCodec {
                 out,
                 |this, out| this.push_grab(order, out),
             ),
+
             LoadStep::Batch { first, count, stride } => self.post(
                 |out| out.extend_from_slice(b"/v1/grabs/batch"),
                 out,
@@ -129,11 +130,13 @@ impl Codec for HttpCodec {
                     out.extend_from_slice(b"]}");
                 },
             ),
+
             LoadStep::Confirm { order, promotion } => self.post(
                 |out| self.push_order_path(order, b"/confirm", promotion, out),
                 out,
                 |_, _| {},
             ),
+
             LoadStep::Cancel { order, item, ahead } => self.post(
                 |out| self.push_order_path(order, b"/cancel", item.promotion, out),
                 out,
@@ -147,15 +150,18 @@ impl Codec for HttpCodec {
                     out.push(b'}');
                 },
             ),
+
             LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
                 unreachable!("`purchase` imitates the client libraries")
             }
+
             LoadStep::ReadPromotion { promotion } => {
                 out.extend_from_slice(b"GET /v1/promotions/");
                 self.run.push_promotion(promotion, out);
                 out.extend_from_slice(&self.headers);
                 out.extend_from_slice(b"\r\n");
             }
+
             LoadStep::ReadOrder { order, promotion } => {
                 out.extend_from_slice(b"GET ");
                 self.push_order_path(order, b"", promotion, out);

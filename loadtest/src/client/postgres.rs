@@ -76,6 +76,7 @@ impl Codec for PostgresCodec {
     ) -> Result<Option<usize>, BadResponse> {
         let mut rest = input;
         let mut completed = None;
+
         while let Some((kind, body)) = take_message(&mut rest) {
             match (kind, body, completed) {
                 (b'C', b"INSERT 0 1\0", _) => {
@@ -88,6 +89,7 @@ impl Codec for PostgresCodec {
                     let text = String::from_utf8_lossy(body).replace('\0', " ");
                     return Err(BadResponse(text));
                 }
+
                 // `ReadyForQuery` follows the commit, and also the startup.
                 (b'Z', _, Some(response)) => {
                     responses.push(response);

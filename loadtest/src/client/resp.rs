@@ -96,6 +96,7 @@ impl<'a> RespReply<'a> {
             }
             [b'*', digits @ .., b'\r'] => (Self::Array(integer(digits).ok_or_else(invalid)?), end),
             b"$-1\r" => (Self::Nil, end),
+
             [b'$', digits @ .., b'\r'] => {
                 let length = integer(digits)
                     .and_then(|length| u32::try_from(length).ok())
@@ -106,6 +107,7 @@ impl<'a> RespReply<'a> {
                 let content = content.strip_suffix(b"\r\n").ok_or_else(invalid)?;
                 (Self::Bulk(content), end + length + 2)
             }
+
             _ => return Err(invalid()),
         };
         Ok(Some(reply))

@@ -290,11 +290,13 @@ impl Codec for ScriptCodec {
                 let orders = OrderRange { first: order, count: 1, stride: 1 };
                 self.push_hold_batch(orders, out);
             }
+
             LoadStep::Grab { order } | LoadStep::Repeat { order } => self.push_grab(order, out),
             LoadStep::Confirm { order, promotion } => {
                 self.confirm.push(run, promotion, out);
                 push_written(out, |out| run.push_order(order, out));
             }
+
             LoadStep::Reserve { orders } => {
                 for order in orders.numbers() {
                     self.push_grab(order, out);
@@ -306,10 +308,12 @@ impl Codec for ScriptCodec {
                     push_written(out, |out| run.push_order(order, out));
                 }
             }
+
             LoadStep::Cancel { order, item, .. } => {
                 self.cancel.push(run, item.promotion, out);
                 push_written(out, |out| run.push_order(order, out));
             }
+
             LoadStep::ReadOrder { order, promotion } => {
                 out.extend_from_slice(b"*3\r\n$4\r\nHGET\r\n");
                 push_written(out, |out| push_key(run, promotion, b'R', out));

@@ -112,11 +112,13 @@ impl StepGenerator {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
                 Some(LoadStep::Batch { first, count, stride: orders.stride })
             }
+
             WorkloadKind::Purchase => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
                 let orders = OrderRange { first, count, stride: orders.stride };
                 Some(LoadStep::Reserve { orders })
             }
+
             WorkloadKind::Mixed => self.next_mixed(orders),
             WorkloadKind::Confirm => {
                 let order = orders.begin()?;
@@ -124,12 +126,14 @@ impl StepGenerator {
                 self.queued.push_back((LoadStep::Confirm { order, promotion }, 0));
                 Some(LoadStep::Grab { order })
             }
+
             WorkloadKind::Read => {
                 // This workload has no orders, so the limit counts its reads.
                 orders.left = orders.left.checked_sub(1)?;
                 let promotion = self.rng.below(u64::from(self.workload.promotions)) as u32;
                 Some(LoadStep::ReadPromotion { promotion })
             }
+
             WorkloadKind::Checkout => Some(self.begin_checkout(orders.begin()?)),
             WorkloadKind::Rush => Some(self.begin_rush(orders.begin()?)),
             _ => Some(LoadStep::Grab { order: orders.begin()? }),
@@ -172,6 +176,7 @@ impl StepGenerator {
                     return Some(LoadStep::Confirm { order, promotion });
                 }
             }
+
             12..22 => {
                 // Half of the cancels are for recent orders. The other half are for old ones, some
                 // of which have expired.
@@ -184,21 +189,25 @@ impl StepGenerator {
                     return Some(LoadStep::Cancel { order, item, ahead: false });
                 }
             }
+
             22..25 => {
                 let order = orders.begin()?;
                 let item = self.workload.items(order)[0];
                 return Some(LoadStep::Cancel { order, item, ahead: true });
             }
+
             25..32 => {
                 let promotion = self.rng.below(u64::from(self.workload.promotions)) as u32;
                 return Some(LoadStep::ReadPromotion { promotion });
             }
+
             32..42 if !self.held.is_empty() => {
                 let index = self.rng.below(self.held.len() as u64) as usize;
                 let order = self.held[index];
                 let promotion = self.workload.items(order)[0].promotion;
                 return Some(LoadStep::ReadOrder { order, promotion });
             }
+
             _ => {}
         }
 
@@ -263,12 +272,14 @@ impl StepGenerator {
                     self.queued.push_back((LoadStep::Repeat { order }, 0));
                 }
             }
+
             WorkloadKind::Mixed if step_result == StepResult::Granted => {
                 if self.held.len() == REMEMBERED_MAX {
                     self.held.pop_front();
                 }
                 self.held.push_back(order);
             }
+
             // Each order of another promotion is paid when the connection gets its next one.
             WorkloadKind::Opening
                 if step_result == StepResult::Granted && !self.workload.is_in_opening(order) =>
@@ -279,6 +290,7 @@ impl StepGenerator {
                 }
                 self.held.push_back(order);
             }
+
             _ => {}
         }
     }

@@ -186,6 +186,7 @@ fn indented(json: &str) -> String {
                 in_string = true;
                 out.push(c);
             }
+
             '{' | '[' => {
                 out.push(c);
                 while chars.next_if(|next| next.is_whitespace()).is_some() {}
@@ -196,11 +197,13 @@ fn indented(json: &str) -> String {
                     new_line(&mut out, depth);
                 }
             }
+
             '}' | ']' => {
                 depth = depth.saturating_sub(1);
                 new_line(&mut out, depth);
                 out.push(c);
             }
+
             ',' => {
                 out.push(c);
                 new_line(&mut out, depth);

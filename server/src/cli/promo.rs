@@ -122,6 +122,7 @@ pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<
         PromoCommand::CallOff(args) => {
             call_off::run(&args, session.prompt, &session.client).await?
         }
+
         PromoCommand::Delete(arg) => {
             session.prompt.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             session.client.delete(&arg.path("")).await?
@@ -132,6 +133,7 @@ pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<
             session.client.post(&arg.path("/discard"), None).await?
         }
     };
+
     print(&response, &mut session.out)
 }
 

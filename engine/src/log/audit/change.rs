@@ -191,6 +191,7 @@ impl AuditedPromotion {
                 after.terms = Some(promotion.terms.clone());
                 (PromotionAction::Created, None)
             }
+
             FlowRecord::PromotionChanged(changed) => {
                 let action = match (changed.stopped_before, changed.stopped_after) {
                     (false, true) => PromotionAction::Stopped,
@@ -199,11 +200,13 @@ impl AuditedPromotion {
                 };
                 (action, Some(values_before(changed, &mut after)))
             }
+
             FlowRecord::PromotionReopened { changed, .. } => {
                 let mut before = values_before(changed, &mut after);
                 before.closed = Some(CloseReason::Ended);
                 (PromotionAction::Reopened, Some(before))
             }
+
             FlowRecord::PromotionClosed { reason, before, .. } => {
                 let action = match reason {
                     CloseReason::Ended => PromotionAction::CalledOff,
@@ -213,6 +216,7 @@ impl AuditedPromotion {
                     PromotionValues { closed: before.map(|(reason, _)| reason), ..after.clone() };
                 (action, Some(before))
             }
+
             FlowRecord::PromotionCalledOff(call_off) => {
                 let before = PromotionValues {
                     closed: if call_off.ends { None } else { after.closed },
@@ -220,6 +224,7 @@ impl AuditedPromotion {
                 };
                 (PromotionAction::CalledOff, Some(before))
             }
+
             _ => return None,
         };
 

@@ -73,10 +73,12 @@ fn shown_commit(grant: &Grant<'_>) -> Option<(TwoPhaseCommit, FlowRecord)> {
         GrantKind::Immediate | GrantKind::Served(_) | GrantKind::Again => grant.cart?,
         GrantKind::Tentative | GrantKind::Waiting(_) => return None,
     };
+
     let fields = TwoPhaseCommit {
         try_id: TryId(murmur_hash_64a(grant.order_id.as_bytes(), grant.at.0)),
         ..cart.legacy_fields(grant.at)
     };
+
     let sealed = FlowRecord::Sealed {
         order_id: grant.order_id.clone(),
         lines: grant.lines[..].into(),

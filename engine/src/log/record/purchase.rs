@@ -88,6 +88,7 @@ impl<'a> PurchaseRecord<'a> {
                     revision,
                 })?
             }
+
             CONFIRMED => {
                 promotion_id = take_only_promotion(reader)?;
                 let quantity = reader.take_u32()?;
@@ -95,6 +96,7 @@ impl<'a> PurchaseRecord<'a> {
                 at = reader.take_u64()?;
                 PurchaseStep::Payment { quantity }
             }
+
             BOOKED => {
                 promotion_id = take_only_promotion(reader)?;
                 let total = take_total(reader)?;
@@ -103,6 +105,7 @@ impl<'a> PurchaseRecord<'a> {
                 at = reader.take_u64()?;
                 PurchaseStep::Booking(total)
             }
+
             _ => return None,
         };
 
@@ -120,6 +123,7 @@ impl<'a> PurchaseRecord<'a> {
         let order_id = parse(self.order_id)?;
         let promotion_id = last_promotion.clone()?;
         let at = self.at;
+
         Some(match self.step {
             PurchaseStep::Grant { quantity, pin, ip, channel, pay_within_ms, revision } => {
                 FlowRecord::Granted(GrantRecord {

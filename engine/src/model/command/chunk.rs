@@ -121,6 +121,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             let repeated = size.items.div_ceil(3) + size.terms_bytes / AUDIT_BYTES_PER_ITEM;
             (size.records, size.items + size.records + repeated, size.terms_bytes)
         }
+
         // The sequencer adds the size of a grab that may change an existing order.
         // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
@@ -128,10 +129,12 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             let items_per_line = if grab.keys().is_empty() { 2 } else { 2 + KEYS_MAX / 2 };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
+
         Command::Cancel { scope: Since(Some(_)), .. }
         | Command::Confirm { payment: Since(Some(_)), .. }
         | Command::Settle(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
+
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
         // The order's pools, additions and amounts count as further items. A confirm or a cancel
         // may also replace the sub-orders. Those records list each item once, while an entry has
@@ -140,10 +143,12 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             let items = 2 * ORDER_LINES_MAX + 3 * ITEMS_MAX + 1;
             (3 * usize::from(SHARDS) + 1, items, 0)
         }
+
         Command::ErasePin { .. } => {
             let items = ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX;
             (usize::from(SHARDS), items, 0)
         }
+
         Command::CreatePromotion { .. }
         | Command::ChangePromotion { .. }
         | Command::StopPromotion { .. }
@@ -152,6 +157,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::EndPromotion { .. } => (1, 1, TERMS_BYTES_MAX),
         Command::DiscardPromotion { .. } => (2, 2, TERMS_BYTES_MAX),
         Command::Plan(plan) if plan.is_write() => (3, 3, 2 * TERMS_BYTES_MAX),
+
         Command::GetOrder { .. }
         | Command::GetPromotion { .. }
         | Command::ListPromotions { .. }
@@ -159,5 +165,6 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::FindHolders { .. }
         | Command::FindOrders(_) => (0, 0, 0),
     };
+
     ChangeSetSize { records, items, terms_bytes }
 }

@@ -201,6 +201,7 @@ impl From<EncodedLimits> for Limits {
     fn from(stored: EncodedLimits) -> Self {
         let mut limits =
             Limits { per_order: stored.per_order, per_pin: stored.per_pin, ..Limits::default() };
+
         (limits.per_ip, limits.unpaid_per_pin, limits.ipv6_prefix) = match stored.more {
             MoreLimits::Tagged(tags) => return LimitTag::put_into(limits, tags),
             MoreLimits::Nothing => (None, None, None),

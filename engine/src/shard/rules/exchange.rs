@@ -204,6 +204,7 @@ impl ShardSet<'_> {
         if added > 0 {
             self.check_growth(order, change, wanted, added, &mut extras.keys, now)?;
         }
+
         // Units that are withdrawn from sale cannot be reused for another member of the pool.
         let needed = wanted.quantity.saturating_add(units_in(target.withdrawn, id));
         if needed > old_quantity {

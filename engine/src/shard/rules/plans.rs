@@ -29,6 +29,7 @@ pub(super) fn decide(
             let page = page(plans, promotions, plan, after.clone(), context.now);
             Ok(Decision::Answer(page))
         }
+
         PlanCommand::Write { promotion_id, expected_version, statement, command } => {
             let before = plans.get(promotion_id);
             let version = before.map(|statement| statement.version);

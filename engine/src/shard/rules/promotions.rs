@@ -54,12 +54,14 @@ pub(super) fn decide(
         Command::CallOff { promotion_id, refund } => {
             rules.decide_call_off(promotion_id, *refund, context)
         }
+
         Command::FindHolders { promotion_id, paid, from } => {
             let number = known_promotion(&shard.promotions, promotion_id)?;
             let from = OrderSlot(*from);
             let page = find_holders(&shard.promotions, &shard.orders, number, *paid, from);
             return respond(page);
         }
+
         Command::GetPromotion { promotion_id } => {
             let number = known_promotion(&shard.promotions, promotion_id)?;
             let answer = Answer::Promotion {
@@ -68,12 +70,14 @@ pub(super) fn decide(
             };
             return respond(answer);
         }
+
         Command::ListPromotions { state, after, limit, search } => {
             let search = search.0.as_deref();
             let page =
                 list_promotions(shard, shards, *state, search, after.as_ref(), *limit, context);
             return respond(page);
         }
+
         Command::Grab(_)
         | Command::Audited(_)
         | Command::ChangeOrder(_)

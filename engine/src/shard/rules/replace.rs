@@ -130,6 +130,7 @@ impl ShardSet<'_> {
                 .filter(is_abandoned)
                 .map(|line| line.promotion_id.clone())
                 .collect();
+
             order.extras.get_or_insert_default().abandoned = abandoned;
             order.state = OrderState::Returned { at, reason };
         }

@@ -42,10 +42,12 @@ impl<'a> ShardSet<'a> {
                 }
                 return (first_shard.unwrap_or_default(), named);
             }
+
             // Exchanges and moves to the front of a list require all shards. They are rare, and the
             // shards that they read depend on the order's lines.
             Command::ChangeOrder(change) if change.exchange.0.is_some() => all(),
             Command::ChangeOrder(change) if change.options().to_front => all(),
+
             // It may add an empty line to the order, with the pools of that line.
             Command::Cancel {
                 promotion_ids, scope: Since(Some(CancelScope::CartItem)), ..
@@ -56,6 +58,7 @@ impl<'a> ShardSet<'a> {
                     .map(pools)
                     .fold(self.shards_of(promotion_ids), |all, pools| all | pools)
             }
+
             Command::Cancel { promotion_ids, promotion_hint, .. } => {
                 self.shards_of(promotion_ids.iter().chain(promotion_hint))
             }
@@ -66,6 +69,7 @@ impl<'a> ShardSet<'a> {
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }
+
             Command::FindOrders(_)
             | Command::ErasePin { .. }
             | Command::DiscardPromotion { .. } => all(),
@@ -74,14 +78,17 @@ impl<'a> ShardSet<'a> {
                 None => ShardMask::of(sent_to.unwrap_or_default()),
             },
             _ if new_pools(command).is_some() => all(),
+
             Command::ListPromotions { .. } => {
                 let shard = sent_to.unwrap_or_default();
                 let has_pools = self.shard(shard).promotions.has_members();
                 if has_pools { all() } else { ShardMask::of(shard) }
             }
+
             Command::GetPromotion { promotion_id } if sent_to.is_none() => {
                 return self.named_shards(Some(self.shard_index_of(promotion_id)), command);
             }
+
             Command::CreatePromotion { promotion_id, .. }
             | Command::ChangePromotion { promotion_id, .. }
             | Command::StopPromotion { promotion_id, .. }
@@ -92,6 +99,7 @@ impl<'a> ShardSet<'a> {
                 let shard = sent_to.unwrap_or_default();
                 ShardMask::of(shard) | PoolRules::of(self).shards_of_pools(shard, promotion_id)
             }
+
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
 

@@ -69,6 +69,7 @@ impl ShardSet<'_> {
                 for sub_order in self.sub_orders_of(sub_order) {
                     let order = self.order_at(sub_order).to_sub_order();
                     weight += order.purge_weight();
+
                     let on_shard =
                         purged.iter_mut().find(|(index, _)| *index == sub_order.shard_index);
                     match on_shard {

@@ -97,6 +97,7 @@ impl<'a> ShardSet<'a> {
             Command::Settle(settle) => {
                 self.decide_settle(settle, &mut RefusedLines::default(), context)
             }
+
             Command::Cancel { order_id, reason, refund, promotion_ids, promotion_hint, scope } => {
                 match self.find(order_id, promotion_hint.as_ref()) {
                     Ok(first) => {
@@ -118,6 +119,7 @@ impl<'a> ShardSet<'a> {
                     Err(rejection) => Err(rejection),
                 }
             }
+
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
             Command::DiscardPromotion { promotion_id } => {
                 discard::decide(self, shard_index, promotion_id, context.now)
@@ -204,6 +206,7 @@ impl<'a> ShardSet<'a> {
             }
             FlowRecord::OrderChanged(changed) => &changed.order_id,
             FlowRecord::OrderReplaced(replaced) => &replaced.after.order_id,
+
             _ => {
                 return self.complete(match records {
                     [_, (_, FlowRecord::PromotionForgotten { promotion, .. }), ..] => {

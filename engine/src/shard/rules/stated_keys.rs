@@ -26,6 +26,7 @@ impl ShardSet<'_> {
             let Some(promotion) = self.shard_of(id).promotion(id) else {
                 continue;
             };
+
             for key in stated {
                 let is_changed = match order.key(id, &key.name) {
                     Some(stored_key) => stored_key.hash != key.hash_for(promotion),
@@ -33,6 +34,7 @@ impl ShardSet<'_> {
                         !order.state.live() && promotion.terms.limits.of_key(&key.name).is_some()
                     }
                 };
+
                 if is_changed {
                     let is_transferred = order.granted_pin.is_some();
                     changed.push(OrderKey {

@@ -52,23 +52,28 @@ impl Cluster {
             ClusterChange::Add { node_id, info, learner } => {
                 next.add(self, *node_id, info, *learner, alive)?;
             }
+
             ClusterChange::Readdress { node_id, info } => {
                 next.readdress(*node_id, info)?;
                 return Ok(next);
             }
+
             ClusterChange::Drain { node_id, drain } => next.drain(self.find(*node_id)?, *drain)?,
             ClusterChange::Remove { node_id, force } => {
                 next.begin_removal(self, *node_id, *force, alive)?;
             }
+
             ClusterChange::Retire { node_id } => {
                 next.retire(*node_id)?;
                 return Ok(next);
             }
+
             ClusterChange::PreferDc { dc } => next.prefer_dc(dc)?,
             ClusterChange::Lead { node_id } => {
                 next.lead(self.find(*node_id)?)?;
                 return Ok(next);
             }
+
             ClusterChange::Replace { node_id } => {
                 next.replace(*node_id, alive)?;
                 // Keep the current leader, which an operator may have chosen.
@@ -76,11 +81,14 @@ impl Cluster {
                     return Ok(next);
                 }
             }
+
             ClusterChange::NewHistory(change) => {
                 next.history = Since(Some(change.after(self.history.0.as_ref())?));
                 return Ok(next);
             }
+
             ClusterChange::Rebalance => {}
+
             ClusterChange::SetPrimary { dc, timeout_ms } => {
                 next.set_primary(dc, *timeout_ms, alive)?;
                 next.replan();
@@ -90,6 +98,7 @@ impl Cluster {
                     let _ = next.replace(voter, alive);
                 }
             }
+
             ClusterChange::ClearPrimary => next.primary = Since(None),
             ClusterChange::Recovered { dc } => next.keep_only_dc(dc),
         }

@@ -223,6 +223,7 @@ impl RollForward {
                     self.has_reached_target = true;
                     break;
                 }
+
                 (RestoreTarget::Cursor(last), bytes) if last < cursor => {
                     self.has_reached_target = true;
                     let part = bytes
@@ -236,12 +237,14 @@ impl RollForward {
                     change_set = Some(part);
                     cursor = reached;
                 }
+
                 (RestoreTarget::Cursor(last), _) => self.has_reached_target = last == cursor,
                 _ => {}
             }
 
             change_sets.extend(change_set.map(|change_set| (index, change_set)));
             self.cursor = cursor;
+
             // Advance the cut only past complete entries. A partly restored entry has lost some
             // flows. A sink searches for lost flows only after the cut, where the new feed starts,
             // so the cut must stay before that entry.

@@ -60,6 +60,7 @@ pub(super) fn read(
         return Ok(());
     }
 
+    // The second pass joins each first sub-order with the others, which the first pass collected.
     others.by_hash.sort_unstable();
     for state in shards.passes(&SingleThread)? {
         let replica = state?.replica;

@@ -176,6 +176,7 @@ impl MetaLeader {
             MetaRequest::Audited(..) => {
                 MetaResponse::Refused("the request names two requesters".to_owned())
             }
+
             MetaRequest::PutConfig { .. } if self.groups.shards.permit.is_refused() => {
                 MetaResponse::NotLeader { leader: None }
             }
@@ -190,6 +191,7 @@ impl MetaLeader {
                     response => response,
                 }
             }
+
             MetaRequest::FinalizeUpgrade => {
                 let newest = self.upgrade.newest_protocol();
                 // The switch is proposed only if every node supports the newest protocol.
@@ -198,11 +200,13 @@ impl MetaLeader {
                 let switch = self.audited(switch, requester, None);
                 self.upgrade.handle_finalize(&switch).await
             }
+
             MetaRequest::Lineage(change) => {
                 // Only a take-over has a requester.
                 let command = self.audited(MetaCommand::Lineage(change), requester, None);
                 propose_meta(&self.groups, &command).await
             }
+
             MetaRequest::Number(address) => meta_redirect(&self.groups)
                 .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),
             MetaRequest::Change(change) => self.handle_change(requester, change).await,

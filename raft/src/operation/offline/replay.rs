@@ -155,6 +155,7 @@ impl Offline {
                 let compare = |snapshot| Comparison::new(snapshot, &shard_indexes, is_thorough);
                 (replay, newest.map(compare))
             }
+
             Some(mut newest)
                 if matches!(from, ReplaySource::BestAvailable | ReplaySource::Snapshot) =>
             {
@@ -162,6 +163,7 @@ impl Offline {
                     .map_err(|error| replay_error(log, error))?;
                 (Replay::new(replica, newest.index() + 1), None)
             }
+
             _ => {
                 let old = self.legacy_log_of(log, &shard_indexes)?.map(|(_, old)| old);
                 let shard = |shard_index| {

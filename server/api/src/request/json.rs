@@ -169,9 +169,11 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, 
         struct UintVisitor<const MIN: u64, const MAX: u64>;
         impl<const MIN: u64, const MAX: u64> Visitor<'_> for UintVisitor<MIN, MAX> {
             type Value = BoundedUint<MIN, MAX>;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from {MIN} to {MAX}")
             }
+
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
                 if (MIN..=MAX).contains(&number) {
                     Ok(BoundedUint(number))
@@ -179,12 +181,14 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, 
                     Err(E::invalid_value(Unexpected::Unsigned(number), &self))
                 }
             }
+
             fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
                 match u64::try_from(number) {
                     Ok(number) => self.visit_u64(number),
                     Err(_) => Err(E::invalid_value(Unexpected::Signed(number), &self)),
                 }
             }
+
             fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
                 match float_to_integer(number) {
                     Some(whole) => self.visit_i64(whole),
@@ -206,9 +210,11 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
         struct IntVisitor<const MAX: u64>;
         impl<const MAX: u64> Visitor<'_> for IntVisitor<MAX> {
             type Value = BoundedInt<MAX>;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from -{MAX} to {MAX}")
             }
+
             fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
                 if number.unsigned_abs() <= MAX {
                     Ok(BoundedInt(number))
@@ -216,12 +222,14 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
                     Err(E::invalid_value(Unexpected::Signed(number), &self))
                 }
             }
+
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
                 match i64::try_from(number) {
                     Ok(number) => self.visit_i64(number),
                     Err(_) => Err(E::invalid_value(Unexpected::Unsigned(number), &self)),
                 }
             }
+
             fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
                 match float_to_integer(number) {
                     Some(whole) => self.visit_i64(whole),
@@ -248,9 +256,11 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
             for ListVisitor<T, MIN, MAX>
         {
             type Value = List<T, MIN, MAX>;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a list of {MIN} to {MAX} elements")
             }
+
             fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
                 let mut elements = Vec::new();
                 while elements.len() < MAX {

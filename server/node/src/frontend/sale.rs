@@ -100,6 +100,7 @@ pub(crate) fn parse(
             super::panics::fail_point("parse", grab.order_id());
             grab
         }
+
         Route::OrderConfirm(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
             parse_confirm(order_id, promotion_hint, body)?
@@ -112,6 +113,7 @@ pub(crate) fn parse(
             Query::parse(query)?.finish()?;
             parse_settle(path_id("order_id", id)?, body)?
         }
+
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
             Command::GetOrder { order_id, promotion_hint }

@@ -21,6 +21,7 @@ impl Collector for ProcessCollector {
         if let Some(times) = ProcessTimes::read() {
             let cpu = ConstCounter::new(times.cpu_seconds);
             page.single("process_cpu_seconds", "User and system CPU time", &cpu)?;
+
             let help = "Unix time of the start";
             let start = ConstGauge::new(times.started_at);
             page.single("process_start_time_seconds", help, &start)?;
@@ -33,9 +34,11 @@ impl Collector for ProcessCollector {
         let memory = ProcessMemory::read();
         let resident = memory.map(|memory| memory.resident_bytes);
         gauge("process_resident_memory_bytes", "Resident memory", resident)?;
+
         let help = "Size of the address space";
         let size = memory.map(|memory| memory.virtual_bytes);
         gauge("process_virtual_memory_bytes", help, size)?;
+
         let help = "Limit of the address space";
         let limit = getrlimit(Resource::As);
         gauge("process_virtual_memory_max_bytes", help, limit.current)?;
@@ -43,6 +46,7 @@ impl Collector for ProcessCollector {
         let threads = memory.map(|memory| memory.threads);
         gauge("process_threads", "Operating system threads", threads)?;
         gauge("process_open_fds", "Open file descriptors", open_files())?;
+
         let limit = getrlimit(Resource::Nofile).current;
         gauge("process_max_fds", "Limit of open file descriptors", limit)
     }

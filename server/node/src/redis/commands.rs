@@ -190,14 +190,17 @@ pub(crate) async fn run(
             replies.ok();
             return AfterCommand::Close;
         }
+
         _ if only_listens && !subscribes && name != CommandName::Ping => {
             let detail =
                 "only (P)SUBSCRIBE, (P)UNSUBSCRIBE, PING and QUIT are allowed while subscribed";
             replies.error("ERR", detail);
         }
+
         (CommandName::Multi | Topology(_), None, _) if needs_auth => {
             replies.problem(&Problem::no_token());
         }
+
         (CommandName::Multi, transaction @ None, _) => {
             *transaction = Some(Transaction::default());
             replies.ok();
@@ -211,6 +214,7 @@ pub(crate) async fn run(
             Some(_) => replies.ok(),
             None => replies.error("ERR", "DISCARD without MULTI"),
         },
+
         // Reject these inside a transaction, because they would change the permissions or the reply
         // format of the commands after them.
         (
@@ -221,10 +225,12 @@ pub(crate) async fn run(
             transaction.abort();
             replies.error("ERR", "Command not allowed inside a transaction");
         }
+
         (_, Some(transaction), sale) => transaction.queue(args, sale.as_ref(), replies),
         (_, None, Some(sale)) => run_sale(sale, context, replies).await,
         (_, None, None) => run_local(name, args, session, context, replies),
     }
+
     AfterCommand::Continue
 }
 

@@ -41,6 +41,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     let mut refund = false;
     let mut missing: Option<Vec<PromotionId>> = None;
     let mut rest = &args[3..];
+
     let promotion_ids = loop {
         rest = match rest {
             [] => break Vec::new(),
@@ -50,6 +51,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
                     .map(|id| parse_id_arg("promotion_ids", id))
                     .collect::<Result<_, _>>()?;
             }
+
             [option, rest @ ..] if is(option, "REFUND") && !refund => {
                 refund = true;
                 rest
@@ -64,6 +66,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
                 missing.get_or_insert_default().push(parse_id_arg("missing", id)?);
                 rest
             }
+
             _ => {
                 let detail = format!(
                     "after the order and the reason, expected REFUND (for a paid order), NORESTOCK, MISSING with a promotion, or at the end OF with 1 to {ITEMS_MAX} promotions"

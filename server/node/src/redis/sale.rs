@@ -157,6 +157,7 @@ pub(super) fn parse_as(
         SaleName::Take => {
             json(orders::parse_take(args).map(|change| Command::ChangeOrder(change.into())))
         }
+
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args, declared).map(|mut grab| {
@@ -167,12 +168,14 @@ pub(super) fn parse_as(
             });
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))
         }
+
         SaleName::RollbackScript => match Rollback::parse(args, has_order_options) {
             Ok((rollback, as_text)) => {
                 SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
             }
             Err(problem) => json(Err(problem)),
         },
+
         SaleName::HGetAll => hash(Fields::All),
         SaleName::HGet => hash(Fields::one(args[2])),
         SaleName::HMGet => hash(Fields::list(&args[2..])),

@@ -125,6 +125,7 @@ pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut R
             replies.bulk(master.port.to_string().as_bytes());
         }
         (b"GET-MASTER-ADDR-BY-NAME", 3) => replies.null(),
+
         (b"MASTER" | b"REPLICAS" | b"SLAVES" | b"SENTINELS", 3) if !is_known => {
             let detail = format!("No such master with that name: the master is `{MASTER_NAME}`");
             replies.error("ERR", &detail);
@@ -136,6 +137,7 @@ pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut R
             others.retain(|node| node.id != topology.own_id);
             write_list(&others, "sentinel", replies);
         }
+
         _ => replies.error(
             "ERR",
             "SENTINEL supports only MASTERS, and GET-MASTER-ADDR-BY-NAME, MASTER, REPLICAS and SENTINELS with a name",

@@ -50,9 +50,11 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
         protocols: protocol::OLDEST..=newest,
         storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     };
+
     let node = Node::start(options, initial_policy(), Environment::default());
     let node = node.await.unwrap();
     assert_eq!(node.protocol_version(), newest);
+
     let service = Service::new(node.clone(), REQUEST_TIMEOUT);
     let (timeline, recording) = Timeline::start(&service).unwrap();
     let auth = Arc::new(Auth::load(&config.http).unwrap());
@@ -60,6 +62,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
     let (context, phase) =
         ServerContext::new(service, timeline, limits, auth, None, Workers::new(workers));
     let fast_path = FastPath::start(&context).unwrap();
+
     let http_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let redis_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let test_node = TestNode {
@@ -67,13 +70,16 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
         redis: redis_listener.local_addr().unwrap(),
         fast_path: fast_path.handle(),
     };
+
     context.service.track_redis_nodes(test_node.redis.to_string());
     let handle = fast_path.handle();
     let serve_redis = move |stream, client, session| handle.serve_redis(stream, client, session);
     tokio::spawn(redis::serve(redis_listener, context.clone(), false, serve_redis));
+
     let handle = fast_path.handle();
     let serve_http = move |stream, client| handle.serve_http(stream, client);
     let served = http::serve(http_listener, context, phase, serve_http, client(test_node)).await;
+
     drop(fast_path);
     recording.end().await;
     node.stop().await;

@@ -123,19 +123,23 @@ impl TimelineStore {
                 let kind = if units < 0 { CountKind::Withdrawn } else { CountKind::Offered };
                 self.count(changed.promotion_id.as_str(), kind, units.unsigned_abs(), at);
             }
+
             FlowRecord::OrderReplaced(replaced) => self.exchange(replaced, at),
             FlowRecord::Confirmed { lines, .. } => {
                 self.count_items(lines, CountKind::Confirmed, at);
             }
+
             FlowRecord::Returned { lines, reason, from, .. } => {
                 let was_paid = matches!(from, ReturnedFrom::Confirmed { .. });
                 let kind = CountKind::of_release(was_paid, *reason == ReturnReason::Expired);
                 self.count_items(lines, kind, at);
             }
+
             FlowRecord::OrderChanged(changed) => {
                 let is_paid = matches!(changed.state, OrderState::Confirmed { .. });
                 self.count_items(&changed.lines, CountKind::of_release(is_paid, false), at);
             }
+
             FlowRecord::Undone { order, .. } => {
                 for item in order.iter().flat_map(|order| &order.items) {
                     self.count(
@@ -146,6 +150,7 @@ impl TimelineStore {
                     );
                 }
             }
+
             _ => {}
         }
     }

@@ -152,6 +152,7 @@ fn skip_losers<'a>(
         RestoreTarget::Cursor(_) | RestoreTarget::Before(_) => return Ok(chosen),
     };
 
+    // A winner may have lost in turn. The number of series bounds the search, in case of a cycle.
     for _ in all {
         let winners = chosen.0.dir.lost_to();
         let with_base = |series: &'a ArchiveSeries| {
@@ -162,6 +163,7 @@ fn skip_losers<'a>(
             .filter(|series| winners.contains(&series.dir.history))
             .rev()
             .find_map(with_base);
+
         match newest_of_winner {
             Some(winner) => chosen = winner,
             // Before the winner existed, the loser was the cluster.

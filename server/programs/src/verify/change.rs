@@ -170,6 +170,7 @@ impl CounterChange {
                 let units = flow.add_quantity.unwrap_or_default();
                 CounterChange::Added { promotion: promotion()?, units }
             }
+
             "granted" | "order_changed" => {
                 let order = order()?;
                 let items = units_of(flow.items.ok_or_else(|| missing("items"))?);
@@ -181,6 +182,7 @@ impl CounterChange {
                     CounterChange::Reduced { order, items }
                 }
             }
+
             "order_exchanged" if flow.state.as_deref() == Some("waiting") => CounterChange::Nothing,
             "order_exchanged" if flow.from.as_deref() == Some("returned") => CounterChange::Nothing,
             "order_exchanged" => CounterChange::Exchanged {
@@ -190,6 +192,7 @@ impl CounterChange {
                 is_paid: flow.from.ok_or_else(|| missing("from"))? == "confirmed",
                 is_returned: flow.state.ok_or_else(|| missing("state"))? == "returned",
             },
+
             "confirmed" => CounterChange::Confirmed { order: order()? },
             "returned" => CounterChange::Returned { order: order()? },
             // If a multi-shard grab was aborted before it reached this shard, the flow names no
@@ -197,6 +200,7 @@ impl CounterChange {
             "undone" => flow
                 .order_id
                 .map_or(CounterChange::Nothing, |order| CounterChange::Undone { order }),
+
             "forgotten" => CounterChange::Forgotten {
                 orders: flow.order_ids.ok_or_else(|| missing("order_ids"))?,
             },

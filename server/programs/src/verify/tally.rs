@@ -124,17 +124,20 @@ impl FlowTally {
     pub fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
         // Do not count a booking as a flow. It accompanies another change, which is counted.
         self.flows += u64::from(!matches!(change, CounterChange::Booked { .. }));
+
         match change {
             CounterChange::Booked { amounts, with } => {
                 with.map_or(Ok(()), |change| self.apply(*change))?;
                 amounts.iter().try_for_each(|amount| self.book(amount))
             }
+
             CounterChange::RevenueCounted { promotion, revenue } => {
                 if let Some(number) = self.number(&promotion)? {
                     self.counters[number as usize].revenue = revenue;
                 }
                 Ok(())
             }
+
             CounterChange::Created { promotion, quantity } => self.create(promotion, quantity),
             CounterChange::Added { promotion, units } => {
                 if let Some(number) = self.number(&promotion)? {
@@ -142,16 +145,19 @@ impl FlowTally {
                 }
                 Ok(())
             }
+
             CounterChange::Granted { order, items } => self.grant(order, &items),
             CounterChange::GrantedAgain { order, items } => self.grant_again(order, &items),
             CounterChange::Confirmed { order } => self.confirm(order),
             CounterChange::Returned { order } => self.give_back(order),
             CounterChange::Reduced { order, items } => self.reduce(order, &items),
+
             CounterChange::Exchanged { order, released, taken, is_paid, is_returned } => {
                 self.take(order.clone(), &taken, is_paid)?;
                 self.reduce(order.clone(), &released)?;
                 if is_returned { self.give_back(order) } else { Ok(()) }
             }
+
             CounterChange::Undone { order } => self.undo(order),
             CounterChange::Forgotten { orders } => {
                 for order in orders {
@@ -159,11 +165,13 @@ impl FlowTally {
                 }
                 Ok(())
             }
+
             CounterChange::PromotionForgotten { promotion } => {
                 self.number(&promotion)?;
                 self.names.remove(&promotion);
                 Ok(())
             }
+
             CounterChange::Nothing => Ok(()),
         }
     }

@@ -184,6 +184,8 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     };
     let (number, power) = number.split_once('e').unwrap_or((number, "0"));
 
+    // The last `.` or `,` is the decimal point, except in a whole number such as `1,200` or
+    // `1.200.000`.
     let is_whole =
         is_grouped(number, ',') || number.matches('.').count() > 1 && !number.contains(',');
     let parts = if is_whole { None } else { number.rsplit_once(['.', ',']) };

@@ -99,17 +99,21 @@ fn parse(spec: &Spec, text: &str) -> Result<Value, String> {
             let units = if units == "none" { None } else { Some(number(units, &range)?) };
             json!({name: units})
         }
+
         (_, Some(_)) if is_optional && text == "none" => Value::Null,
+
         (Form::Duration(max), Some(range)) => {
             let ms = units::duration_in(text, Duration::from_millis(1))?.as_millis();
             let ms = u64::try_from(ms).ok().filter(|ms| range.contains(ms));
             let days = max / DAY_MS;
             json!(ms.ok_or_else(|| format!("write a duration from 1ms to {days}d"))?)
         }
+
         (_, Some(range)) if is_optional && text == "0" && !range.contains(&0) => {
             return Err("a limit is at least 1; `none` removes it".to_owned());
         }
         (_, Some(range)) => number(text, &range)?.into(),
+
         (Form::Time, _) => text.parse::<TimeArg>()?.to_json(),
         (Form::YesOrNo, _) => json!(text.parse::<bool>().or(Err("write true or false"))?),
         (Form::Channels, _) => {

@@ -94,6 +94,7 @@ impl<'a> Connection<'a> {
                         used += length;
                     }
                 }
+
                 Parsed::Availability(_) | Parsed::Batch(_) if !self.pipeline.is_empty() => {
                     self.state = ConnectionState::AwaitingResponses;
                 }
@@ -111,6 +112,7 @@ impl<'a> Connection<'a> {
                         None => self.state = ConnectionState::OtherRequest,
                     }
                 }
+
                 Parsed::Batch(request) => {
                     self.client.has_sent_request = true;
                     used += request.length;
@@ -126,6 +128,7 @@ impl<'a> Connection<'a> {
                     // A batch whose grabs are all refused early completes in this first poll.
                     self.poll_batch(headers, used == input.len());
                 }
+
                 Parsed::Incomplete => {
                     self.partial_since.get_or_insert(submission.started_at);
                     break;

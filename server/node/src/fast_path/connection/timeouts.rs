@@ -34,6 +34,7 @@ impl Connection<'_> {
         master: Option<&RedisNode>,
     ) -> bool {
         let previous_state = self.state;
+
         // An incomplete request must not time out while this node has paused reading.
         if !self.can_read_requests() {
             self.partial_since = None;

@@ -117,6 +117,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
     let purged = changes.purged.iter().map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
 
+    // An exchanged line has only its new keys, so it needs a statement that keeps the stored ones.
     let mut granted = Vec::new();
     let mut exchanged = Vec::new();
     let mut given_back = Vec::new();

@@ -83,6 +83,7 @@ impl Changes {
                     "held"
                 }
             }
+
             FlowKind::OrderExchanged => {
                 row.pin.clone_from(&flow.pin);
                 row.pay_by = flow.pay_by.as_deref().map(time);
@@ -93,10 +94,12 @@ impl Changes {
                 self.lines.entry(order_id.clone()).or_default().exchange(order_id, flow);
                 flow.state.as_deref().unwrap_or("held")
             }
+
             FlowKind::Sealed => {
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 "held"
             }
+
             FlowKind::OrderChanged => {
                 row.pin.clone_from(&flow.pin);
                 row.pay_by = flow.pay_by.as_deref().map(time);
@@ -104,10 +107,12 @@ impl Changes {
                 lines.give_back(order_id, flow, at);
                 if from == Some("confirmed") { "confirmed" } else { "held" }
             }
+
             FlowKind::Confirmed => {
                 row.confirmed_at = Some(at.to_owned());
                 "confirmed"
             }
+
             FlowKind::Returned => {
                 row.returned_at = Some(at.to_owned());
                 row.reason.clone_from(&flow.reason);
@@ -117,12 +122,14 @@ impl Changes {
                 }
                 "returned"
             }
+
             // An aborted multi-shard order, in data written before format 7.
             FlowKind::Undone => {
                 row.returned_at = Some(at.to_owned());
                 row.reason = Some("undone".to_owned());
                 "returned"
             }
+
             FlowKind::PromotionCreated
             | FlowKind::PromotionChanged
             | FlowKind::PromotionClosed
@@ -201,6 +208,7 @@ impl Changes {
         let called_off_at = flow.after_end.then(|| at.to_owned());
         let row = match flow.kind {
             FlowKind::PromotionCreated => return self.create(id, flow, at, stocks),
+
             FlowKind::PromotionChanged => {
                 let units = flow.add_quantity.unwrap_or_default();
                 PromotionRow {
@@ -211,6 +219,7 @@ impl Changes {
                     ..PromotionRow::of_line(&flow.line)
                 }
             }
+
             FlowKind::PromotionClosed => PromotionRow {
                 closed: flow.reason.clone(),
                 closed_at: Some(at.to_owned()),
@@ -218,12 +227,14 @@ impl Changes {
                 version: Some(1),
                 ..PromotionRow::default()
             },
+
             FlowKind::RevenueCounted => delta().with_revenue(revenue_in(flow).as_ref()),
             // The row remains until a new promotion with the same id replaces it.
             FlowKind::PromotionForgotten => {
                 PromotionRow { promotion_purged_at: Some(at.to_owned()), ..delta() }
             }
             FlowKind::PromotionCalledOff => PromotionRow { called_off_at, ..delta() },
+
             FlowKind::Granted
             | FlowKind::Waiting
             | FlowKind::Sealed
@@ -286,16 +297,19 @@ impl Changes {
         for item in &flow.items {
             let units = i64::from(item.quantity);
             let mut row = delta();
+
             match flow.kind {
                 FlowKind::Granted => {
                     row.remaining = -units;
                     row.held = units;
                     row.granted = units;
                 }
+
                 FlowKind::Confirmed => {
                     row.held = -units;
                     row.confirmed = units;
                 }
+
                 FlowKind::Returned | FlowKind::OrderChanged | FlowKind::OrderExchanged => {
                     row.remaining = units;
                     row.returned = units;
@@ -304,11 +318,13 @@ impl Changes {
                         _ => row.held = -units,
                     }
                 }
+
                 FlowKind::Undone => {
                     row.remaining = units;
                     row.held = -units;
                     row.granted = -units;
                 }
+
                 FlowKind::PromotionCreated
                 | FlowKind::PromotionChanged
                 | FlowKind::PromotionClosed

@@ -52,6 +52,7 @@ impl Changes {
                     self.erase_queued_keys(id, flow.shard);
                 }
             }
+
             // The order was handed over to an account that was erased later.
             FlowKind::OrderChanged | FlowKind::OrderExchanged => {
                 if let Some(id) = &flow.order_id
@@ -64,12 +65,14 @@ impl Changes {
                     });
                 }
             }
+
             FlowKind::PinErased => {
                 if let Some(hash) = flow.pin_hash.take() {
                     self.buyers.erased.insert(hash, flow.index);
                 }
                 flow.line = redacted(&flow.line);
             }
+
             FlowKind::PromotionCreated
             | FlowKind::PromotionChanged
             | FlowKind::PromotionClosed

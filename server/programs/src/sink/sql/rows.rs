@@ -127,6 +127,7 @@ impl LineRow {
             stock_missing: None,
             earlier_unpaid: line.earlier_unpaid.map(i64::from),
         };
+
         row.set_refunds(refunds);
         row
     }

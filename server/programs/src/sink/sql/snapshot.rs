@@ -150,6 +150,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
         reuse: line.reuse.map(|reuse| reuse.as_str().to_owned()),
     };
 
+    // A snapshot omits `lines` if they add nothing to `items`.
     let stored = if line.lines.is_empty() { line.items } else { line.lines };
     let mut lines = Vec::with_capacity(stored.len());
     for (item_index, item) in (0..).zip(stored) {

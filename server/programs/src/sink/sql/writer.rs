@@ -157,6 +157,7 @@ impl SqlWriter {
 
             match end {
                 Ok(()) | Err(SessionEnd::Stopped) => return Ok(()),
+
                 Err(SessionEnd::Failed(failure)) => {
                     let repair = "--reconcile FILE repairs the tables and continues";
                     if failure.has_code("other_history") {
@@ -168,9 +169,11 @@ impl SqlWriter {
                     }
                     return Err(failure);
                 }
+
                 Err(SessionEnd::Overtaken) => {
                     print_warning("another sink has written to these tables");
                 }
+
                 Err(SessionEnd::Unreachable(failure)) => {
                     let hint = if failure.has_code("not_found") {
                         " (this sink needs GET /v1/changes: upgrade the nodes)"
@@ -179,6 +182,7 @@ impl SqlWriter {
                     };
                     print_warning(format_args!("{failure}{hint}; trying again"));
                 }
+
                 Err(SessionEnd::Database(error)) => {
                     // Errors during startup are not retried, so that the operator sees them. The
                     // exception is a read-only standby database, which may accept writes later.

@@ -111,17 +111,20 @@ impl Archive {
                         visit(open.get(1).map_or("", String::as_str), element)?;
                     }
                 }
+
                 (Event::End(_), _) => {
                     if let Some((_, record)) = record.take_if(|(depth, _)| *depth == open.len()) {
                         visit(open.get(1).map_or("", String::as_str), record)?;
                     }
                     open.pop();
                 }
+
                 (Event::Text(text), Some((_, record))) => record.content.push_str(&text),
                 (Event::CData(text), Some((_, record))) => record.content.push_str(&text),
                 (Event::GeneralRef(name), Some((_, record))) => {
                     record.content += &*unescape(&format!("&{};", &*name)).map_err(damaged)?;
                 }
+
                 (Event::Eof, _) if open.is_empty() => return Ok(true),
                 (Event::Eof | Event::Start(_), _) => return Err(damaged("its XML is invalid")),
                 _ => {}

@@ -94,12 +94,14 @@ impl Book {
         let text = match (kind.as_str(), value.parse::<f64>()) {
             _ if cell.has_formula && is_missing => "#FORMULA!".to_owned(),
             _ if value.is_empty() => String::new(),
+
             ("s", _) => {
                 let shared = self.strings.get(value.parse().unwrap_or(usize::MAX));
                 is_partly_struck = shared.is_some_and(|(_, is_struck)| *is_struck);
                 shared.map_or("#REF!".to_owned(), |(text, _)| text.clone())
             }
             ("b", _) => (value != "0").to_string(),
+
             ("d", _) => {
                 style.is_marked_utc = value.ends_with('Z');
                 let text = value.trim_end_matches('Z');
@@ -109,6 +111,7 @@ impl Book {
                     _ => text.to_owned(),
                 }
             }
+
             ("" | "n", Ok(days)) if number_format::is_time(code) => {
                 let text = self.time_text(days);
                 style.shows_midnight = !text.contains(':') && number_format::has_hours(code);
@@ -118,6 +121,7 @@ impl Book {
                 (style.shown, style.is_rounded) = number_format::show(code, number);
                 number_text(number)
             }
+
             _ => cell.content.clone(),
         };
 

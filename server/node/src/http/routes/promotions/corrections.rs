@@ -120,6 +120,7 @@ async fn decide(
     let mut steps = Vec::with_capacity(lines.len());
     if let Some(plan) = lines.first().and_then(|line| line.rules.plan.as_ref()) {
         let ids: Vec<_> = lines.iter().map(|line| &line.offer.promotion_id).collect();
+
         for (line, found) in lines.iter().zip(context.service.find_planned(&ids).await) {
             let mut notes = Relations::default();
             let step = found.map_err(Problem::from).and_then(|found| {
@@ -131,6 +132,7 @@ async fn decide(
         }
     } else {
         let offers: Vec<&Offer> = lines.iter().map(|line| line.offer).collect();
+
         for (line, found) in lines.iter().zip(context.service.find_existing(&offers).await) {
             let mut notes = Relations::default();
             let step = found.map_err(Problem::from).and_then(|known| {
@@ -224,6 +226,7 @@ pub(super) fn update(
         return Err(Problem::invalid("pools", &reason));
     }
 
+    // The revision takes its fields out of `fields`. The rest is parsed as a change request.
     let is_cap = rules.current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
         caps_remaining: Since(is_cap.then_some(())),

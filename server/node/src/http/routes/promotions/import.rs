@@ -112,6 +112,7 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
         });
         write_result(query.first_line + at, &result, &relations, &mut out);
     }
+
     Ok(Reply::new(200, Media::Ndjson, out))
 }
 

@@ -52,6 +52,7 @@ pub(super) fn promotion(
     let seed = seed_of(row, warnings)?;
     let mut current = offer(id, row.terms.as_deref(), seed)?;
     let created = offer(id, row.created_terms.as_deref().or(row.terms.as_deref()), seed)?;
+
     let channels = &created.terms.channels;
     if channels.iter().eq(current.terms.channels.iter()) {
         current.terms.channels = channels.clone();
