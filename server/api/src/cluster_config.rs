@@ -259,12 +259,15 @@ fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate
     struct RateOrNull;
     impl<'de> Visitor<'de> for RateOrNull {
         type Value = Option<Rate>;
+
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object with window_ms and attempts, or null")
         }
+
         fn visit_unit<E>(self) -> Result<Option<Rate>, E> {
             Ok(None)
         }
+
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Option<Rate>, A::Error> {
             let RateFields { window_ms, attempts } =
                 RateFields::deserialize(MapAccessDeserializer::new(map))?;

@@ -176,6 +176,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         Some(grant) => FlowBody::Grant(GrantJson::new(grant)),
         None => body_of(&flow.record),
     };
+
     let line = FlowLine {
         cursor: Cursor(flow.cursor),
         shard: flow.shard.0,

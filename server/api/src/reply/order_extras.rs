@@ -71,6 +71,7 @@ impl<'a> LineJson<'a> {
     pub(super) fn new(line: &OrderLine, extras: &'a OrderExtras) -> Self {
         let id = &line.promotion_id;
         let added = extras.additions.iter().filter(|added| added.promotion_id == *id);
+
         LineJson {
             promotion_id: id.to_string().into(),
             quantity: line.quantity,

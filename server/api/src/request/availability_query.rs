@@ -90,6 +90,7 @@ impl<'a> AvailabilityQuery<'a> {
             }
 
             if list.promotion_ids.len() + list.sku_ids.len() > LIST_PARAMETERS_MAX {
+                // The error names the kind of parameter that was added last.
                 return Err(too_many(list.sku_ids.len() > sku_count));
             }
         }

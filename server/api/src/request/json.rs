@@ -293,9 +293,11 @@ impl<'de, const MAX: usize> Deserialize<'de> for Text<MAX> {
         struct TextVisitor<const MAX: usize>;
         impl<const MAX: usize> Visitor<'_> for TextVisitor<MAX> {
             type Value = Text<MAX>;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a string of at most {MAX} bytes")
             }
+
             fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
                 if text.len() <= MAX {
                     Ok(Text(text.to_owned()))

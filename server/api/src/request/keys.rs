@@ -58,9 +58,11 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for ByKeyName<
         struct KeysVisitor<T, const MAX: usize>(PhantomData<T>);
         impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for KeysVisitor<T, MAX> {
             type Value = ByKeyName<T, MAX>;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object with one field for each key")
             }
+
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut keys = ByKeyName::default();
                 while let Some((name, value)) = map.next_entry::<String, T>()? {

@@ -81,6 +81,7 @@ impl CancelOrder {
             ReturnReason::User if self.missing.is_some() => ReturnReason::Stock,
             reason => reason,
         };
+
         Command::Cancel {
             order_id: self.order_id,
             reason,

@@ -136,6 +136,7 @@ fn run(path: &Path, mut file: File, messages: &Receiver<WriterMessage>, signals:
         }
         text.clear();
 
+        // A flush may be the last chance to warn. Its caller waits until `flushes` is dropped.
         let may_warn = Instant::now() >= warn_at || !flushes.is_empty();
         if may_warn && let dropped @ 1.. = signals.dropped.swap(0, Ordering::Relaxed) {
             let cause = last_error.take();

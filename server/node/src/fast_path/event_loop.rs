@@ -217,6 +217,7 @@ impl<'a> EventLoop<'a> {
 
     /// Checks the timeouts of the next [`CHECKS_MAX`] connections that are due.
     fn check_timeouts(&mut self) {
+        // A check of all connections adds them to the due ones in portions.
         if let Some(from) = self.full_check_from {
             let mut rest = self.connections.range_mut(from..);
             for (token, connection) in rest.by_ref().take(CHECKS_MAX) {

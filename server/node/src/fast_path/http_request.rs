@@ -93,6 +93,7 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
     }
 
     caller.is_host_private = !hosts.is_public_name(caller.host?)?;
+
     Some(match input.get(head..end) {
         Some(body) => HttpParse::Sale(HttpRequest {
             method,
@@ -155,6 +156,7 @@ fn read_headers<'a>(headers: &[httparse::Header<'a>]) -> Option<KnownHeaders<'a>
             return None;
         }
     }
+
     Some(known)
 }
 

@@ -31,6 +31,7 @@ pub(crate) async fn accept(
                     if let Err(error) = socket.set_nodelay(true) {
                         tracing::debug!(%error, "cannot set TCP_NODELAY");
                     }
+
                     let stream = ClientStream { socket, tls: None };
                     if let Some(stream) = stream.try_map_socket(TcpStream::into_std) {
                         return (stream, ClientInfo::new(context.connections.open(), permit));

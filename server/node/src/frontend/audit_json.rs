@@ -206,6 +206,7 @@ fn cluster_view(cluster: &Cluster) -> Value {
         });
         (node_number(*id).to_string(), view)
     };
+
     let voters = cluster.voters().iter().copied().map(node_number);
     json!({
         "nodes": cluster.nodes.iter().map(node).collect::<BTreeMap<_, _>>(),

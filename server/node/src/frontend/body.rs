@@ -99,6 +99,7 @@ pub(crate) fn discard(mut body: Incoming) {
     if body.is_end_stream() {
         return;
     }
+
     tokio::spawn(async move {
         let until = Instant::now() + DISCARD_TIME;
         let mut discarded = 0;

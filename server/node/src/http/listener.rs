@@ -71,6 +71,7 @@ pub(crate) async fn serve(
     let mut check_idle = interval(context.connections.check_interval());
     check_idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(shutdown);
+
     loop {
         tokio::select! {
             accepted = accept(&listener, &context) => {
@@ -89,6 +90,7 @@ pub(crate) async fn serve(
     phase.send_replace(Phase::Draining);
     context.connections.drain();
 
+    // Each connection holds a permit, so all permits are free once the last one has closed.
     let all_permits = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
     let drained = timeout(
         context.settings.drain_timeout,
@@ -101,6 +103,7 @@ pub(crate) async fn serve(
         );
         phase.send_replace(Phase::Closing);
     }
+
     Ok(())
 }
 

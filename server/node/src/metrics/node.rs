@@ -54,6 +54,7 @@ impl NodeCollector {
         let config = self.service.config();
         let free = self.connections.available_permits();
         let open = self.connections_max.saturating_sub(free);
+
         let help = "Open client connections";
         page.gauge("connections", help, open as u64)?;
 

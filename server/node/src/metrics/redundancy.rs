@@ -13,6 +13,7 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let voters =
         redundancy.voters_by_dc.iter().map(|(dc, voters)| ([("dc", dc.as_str())], *voters as u64));
     page.gauges("voters", help, voters)?;
+
     let help = "Voters from which this node has had no heartbeat for 5 seconds";
     page.gauge("voters_missing", help, redundancy.missing_voters as u64)?;
     let help = "1 if one of two data centres has a majority, so its loss can lose grabs";

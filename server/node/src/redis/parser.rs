@@ -107,6 +107,7 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
         args.push(&input[begin..end]);
         at = end + 2;
     }
+
     Ok(Some(ParsedCommand { args, bytes: at }))
 }
 

@@ -236,6 +236,7 @@ impl RedisFormat {
                 replies.bulk(scratch);
                 Ok(label)
             }),
+
             ReplyShape::Number { as_text } => outcome.map(|answer| {
                 script::write_number(1, *as_text, replies);
                 match answer {
@@ -244,6 +245,7 @@ impl RedisFormat {
                     answer => success_label(&answer),
                 }
             }),
+
             ReplyShape::Hash { kind, fields, protocol } => {
                 counters::hash_of(outcome.as_ref(), *kind, now()).map(|hash| {
                     replies.protocol = *protocol;

@@ -129,6 +129,7 @@ pub(super) async fn execute(
         all_replies.push(replies.bytes);
     }
 
+    // Fail only now, so that the loop above has counted each refused command in the metrics.
     if !executed.is_admitted {
         return Err(Failure::NotAdmitted.into());
     }

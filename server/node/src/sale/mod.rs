@@ -158,6 +158,7 @@ impl Sale {
                 },
             };
 
+            // Record every result, even if the list fails as a whole and none is encoded.
             let in_batch = order_ids.get(position).map(|id| (caller, id.as_ref()));
             let result = self.finish(operation, outcome, &completion, in_batch);
             if !fails_whole {
@@ -178,6 +179,7 @@ impl Sale {
         let Ok(command) = parsed else {
             return;
         };
+
         if let Err(denied) = authorize(identity, command) {
             *parsed = Err(denied.into());
         } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
@@ -200,6 +202,7 @@ impl Sale {
         let deadline = self.service.deadline();
         // The confirms and cancels of a transaction keep waiting, and so its grabs must wait too.
         let may_fail_fast = list != SaleList::Transaction || grabs == commands.len();
+
         let results = match list {
             _ if !is_admitted => self.shed_grabs(list, &commands).await,
             // A batch has one response, so a confirm that waited would hold up the grabs.

@@ -194,6 +194,7 @@ fn review_round<'a>(
         // The mailbox has extra capacity for lists that contain no grabs. So a confirm or cancel
         // that was refused together with grabs may succeed when resent without them.
         let was_shed_with_grabs = has_grabs && *result == Err(Refusal::Overloaded);
+
         if let Some(refusal) = unresolved.get(order_id) {
             if found_no_order {
                 *result = Err(refusal.clone());
@@ -202,6 +203,7 @@ fn review_round<'a>(
             to_resend.push(position);
         }
     }
+
     to_resend
 }
 

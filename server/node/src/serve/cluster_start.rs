@@ -88,6 +88,7 @@ impl NodeStart {
             identity = node.wait() => identity,
             identity = serve => identity,
         };
+
         self.mode = StartMode::Discovered(identity);
         Ok(())
     }

@@ -201,6 +201,7 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
         if result.is_ok() || result != last_result {
             log_reload(purpose, &result);
         }
+
         if result.is_ok() {
             loaded = on_disk;
         }

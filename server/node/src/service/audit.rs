@@ -232,6 +232,8 @@ impl AuditQuery {
                 TrailChange::Sales(_) => &mut cursor.sales,
                 TrailChange::Meta(_) => &mut cursor.meta,
             };
+
+            // A cursor lies between two entries. Going backward, it is just before this one.
             *position = entry.seq - u64::from(!is_forward);
             (cursor, entry)
         };

@@ -177,6 +177,7 @@ fn remove_items_command<'a>(
     let no_units =
         |promotion_id: &PromotionId| Item { promotion_id: promotion_id.clone(), quantity: 0 };
     let items: Items = promotion_ids.into_iter().map(no_units).collect();
+
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,
         promotion_hint: items.first().map(|item| item.promotion_id.clone()),

@@ -311,6 +311,7 @@ fn predict(
         let exists_if = |is_same: bool| {
             if is_same { Ok(Imported::Exists) } else { Err(offer.rejected(Code::PromotionExists)) }
         };
+
         outcomes[position] = match (&found[position], pending.get(&offer.promotion_id)) {
             (Err(refusal), _) => Err(refusal.clone()),
             (Ok(Some(known)), _) if matches!(known.closed, Some((CloseReason::Deleted, _))) => {

@@ -140,6 +140,8 @@ impl NodeTimeline {
         for (id, shown) in shown {
             let flows = &sale_of(id).flows;
             let cells = flows.series.since(requested.start);
+
+            // Undo the changes since the start of the range to get the stock at that time.
             let remaining =
                 flows.remaining(*shown) - cells.clone().map(Bucket::change).sum::<i64>();
             let cells = cells.filter(|cell| cell.second < requested.end);
@@ -191,6 +193,7 @@ impl MergedTimeline {
         let active = cover(parts.iter().filter_map(|part| part.active.clone()));
         let longest = parts.iter().map(|part| part.step).max().unwrap_or(1);
 
+        // Every node reads the same flows, so take them from the one that has read the most.
         parts.sort_by_key(|part| (part.is_known, part.read));
         let best = parts.pop().unwrap_or_default();
         let mut merged = MergedTimeline {
@@ -211,6 +214,7 @@ impl MergedTimeline {
         merged.from = Some(UnixMs(u64::from(start) * 1000));
         merged.step_ms = u64::from(step) * 1000;
 
+        // Each node counts only its own refusals, so add those of the other nodes.
         let refusals = parts
             .iter()
             .flat_map(|part| &part.counts)

@@ -143,6 +143,7 @@ impl Recorder {
             tracing::warn!(index, %error, "cannot read some flows; the timeline skips them");
             self.timeline.store_mut().skip_to(next);
         };
+
         match chunk {
             Ok(LogChunk::End) => return false,
             Ok(LogChunk::Gap { next, .. }) => self.timeline.store_mut().skip_to(next),

@@ -73,6 +73,7 @@ impl TimelineStore {
         });
         self.entry_exchanges = None;
 
+        // Flow records list a unit again for each pool, so take the totals from the events instead.
         if has_pools? {
             self.entry_totals = totals::of_events(&events_in(change_set)?, self.counts_exchanges);
         }

@@ -80,6 +80,7 @@ pub(super) fn read_requests(
             });
             elements.push(element?);
         }
+
         (elements.len() <= BATCH_GRABS_MAX).then_some(())
     })?;
 

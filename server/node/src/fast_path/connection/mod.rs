@@ -251,6 +251,7 @@ impl<'a> Connection<'a> {
                 RedisStep::Close => self.state = ConnectionState::Closing,
             }
         }
+
         self.read_buffer.drain(..used);
     }
 

@@ -138,6 +138,7 @@ impl<'a> Connection<'a> {
 
             self.partial_since = None;
         }
+
         used
     }
 

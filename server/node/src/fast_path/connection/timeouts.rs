@@ -83,6 +83,7 @@ impl Connection<'_> {
             };
         }
 
+        // Send a Redis subscriber the messages that were published for it.
         let written = self.socket.output().len();
         if let Some((redis, master)) = self.redis.as_mut().zip(master)
             && self.state == ConnectionState::Pipelining

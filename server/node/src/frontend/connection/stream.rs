@@ -58,6 +58,8 @@ impl<S: Read + Write> ClientStream<S> {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
                 Err(_) if socket.is_drained && length > 0 => return received(length, true),
+
+                // No plaintext is buffered, so read and decrypt more records.
                 Err(_) => match tls.read_tls(&mut socket) {
                     Ok(_) => {
                         tls.process_new_packets().map_err(io::Error::other)?;
@@ -67,6 +69,7 @@ impl<S: Read + Write> ClientStream<S> {
                 },
             }
         }
+
         received(length, false)
     }
 

@@ -80,6 +80,7 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
         .await
         .map_err(|refusal| to_problem(expected, &refusal))?;
 
+    // A body that omits or repeats the expiry hold keeps it. Only a new hold is validated.
     let names_hold = parse::<UnknownFields>(&body)?.contains_key(HOLD);
     if !names_hold || document.expiry_held_until == current.document.expiry_held_until {
         document = document.with_hold_of(&current.document, context.service.now());
@@ -202,9 +203,11 @@ impl<'de> Deserialize<'de> for ConfigWithVersion {
         struct VersionedVisitor;
         impl<'de> Visitor<'de> for VersionedVisitor {
             type Value = ConfigWithVersion;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object")
             }
+
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ConfigWithVersion, A::Error> {
                 let mut version = None;
                 let rest = WithoutVersion { map, version: &mut version };
@@ -214,6 +217,7 @@ impl<'de> Deserialize<'de> for ConfigWithVersion {
                 Ok(ConfigWithVersion { version, document })
             }
         }
+
         deserializer.deserialize_map(VersionedVisitor)
     }
 }

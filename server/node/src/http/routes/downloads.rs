@@ -102,6 +102,7 @@ impl DownloadPosition {
                 let last = views.get(PAGE_SIZE - 1).map(|view| view.promotion.id.clone());
                 Ok((page.collect(), last.map(|id| DownloadPosition::Promotions(state, Some(id)))))
             }
+
             DownloadPosition::Orders(mut listing, after) => {
                 let OrderPage { orders, next, .. } =
                     listing.page(service, after, PAGE_SIZE).await?;

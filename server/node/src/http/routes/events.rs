@@ -82,6 +82,7 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     let mut phase = context.phase.clone();
     let end = to.clone();
     let probes = request.tracker.probes();
+
     tokio::spawn(async move {
         tokio::select! {
             () = send_events(feed, &ids, last_sent, to) => {}

@@ -88,6 +88,7 @@ impl ListingCache {
             next.padding = free_padding(&entries, listing, next);
             next.clone()
         });
+
         let entry = CachedListing {
             listing: shared.clone(),
             filter: listing.filter.clone(),

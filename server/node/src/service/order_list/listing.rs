@@ -178,6 +178,7 @@ impl Listing {
             ListPosition::Closed { .. } | ListPosition::Entry(_) => (UnixMs(u64::MAX), None),
         };
 
+        // The queue has dropped the orders of earlier pages, so going back needs a new scan.
         let went_back = match &self.latest_page[0] {
             Some(ListPosition::Held(time, order_id)) => key < (*time, order_id.clone()),
             Some(_) => matches!(position, ListPosition::Held(..)),
@@ -203,6 +204,7 @@ impl Listing {
             self.may_repeat = self.has_state();
             self.skip_until = Some(key);
         }
+
         let page_end = if is_on_latest_page { self.latest_page[1].take() } else { None };
         self.latest_page = [Some(position.clone()), page_end];
     }
@@ -342,6 +344,8 @@ impl Listing {
             let wanted = limit - orders.len();
             let found = self.search(service, Some(from), wanted, budget).await?;
 
+            // A new leader arranges its orders differently. Start again, unless the client's cursor
+            // belongs to the old layout.
             if *layout.get_or_insert(found.layout) != found.layout {
                 if cursor_layout.is_some() {
                     return Err(ListRefusal::Moved);

@@ -139,6 +139,7 @@ impl EffectiveConfig {
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
             return Err(self.invalid(key, &value, at_least_one));
         }
+
         let not_zero = [
             ("http.header_timeout_ms", http.header_timeout_ms),
             ("http.request_timeout_ms", http.request_timeout_ms),

@@ -255,10 +255,12 @@ impl EffectiveConfig {
                 let _ = writeln!(out, "#{line}");
             }
             let _ = writeln!(out, "[{section}]");
+
             for (field, lines) in docs.fields {
                 for line in *lines {
                     let _ = writeln!(out, "#{line}");
                 }
+
                 let value = &table[*section][*field];
                 let _ = match self.source(&format!("{section}.{field}")) {
                     SettingSource::Default => writeln!(out, "{field} = {value}"),
@@ -318,6 +320,8 @@ fn set(
     };
 
     let (section, field) = key.split_once('.').expect("a key is a section and a field");
+
+    // The default value shows the setting's type. A duration or a size may have a unit.
     let value = match NodeConfig::default().to_table()[section][field] {
         toml::Value::Integer(_) if units::is_in("ms", field) || units::is_in("bytes", field) => {
             text.trim().parse().map_or_else(|_| text.into(), toml::Value::Integer)
@@ -346,6 +350,7 @@ fn set(
         .expect("a section that was understood is a table");
     fields.insert(field.to_owned(), value);
 
+    // Validate after each value, so that an error names the source of that value.
     match NodeConfig::deserialize(given.clone()) {
         Ok(_) => Ok(()),
         Err(error) => Err(invalid_value(error.message().trim().to_owned())),

@@ -16,6 +16,7 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     let is_port =
         |port: &str, protocol: &str| port.parse::<u16>().is_ok() && PROTOCOLS.contains(&protocol);
+
     match words[..] {
         // `QIANG_SECTION__KEY` is meant as a setting, whatever its key is.
         [_, section, "", ..] if is_section(section) => false,

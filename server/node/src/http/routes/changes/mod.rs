@@ -97,6 +97,7 @@ async fn read_page(
     if node.history() != history {
         return Err(FlowError::Unavailable);
     }
+
     Ok((history, page, end))
 }
 
@@ -160,6 +161,7 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
             order_id: query.take_id("order_id")?,
         },
     };
+
     query.finish()?;
     Ok(parsed)
 }

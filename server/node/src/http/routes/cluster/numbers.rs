@@ -44,7 +44,10 @@ pub(super) fn with_node_numbers(cluster: &Cluster, told_by: u64, nodes: Nodes) -
     };
 
     let mut nodes: Vec<_> = nodes.into_iter().filter(|(id, _)| is_listed(id)).collect();
+
+    // If two nodes share a number, the serving node comes last and so wins in the map.
     nodes.sort_by_key(|(id, _)| *id == told_by);
+
     let nodes = nodes.into_iter().map(|(id, (info, response))| {
         let response = match response {
             NodeResponse::Report(response) => NodeResponse::Report(report(response)),

@@ -86,6 +86,8 @@ pub(super) async fn import(
         }
 
         let change_results = context.service.change_each(commands, PoolOrder::PoolsFirst).await;
+
+        // After a version conflict, the next attempt reads and compares the promotion again.
         for (at, result) in changed.into_iter().zip(change_results) {
             let Err(refusal) = result else { continue };
             if matches!(&refusal, Refusal::Rejected(rejection)
@@ -100,6 +102,7 @@ pub(super) async fn import(
             break;
         }
     }
+
     results
 }
 

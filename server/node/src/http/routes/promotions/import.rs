@@ -257,6 +257,7 @@ impl Batch {
             let overlaps = found.next().unwrap_or_default();
             relations.overlaps = if result.is_ok() { overlaps } else { Vec::new() };
         }
+
         Ok(results)
     }
 }

@@ -41,6 +41,7 @@ pub(super) async fn change(
         let (view, _) = context.service.promotion(promotion_id, get).await?;
         let present = PromotionJson::new(&view, context.service.now());
         let present = serde_json::to_value(&present).unwrap_or_default();
+
         let mut change = merged_change(&present, &patch, &context.service)?;
         if !is_expected {
             change.expected_version = Some(view.promotion.version);
@@ -153,6 +154,7 @@ fn merged_change(
         };
         (name.clone(), new)
     };
+
     let change: Map<String, Value> = patch.iter().map(merge).collect();
     parse_change(Value::Object(change).to_string().as_bytes(), declared)
 }

@@ -67,6 +67,7 @@ pub(super) async fn note(
             }
         }
     }
+
     for sales in planned.values_mut() {
         sales.sort_by_key(|(sale, _)| sale.terms.starts_at);
     }

@@ -80,6 +80,7 @@ fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
     let promotion = found.promotion.as_ref();
     let terms = promotion.map_or(&statement.terms, |promotion| &promotion.terms);
     let state = promotion.map_or(DISCARDED, |promotion| promotion.state(now).as_str());
+
     Some(PlannedJson {
         promotion_id: found.id.to_string(),
         state: state.to_owned(),
@@ -110,6 +111,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         .into_iter()
         .collect::<Result<Vec<_>, _>>()?;
 
+    // A new year mark has no stored statement yet, so it gets an empty one.
     let remembers = body.action == PlanAction::Remember;
     let mark = remembers.then(|| Statement {
         plan: plan.clone(),
@@ -150,6 +152,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
             Err(refusal) => return Err(refusal.into()),
         }
     }
+
     Ok(Reply::json(200, &PlanActionResult { skipped }))
 }
 

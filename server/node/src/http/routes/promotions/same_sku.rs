@@ -84,6 +84,7 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
     let is_open = |promotion: &&Promotion| promotion.closed.is_none();
     let mut open: HashMap<_, _> =
         known.iter().filter(is_open).map(|promotion| (&promotion.id, promotion)).collect();
+
     let mut candidates = Vec::new();
     for (line, offer) in offers.iter().enumerate() {
         let old = open.remove(&offer.promotion_id).map(|promotion| &*promotion.terms);

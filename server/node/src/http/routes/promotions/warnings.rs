@@ -50,11 +50,13 @@ pub(super) fn of_removals(before: &Terms, after: &Terms, body: &Value) -> Vec<Wa
         ("price", Warning::OriginalPriceRemoved),
         ("waiting_list", Warning::WaitingListOptionRemoved),
     ];
+
     let has_lost = |name: &str| {
         let mut changes = Vec::new();
         diff(name.to_owned(), &before[name], &after[name], &mut changes);
         let mut removed = changes.iter().filter(|change| change.new.is_null());
         body[name].is_object() && removed.any(|change| !names(body, &change.field))
     };
+
     objects.into_iter().filter(|(name, _)| has_lost(name)).map(|(_, warning)| warning).collect()
 }
