@@ -222,6 +222,7 @@ fn by_purchase(item: &Value) -> Vec<Value> {
 fn cell(row: &Value, item: &Value, column: &ExportColumn, zone: &TimeZone) -> Option<String> {
     let &(heading, _, source) = column;
     let time = |value| time_of(value).map(|at| written(at, zone));
+
     match source {
         Own => text(&row[heading]),
         Time => time(&row[heading]),
@@ -231,9 +232,11 @@ fn cell(row: &Value, item: &Value, column: &ExportColumn, zone: &TimeZone) -> Op
             let is_missing = row["missing"].as_array()?.contains(&item["promotion_id"]);
             is_missing.then(|| "true".to_owned())
         }
+
         Term(field) if field.spec().form == Form::Time => time(field.get(row)),
         Term(field) if field.spec().form == Form::Money => amount(field.get(row), &row["price"]),
         Term(field) => text(field.get(row)),
+
         Totals(name) => {
             let total_text =
                 |total: &Value| amount(&total[name], total).or_else(|| text(&total[name]));
@@ -256,10 +259,12 @@ fn text(value: &Value) -> Option<String> {
         Value::Null => None,
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::String(text) => Some(guarded(text)),
+
         Value::Object(pairs) => {
             let pairs = pairs.iter().map(|(name, units)| format!("{name}={units}"));
             Some(guarded(&pairs.collect::<Vec<_>>().join(", ")))
         }
+
         Value::Array(items) => {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             let is_plain = |id: &&str| protected_sku(id).is_none() && !has_two_numbers(id);

@@ -132,6 +132,7 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
     for problem in &problems {
         print_stderr(problem);
     }
+
     match problems.len() {
         0 => Ok(()),
         1 => Err(Failure::Check("the archive has 1 problem".to_owned())),

@@ -118,6 +118,7 @@ pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result
         ConfigCommand::Get => print(&client.get("/v1/config").await?, out),
         ConfigCommand::Set(args) => print(&set(args, client).await?, out),
         ConfigCommand::History => history(&client.get("/v1/config/history").await?, out),
+
         ConfigCommand::Rollback(args) => {
             prompt.confirm(&format!(
                 "Roll back to version {} of the configuration on every node?",
@@ -126,6 +127,7 @@ pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result
             let body = json!({"version": args.version});
             print(&client.post("/v1/config/rollback", Some(&body)).await?, out)
         }
+
         ConfigCommand::Check(args) => check(&args, out),
     }
 }

@@ -35,6 +35,7 @@ pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Fa
             Ok(response) => {
                 let erasure: ErasureJson = response.read()?;
                 orders += erasure.erased_orders;
+
                 if erasure.done {
                     break;
                 }

@@ -61,6 +61,7 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
         "channel": args.channel.as_str(),
         "items": TotalArg::with_items(&args.totals, &args.items)?,
     });
+
     if args.replace {
         let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
         body["replace"] = json!(true);
@@ -82,6 +83,7 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
     let head: WaitingJson<'_> = response.read()?;
     let mut columns = vec!["ORDER", "OUTCOME", "REPLAYED"];
     let mut start = vec![shown(&head.order_id), shown(&head.outcome), shown(head.replayed)];
+
     if head.outcome == "waiting" {
         columns.push(">POSITION");
         start.push(shown(head.position));

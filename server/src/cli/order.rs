@@ -185,11 +185,13 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
         OrderCommand::Get(order) => client.get(&order.path("")).await?,
         OrderCommand::List(args) => return list(&args, client, out).await,
         OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()?).await?,
+
         OrderCommand::Confirm(args) => {
             let body = json!({"items": TotalArg::with_items(&args.totals, &args.items)?});
             let body = (!args.items.is_empty()).then_some(&body);
             client.post(&args.order.path("/confirm"), body).await?
         }
+
         OrderCommand::Cancel(args) => {
             client.post(&args.order.path("/cancel"), Some(&args.body())).await?
         }

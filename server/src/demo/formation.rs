@@ -98,6 +98,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
             quiet_until = now + QUIET_FOR;
             print_stderr(format_args!("forming the cluster: {state}"));
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

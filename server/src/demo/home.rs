@@ -44,12 +44,14 @@ impl DemoDir {
                     home.path.display()
                 )))
             }
+
             Some(DemoLayout { base_port: Some(layout), .. }) if layout != base_port => {
                 Err(Failure::Usage(format!(
                     "{} holds a demo with base port {layout}: start it with --base-port {layout}, or name another directory",
                     home.path.display()
                 )))
             }
+
             _ => {
                 // Write the layout before any node starts, so that a demo interrupted during
                 // formation resumes on the next start.

@@ -144,6 +144,7 @@ async fn show_and_watch(
     if !options.traffic {
         return watch(nodes).await;
     }
+
     // The buyers know all nodes, so that the sale continues when the user kills one.
     let addresses: Vec<ServerAddress> = nodes.iter().map(|node| node.spec.http.into()).collect();
     tokio::select! {

@@ -48,6 +48,7 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
         {
             let settings = EffectiveConfig::load(Some(&file), [], &[])
                 .map_err(|error| Failure::Usage(error.to_string()))?;
+
             let id = settings.is_set("node.id").then_some(settings.config.node.id);
             let given = settings.given();
             let dc = settings.config.node.dc;
@@ -109,6 +110,7 @@ pub(super) fn id_for(
     let is_free = |id: u64| current.iter().all(|node| node.id != Some(id));
     let all = || current.iter().chain(removed);
     let addresses: BTreeSet<&String> = all().flat_map(|node| &node.peers).collect();
+
     match removed.iter().rfind(|node| node.machine.host == added.host) {
         Some(former) if former.machine == *added && former.id.is_none_or(is_free) => {
             return Ok(former.id);

@@ -43,6 +43,7 @@ impl FromStr for Host {
             !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
         };
         let is_numeric = text.chars().all(|c| c.is_ascii_digit() || c == '.');
+
         match text.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(address) if !address.is_unspecified() => Ok(Host(address.to_string())),
             Err(_) if text.eq_ignore_ascii_case(SHARED_NAME) => {

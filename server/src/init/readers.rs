@@ -102,6 +102,7 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
         targets.add(ADMIN_SETTINGS, settings::with_archiver(&text, to));
     }
 
+    // Remove the old files, except those that a node on the old machine still needs.
     used.insert(AUTHORITY_CERTIFICATE.to_owned());
     if let Ok(node) = read(&dir.join(old("node.toml"))) {
         used.retain(|name| !files_named_in(&node).any(|needed| needed == name));
@@ -144,6 +145,8 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
     prometheus::convert(&mut files, dir, &host)?;
     prometheus::add_readers(&mut files, &host, true);
 
+    // The settings mark the sink as added. Write them last, so that an interrupted run can be
+    // repeated.
     let text = settings::sink(&host, &read_machines(dir)?, destination);
     let mut written = files.update(dir, &[])?;
     let mut last = NewFiles::default();

@@ -107,6 +107,7 @@ pub(super) fn without_node(text: &str, removed: &Host, nodes: &[Machine]) -> Str
         if !names_node(line, removed) {
             return line.to_owned();
         }
+
         match line.split_once('=') {
             Some(("peers ", list)) if list.trim().ends_with(']') => {
                 format!("peers = {}\n", peers(nodes))
@@ -148,6 +149,7 @@ pub(super) fn with_nodes(text: &str, nodes: &[Machine]) -> String {
             _ => line.to_owned(),
         }
     };
+
     text.split_inclusive('\n').map(update).collect()
 }
 
@@ -194,6 +196,7 @@ pub(super) fn sink(host: &Host, nodes: &[Machine], destination: &str) -> String 
     } else {
         ("QIANG_DATABASE_PASSWORD", "--create-tables")
     };
+
     format!(
         "# Settings of the systemd unit qiang-sink.\n{}\
          #{secret}=\n\

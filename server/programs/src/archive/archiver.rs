@@ -181,6 +181,7 @@ impl Archiver {
             }
         }
 
+        // Whenever a series cannot be continued, start the next one.
         loop {
             number += 1;
             let tail = self.start_series(number).await?;
@@ -273,6 +274,7 @@ impl Archiver {
                 if let Some(end) = self.store(&tail.series, path, bytes).await? {
                     return Ok(end);
                 }
+
                 tail.position = segment.end();
                 tail.last_change_set = last_change_set;
                 archived.send_replace(tail.position);

@@ -126,6 +126,7 @@ pub fn find_call_off(
             "series {number} of the archive has no call-off of promotion {id}. {advice}"
         ))
     })?;
+
     let history = series.dir.history.clone();
     Ok((call_off, ArchiveEnd { history, position }))
 }
@@ -221,6 +222,7 @@ impl Search<'_> {
                     && !record.ends
                     && !self.is_reopened
                     && record.refund == last.record.refund => {}
+
             (ChangeEvent::PromotionCalledOff(record), _) if is_of_promotion => {
                 self.is_reopened = false;
                 self.call_offs.push(ArchivedCallOff {
@@ -230,6 +232,7 @@ impl Search<'_> {
                     later: LaterChanges::default(),
                 });
             }
+
             (event, Some(last)) => {
                 self.is_reopened |= is_of_promotion && event.type_name() == "order.granted";
                 last.later.count(&event, is_of_promotion);
@@ -245,6 +248,7 @@ impl LaterChanges {
             self.others += 1;
             return;
         };
+
         let release = match order.kind {
             OrderEventKind::Granted { .. } => {
                 self.grants += 1;

@@ -43,6 +43,8 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     let first_kept = abandoned.into_iter().chain((0..series).rfind(has_won)).min();
 
     let files = obsolete_files(&all, first_kept.unwrap_or(series), series, base);
+
+    // Delete nothing unless the base backup that replaces these files is intact.
     if !files.is_empty() {
         all[series].bases[base].verify()?;
     }

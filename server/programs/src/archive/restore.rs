@@ -115,6 +115,7 @@ fn choose(
     match (target, all.last(), &candidates[..]) {
         // Falling back to an earlier series would silently restore an outdated state.
         (RestoreTarget::End, Some(newest), _) if newest.bases.is_empty() => Err(newest.no_base()),
+
         (RestoreTarget::Cursor(_) | RestoreTarget::Before(_), _, [_, _, ..]) => {
             Err(Failure::Usage(format!(
                 "several series have this cursor, and it means a different change in each: choose one \
@@ -122,6 +123,7 @@ fn choose(
                 describe(candidates.iter().map(|(series, _)| *series))
             )))
         }
+
         (_, _, [.., newest]) => Ok(*newest),
         (_, _, []) => Err(match all.iter().find(|series| series.bases.is_empty()) {
             Some(series) => series.no_base(),
@@ -187,6 +189,7 @@ fn describe<'a>(all: impl Iterator<Item = &'a ArchiveSeries>) -> String {
         let winner = series.dir.lost_to().pop();
         let lost =
             winner.map_or_else(String::new, |winner| format!("; it has lost to history {winner}"));
+
         Some(format!(
             "\n  series {} (history {}) starts at {}, and has the cursors {} to {}{lost}",
             series.dir.number,

@@ -31,6 +31,7 @@ impl Tail {
             return Err(series.no_base());
         };
 
+        // Find the last change set. A segment may have none, so read backwards until one does.
         let segments = series.segments_after(oldest.position);
         let mut last_change_set = None;
         let mut complete_until = newest.at;

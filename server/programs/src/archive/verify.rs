@@ -123,6 +123,7 @@ impl SeriesCheck<'_> {
     fn check_log(&mut self, oldest: &BaseFile, on_file: &mut dyn FnMut()) {
         let series = self.series;
         let mut previous = (oldest.path.as_path(), oldest.position);
+
         for file in series.segments_after(oldest.position) {
             let checked = series.read(file).and_then(|segment| {
                 check_no_gap(previous, (&file.path, segment.after))?;

@@ -120,6 +120,7 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
             continue;
         }
 
+        // If an attempt may have executed the write, an error must say so.
         return match (unknown_on, result) {
             (None, result) => result,
             (_, Ok(reply)) if reply.status.is_success() => Ok(reply),
@@ -127,6 +128,7 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
             (_, Ok(reply)) if reply.code().as_deref() == Some("outcome_unknown") => Ok(reply),
             (Some(first), result) => {
                 let failure = result.map_or_else(|failure| failure, |reply| reply.failure());
+
                 let failure = if first == node {
                     failure
                 } else {

@@ -138,6 +138,7 @@ impl NodeList {
         checks.extend(candidates.next().map(check));
         let mut results = Vec::new();
         results.extend(timeout(HEAD_START, checks.next()).await.ok().flatten());
+
         checks.extend(candidates.map(check));
         while !matches!(results.last(), Some((Health::Ready, _))) {
             let Some(next) = checks.next().await else {

@@ -90,6 +90,7 @@ impl Failure {
             .into_iter()
             .find_map(text)
             .unwrap_or_else(|| "the server gave no reason".to_owned());
+
         let Some(code) = code_from_node(&problem).map(printable) else {
             return Failure::Server(format!("{reason} (status {status}, not from a qiang node)"));
         };

@@ -162,12 +162,14 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
             let why = "--concurrency needs --feed changes: flows use one request per shard";
             return Err(Failure::Usage(why.to_owned()));
         }
+
         // Use only the host, because the rest of the URL may contain a secret.
         Destination::Webhook(options) => {
             let host = options.url.host().unwrap_or_default();
             let name = format!("webhook {host} ({})", options.state.display());
             (name, options.feed, &mut options.flows)
         }
+
         Destination::Kafka(options) => {
             let name = format!("kafka {} ({})", options.topic, options.state.display());
             (name, options.feed, &mut options.flows)

@@ -84,6 +84,7 @@ impl StateFile {
                 "{path} is the checkpoint of a sink for {feed}: give --feed {feed}, or another file"
             )));
         }
+
         if state.promotion != promotion {
             let about = state.promotion.map_or_else(
                 || "all promotions: give no --promotion".to_owned(),

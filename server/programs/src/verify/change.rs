@@ -225,6 +225,7 @@ impl CounterChange {
                 promotion: changed.promotion_id.to_string(),
                 units: changed.add_quantity,
             },
+
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
                 CounterChange::Granted {
                     order: granted.order_id.to_string(),
@@ -236,6 +237,7 @@ impl CounterChange {
                 order: placed.grant.order_id.to_string(),
                 items: items_of(&placed.grant.items),
             },
+
             FlowRecord::OrderReplaced(replaced) if replaced.changes_waiting_order() => {
                 CounterChange::Nothing
             }
@@ -244,6 +246,7 @@ impl CounterChange {
                 order: changed.order_id.to_string(),
                 items: items_of(&changed.lines),
             },
+
             FlowRecord::Confirmed { order_id, .. } => {
                 CounterChange::Confirmed { order: order_id.to_string() }
             }
@@ -253,12 +256,14 @@ impl CounterChange {
             FlowRecord::Undone { order: Some(order), .. } => {
                 CounterChange::Undone { order: order.order_id.to_string() }
             }
+
             FlowRecord::Forgotten { orders, .. } => CounterChange::Forgotten {
                 orders: orders.iter().map(|order| order.order_id.to_string()).collect(),
             },
             FlowRecord::PromotionForgotten { promotion, .. } => {
                 CounterChange::PromotionForgotten { promotion: promotion.id.to_string() }
             }
+
             FlowRecord::Booked(booking) => CounterChange::Booked {
                 amounts: booking.amounts.iter().map(shown_amount).collect(),
                 with: None,
@@ -267,6 +272,7 @@ impl CounterChange {
                 promotion: counted.promotion_id.to_string(),
                 revenue: TalliedRevenue::from_engine(&counted.after),
             },
+
             FlowRecord::Undone { order: None, .. }
             | FlowRecord::OrdersErased(_)
             | FlowRecord::PinErased(_)
@@ -304,6 +310,7 @@ impl CounterChange {
         if !from.live() {
             return CounterChange::Nothing;
         }
+
         CounterChange::Exchanged {
             order,
             released: moved(-1),

@@ -112,6 +112,7 @@ fn verify_part(
 ) -> Result<Vec<ShardReport>, Failure> {
     let fail = |error: OfflineError| unreadable(dir, &error);
     let is_whole = offline.is_whole(&part).map_err(fail)?;
+
     let new_tally = || {
         if is_whole { FlowTally::default() } else { FlowTally::partial() }
     };

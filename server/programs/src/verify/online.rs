@@ -108,6 +108,7 @@ async fn check_shard(
     let too_old = shard.remove_too_old();
     shard.settle(client, settle_within).await?;
 
+    // If the queried node lags behind, the remaining differences may not be drift.
     if !shard.open.is_empty() {
         check_not_behind(client).await?;
     }

@@ -61,6 +61,7 @@ impl TalliedCounters {
             counters.confirmed,
         ]
         .map(|units| i64::try_from(units).unwrap_or(i64::MAX));
+
         Self {
             original,
             remaining,
@@ -311,6 +312,7 @@ impl FlowTally {
         let Some(tallied_order) = self.orders.get_mut(&order) else {
             return self.absent(order);
         };
+
         if tallied_order.state == TalliedStage::Returned {
             return Err(Contradiction::OutOfOrder {
                 order,
@@ -360,6 +362,7 @@ impl FlowTally {
             let Some(number) = self.number(promotion)? else {
                 continue;
             };
+
             match order_items.iter_mut().find(|item| item.0 == number) {
                 Some((_, held)) => *held += units,
                 None => order_items.push((number, *units)),

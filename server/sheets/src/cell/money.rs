@@ -130,6 +130,7 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
         let reason = format!("is in the unknown currency {name}: write a code such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
+
     let mut stated_codes = named.iter().chain(&column.currencies);
     if !stated_codes.all(|codes| is_one_of(currency, codes)) {
         let reason = format!("is not in {currency}: state its currency, such as USD");

@@ -101,6 +101,7 @@ impl<'a> Fields<'a> {
             let (result, read, written) = self.parser.read_field(self.unread, free);
             self.unread = &self.unread[read..];
             length += written;
+
             match result {
                 // The next call has no input, which tells the parser that the text has ended.
                 ReadFieldResult::InputEmpty => {}

@@ -150,12 +150,16 @@ fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
     let mut western = 0;
     let mut at = 0;
     let mut follows_letter = false;
+
+    // Text in another encoding may decode as GB18030 too. Count the signs of each: Big5, the kana
+    // of Shift JIS, and accented letters in Western words.
     while let Some(&[lead, trail]) = bytes.get(at..at + 2) {
         at += 1 + usize::from(!lead.is_ascii());
         if !lead.is_ascii() {
             // Punctuation, or one of the 3,755 most common characters in GBK.
             let is_common = matches!(lead, 0xA1..=0xA3 | 0xB0..=0xD7) && trail >= 0xA1;
             let is_in_word = follows_letter || bytes.get(at).is_some_and(u8::is_ascii_lowercase);
+
             total += 1;
             common += usize::from(is_common);
             big5 += usize::from(matches!(lead, 0xA1..=0xC6));

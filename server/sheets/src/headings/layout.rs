@@ -206,6 +206,7 @@ impl Table<'_> {
                 }),
             }
         };
+
         Layout { columns: self.headings.iter().map(report).collect(), ..Layout::default() }
     }
 

@@ -222,6 +222,7 @@ impl Heading {
             }
             meaning = joined.or(meaning);
         }
+
         Heading { at, text, own_text, meaning }
     }
 }

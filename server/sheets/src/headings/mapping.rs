@@ -111,6 +111,7 @@ impl Assignment {
                 meaning.assigned = Some(field.to_owned());
                 Ok(Assignment { meaning, column })
             }
+
             Some(_) => Err(format!(
                 "the unit in {field:?} is not known: write one such as (cents), (USD), (万), \
                  (minutes) or (Asia/Shanghai)"

@@ -197,6 +197,7 @@ impl<'a> Table<'a> {
                 .split_once(['=', '＝'])
                 .ok_or_else(|| invalid(format!("{filter:?} has no =")))?;
             let is_negated = name.ends_with(['!', '！']);
+
             let [at] = self.named(name.trim_end_matches(['!', '！']), "where")?[..] else {
                 return Err(invalid(format!("several columns match {filter:?}")));
             };

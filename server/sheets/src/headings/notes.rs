@@ -54,6 +54,7 @@ impl<'a> Applied<'a> {
             let sale = price["promotion_cents"].as_u64()?;
             Some((sale, price["original_cents"].as_u64().unwrap_or(sale)))
         });
+
         Applied {
             table,
             currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),

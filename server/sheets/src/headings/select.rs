@@ -31,6 +31,7 @@ impl Table<'_> {
             let [at] = self.named(name, "column")?[..] else {
                 return invalid(format!("several columns are named {name:?}: use a letter"));
             };
+
             if self.ignored.contains(&at) {
                 return invalid(format!("the column {name:?} is both mapped and ignored"));
             } else if self.column(field).is_some() {
@@ -172,6 +173,7 @@ impl Table<'_> {
                 None if heading.text.is_empty() && heading.at == first.at + 1 => &first.meaning,
                 _ => return None,
             };
+
             let (date, _) = [(first.at, heading.at), (heading.at, first.at)]
                 .into_iter()
                 .find(|(date, clock)| has_only(*date, is_day) && has_only(*clock, is_clock))?;
@@ -197,6 +199,7 @@ impl Table<'_> {
             .filter(|heading| !heading.text.is_empty() && test(name, heading))
             .map(|heading| heading.at)
             .collect();
+
         if columns.is_empty()
             && let Some((at, _)) = parse_cell_name(name.trim())
         {
@@ -213,6 +216,7 @@ impl Table<'_> {
             matches(name, &heading.text) || is_same(name, &heading.own_text)
         };
         let columns = self.find(name, test);
+
         if columns.is_empty() {
             let label =
                 |heading: &Heading| format!("{} ({})", column_letters(heading.at), heading.text);

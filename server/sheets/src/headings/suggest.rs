@@ -134,6 +134,7 @@ impl<'a> Search<'a> {
         let is_amount = |cell: &str| amount(cell).is_some();
         let fits = match field {
             Field::Start | Field::End if self.mostly(at, is_slots) => true,
+
             Field::Start | Field::End => {
                 // A general column such as 上架时间 gives way only to a column of its own kind.
                 let is_day = self.mostly(at, |cell| Written::days(cell).is_some());
@@ -142,10 +143,12 @@ impl<'a> Search<'a> {
                     self.date_column(field).filter(|at| Some(*at) != self.column(column_field));
                 return other.is_none().then_some(column_field);
             }
+
             Field::Id => {
                 let mut seen = HashSet::new();
                 self.column(Field::Skus).is_none() && self.sample(at).all(|id| seen.insert(id))
             }
+
             Field::Quantity => self.sample(at).any(number::is_numeric),
             Field::OriginalPrice => {
                 self.column(Field::Price).is_some() && self.sample(at).any(is_amount)
@@ -205,6 +208,7 @@ impl<'a> Search<'a> {
             .filter(|(heading, _)| self.is_price(heading))
             .map(|(heading, _)| heading.at)
             .collect();
+
         for &at in &prices {
             let original = self.column(Field::OriginalPrice);
             let is_sale_price = match self.column(Field::Price) {

@@ -127,6 +127,7 @@ impl Sheet {
             if !sale.is_open() || ids.contains(id.as_str()) {
                 continue;
             }
+
             let is_wanted = sale.kept || described.has(sale);
             if !prunes || is_wanted || described.obstacle(sale, options.now).is_some() {
                 for pool in &sale.pools {
@@ -181,6 +182,7 @@ impl Sheet {
             let id = &sale.promotion_id;
             let in_use = used_pools.contains(id).then_some(Obstacle::PoolInUse);
             let obstacle = described.obstacle(sale, options.now).or(in_use);
+
             if sale.is_open() {
                 if obstacle.is_some() {
                     used_pools.extend(&sale.pools);

@@ -34,6 +34,7 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
     let mut used: HashSet<String> = rows.iter().map(|row| row.id().to_owned()).collect();
     let matched: HashSet<&str> =
         rows.iter().filter(|row| !by_sku || is_same(row)).map(Row::id).collect();
+
     let mut free = HashMap::new();
     for (id, sale) in planned.iter().filter(|(id, _)| !matched.contains(id.as_str())) {
         let skus = sale.planned_sku_ids.iter().cloned().collect();

@@ -82,6 +82,7 @@ impl SheetPlan {
             .filter(|id| !planned.contains_key(*id))
             .cloned()
             .collect();
+
         Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),

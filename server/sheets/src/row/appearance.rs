@@ -75,6 +75,7 @@ impl RowReader<'_> {
         let Some(measure) = field.measure() else {
             return;
         };
+
         if style.is_marked_utc {
             self.row.warn(Warning::UtcMarkIgnored);
         }

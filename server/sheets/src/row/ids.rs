@@ -50,6 +50,7 @@ impl RowReader<'_> {
                     self.refuse(Field::Start, &error);
                     return None;
                 }
+
                 (IdPart::Column(at), _) => {
                     let text = table.text(self.row.number, at);
                     let parsed =

@@ -71,6 +71,7 @@ impl RowReader<'_> {
 
         let whole_id = if self.table.id_parts.is_empty() { name.clone() } else { None };
         let mut ids = Vec::from_iter(whole_id);
+
         let (starts, end) = match self.times() {
             Ok(Schedule::Once(start)) => (vec![start], time_of(&self.promotion["ends_at"])),
             Ok(Schedule::Slots(slots)) => {
@@ -81,6 +82,7 @@ impl RowReader<'_> {
             }
             Err(_) => (Vec::new(), None),
         };
+
         ids.extend(starts.iter().filter_map(|at| self.id_at(at.as_ref(), "")));
 
         let now = self.table.options.now;

@@ -117,6 +117,7 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
             }
             Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut result.past_slots),
         };
+
         for mut row in rows {
             keep_literal_terms(&mut row, table);
             if !mentions.get(&number).is_some_and(|mention| mention.frees_id) {

@@ -123,6 +123,7 @@ impl RowReader<'_> {
                     .filter(fits)
                     .ok_or_else(|| CellError::new("not_a_time", reason))
             })?;
+
             for (slot, (end, _)) in daily.iter_mut().zip(ends) {
                 slot.1 = Some(end);
             }

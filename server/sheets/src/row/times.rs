@@ -211,6 +211,7 @@ impl RowReader<'_> {
             .map(|field| self.given(field).map(|(_, unit)| unit))
             .into_iter()
             .flatten();
+
         let Some(unit) = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some())
         else {
             return default.map(Some).ok_or_else(|| {

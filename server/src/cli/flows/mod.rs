@@ -142,6 +142,7 @@ pub(crate) async fn run(command: FlowsCommand, session: &mut Session) -> Result<
             Some(dir) => report::print(&offline::verify(dir)?, &mut session.out),
             None => report::print(&online::verify(&session.client).await?, &mut session.out),
         },
+
         FlowsCommand::Rebuild(args) => match &args.from_sql {
             Some(database) => {
                 let node = NewNodeArgs::of_this_machine(&args.data_dir, args.purpose);

@@ -92,6 +92,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     for part in parts.iter().filter(|part| !part.missing.is_empty()) {
         report_reached(part);
     }
+
     if is_damaged || parts.iter().any(|part| !part.missing.is_empty()) {
         let dir = dir.display();
         return Err(Failure::Server(format!(

@@ -386,6 +386,7 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
         .filter(|column| !is_named(column))
         .map(|column| format!("{} ({})", cell(&column["heading"]), cell(&column["cell"])));
     let numbers = |rows: &[u32]| rows.iter().map(u32::to_string).collect();
+
     for (label, items) in [
         ("columns that are not read", columns.collect()),
         ("sheets that are not read", sheet.ignored_sheets.clone()),

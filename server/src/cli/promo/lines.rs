@@ -226,6 +226,7 @@ impl LineResult {
         let live = self.live.as_ref();
         let kept = live.and_then(|live| describe_differences(live, &stated_price(live), &zone));
         let idle = live.and_then(|live| idle_state(live, self.outcome?));
+
         let changes = Some(changes)
             .filter(|changes| !changes.is_empty())
             .into_iter()

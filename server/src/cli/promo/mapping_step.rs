@@ -50,6 +50,7 @@ pub(super) fn run(
         let Some((field, column)) = answer.split_once('=') else {
             return Err(Failure::Usage("not done: the answer was not yes".to_owned()));
         };
+
         let mut corrected = trial.clone();
         correct(&mut corrected.mapping, field.trim(), column.trim());
         match layout_of(file, &corrected) {
@@ -99,6 +100,7 @@ fn print_columns(layout: &Layout, out: &mut Output) -> Result<(), Failure> {
             }
             (None, None) => "not read".to_owned(),
         };
+
         let example = column.example.as_deref().unwrap_or("-");
         let texts = [&column.letters, &column.heading, example, &reading];
         texts.map(printable).to_vec()

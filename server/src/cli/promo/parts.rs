@@ -48,6 +48,7 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
             let needed = related.get(&at).into_iter().flatten().copied().chain([at]);
             let added: BTreeSet<usize> = needed.filter(|at| !sent_rows.contains(at)).collect();
             bytes += added.iter().map(|at| lines[at].len()).sum::<usize>();
+
             if !imported_rows.is_empty() && (bytes > BODY_BYTES_MAX || sent_rows.len() >= LINES_MAX)
             {
                 break;
@@ -56,6 +57,7 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
             imported_rows.extend(pending.next());
         }
 
+        // A part starts with its own rows. The other rows are there only for the node's checks.
         for at in &imported_rows {
             sent_rows.remove(at);
         }

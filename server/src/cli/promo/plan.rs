@@ -111,6 +111,7 @@ impl LeftoverArgs {
                 (None, Some(obstacle)) => format!(", stays on sale because it {obstacle}"),
                 (None, None) => String::new(),
             };
+
             let id = printable(&leftover.promotion_id);
             print_stderr(format_args!("no longer in the sheet: {id}{start}{fate}"));
         }
@@ -130,6 +131,7 @@ impl LeftoverArgs {
         for (action, done) in [(PlanAction::Prune, "discarded"), (PlanAction::Keep, "kept")] {
             let ids = self.ids(Some(plan), action);
             let skipped = act(&plan.name, action, &ids, client).await?;
+
             for id in &skipped {
                 let id = printable(id);
                 print_stderr(format_args!(
@@ -143,6 +145,7 @@ impl LeftoverArgs {
 
         let years: Vec<&str> = plan.new_years.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Remember, &years, client).await?;
+
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Forget, &obsolete, client).await.map(drop)
     }

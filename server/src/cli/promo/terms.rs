@@ -134,6 +134,7 @@ impl TermsArgs {
             let currency = self.currency.as_deref().or(before["currency"].as_str());
             let currency = money::currency(currency.unwrap_or(money::CURRENCY_DEFAULT))
                 .map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
+
             let cents = |flag: &str, amount: Option<&str>| {
                 let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));
                 let parse = |text| money::cents(text, &currency).map_err(|why| wrong(text, why));

@@ -157,6 +157,7 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
 
     let response = client.get("/v1/cluster/moves").await?;
     let MovesJson { moves, .. } = response.read()?;
+
     if args.dry_run || moves.is_empty() {
         if out.is_json() {
             return out.json(response.text()?);

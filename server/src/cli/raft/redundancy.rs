@@ -29,6 +29,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             "data centre {dc} has a majority of the voters, so its loss can lose acknowledged grabs: add nodes in a second data centre"
         )
     });
+
     let mut layout = Vec::new();
     if is_member && majority.is_none() {
         for site in view.indispensable_sites(WITNESS_DC) {

@@ -49,6 +49,7 @@ pub(super) async fn wait(
                 }
                 detector.observe(stage, Instant::now());
             }
+
             Ok(_) => {}
             // The node may be busy or restarting; the change continues regardless.
             Err(failure @ (Failure::Server(_) | Failure::Connect(_))) => {
@@ -65,6 +66,7 @@ pub(super) async fn wait(
             let reached = detector.last.as_ref().map(|stage| progress.text(stage));
             return Err(Failure::Check(stuck(reached, trouble)));
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

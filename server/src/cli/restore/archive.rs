@@ -131,6 +131,7 @@ pub(super) async fn run(
     let restored = restored?;
 
     node.purpose.warn_if_unstated();
+
     let point = &restored.point;
     if let Some(all_series) = &restored.all_series {
         let used = restored.series;

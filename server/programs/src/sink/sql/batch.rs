@@ -53,6 +53,7 @@ impl<'a> BatchBuilder<'a> {
     pub(super) fn build(&mut self, flows: Vec<SinkFlow>, next: u64) -> SqlBatch<'a> {
         let position = &mut *self.position;
         let history = &position.history;
+
         let start = |shard, moved_from| CursorMove {
             shard,
             history: history.clone(),

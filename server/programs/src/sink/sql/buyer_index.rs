@@ -107,6 +107,7 @@ fn complete(
                 .filter_map(|flow| BuyerRow::of_flow(&flow))
                 .collect();
             add(database, statements, entries)?;
+
             page = schema.flows_after(database, shard, after, PAGE_ROWS)?;
         }
     }

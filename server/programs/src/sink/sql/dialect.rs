@@ -176,6 +176,7 @@ impl Dialect {
                     .concat();
                 vec![format!("{begin}{indexes}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4")]
             }
+
             Self::Postgres => {
                 let index = |(index, columns)| {
                     format!("CREATE INDEX IF NOT EXISTS {index} ON {name} ({columns})")
@@ -393,6 +394,7 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     let given = |column: &'static str| (column, new(column));
     let given_or_stored =
         |column: &'static str| (column, format!("COALESCE({}, orders.{column})", new(column)));
+
     vec![
         given("state"),
         given_or_stored("pin"),

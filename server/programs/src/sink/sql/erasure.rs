@@ -138,6 +138,7 @@ impl BatchBuyers {
         let erased: BTreeMap<u64, u64> =
             self.erased.iter().filter_map(|(hash, index)| Some((key_of(hash)?, *index))).collect();
 
+        // An erasure covers only the flows before it. Later ones are indexed as usual.
         let mut orders_to_erase = Vec::new();
         let mut entries_to_add = Vec::new();
         for (entry, index) in self.index_entries.drain(..) {

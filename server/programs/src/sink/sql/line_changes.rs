@@ -52,6 +52,7 @@ impl LineChanges {
             } else {
                 stocks.get(&*item.promotion_id).filter(|stock| stock.counted_from < flow.cursor)
             };
+
             self.keeping_keys.retain(|id| *id != item.promotion_id);
             self.put(LineRow {
                 order_id: order_id.to_owned(),

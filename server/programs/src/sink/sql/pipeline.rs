@@ -188,6 +188,7 @@ impl BatchWriter<'_> {
                 self.database.execute("BEGIN")?;
                 *uncommitted = 0;
             }
+
             batch.write(self.database, self.schema)?;
             *uncommitted += flows;
         } else {

@@ -75,10 +75,12 @@ impl SqlSession<'_> {
                 "the cluster may lack the latest changes in the tables. They are saved in {shown}: \
                  `qiang restore` makes a cluster from that file"
             )),
+
             Err(failure @ Failure::Connect(_)) => return Err(SessionEnd::Unreachable(failure)),
             Err(failure) if self.writer.options.force => {
                 print_warning(format_args!("cannot back up the tables: {failure}"));
             }
+
             Err(failure) => {
                 return Err(SessionEnd::Failed(Failure::Refused(format!(
                     "--reconcile may remove changes that the cluster lacks, and cannot back up \

@@ -82,6 +82,7 @@ impl SqlSchema {
                 statements.push(self.dialect.add_columns(table, &columns));
             }
         }
+
         for table in &self.missing_tables {
             statements.extend(self.dialect.create(table));
         }

@@ -60,6 +60,7 @@ impl DownloadedSnapshot {
 
         let mut lines = BufReader::new(file).lines();
         let head: SnapshotHeadJson = next(&mut lines)?.ok_or_else(|| unreadable(&"it is empty"))?;
+
         let promotion = |_| {
             next(&mut lines)?
                 .map(|line| promotion_row(line, head.cursor.0))

@@ -219,6 +219,7 @@ impl SqlWriter {
                 database.execute(&statement)?;
             }
         }
+
         let mut schema = SqlSchema::inspect(&mut *database, dialect)?;
         let stored = TablePosition::read(&mut *database, &schema)?;
         schema.migrate(&mut *database)?;

@@ -186,6 +186,8 @@ pub(super) async fn run(
             _ = checkpoint_ticks.tick() => None,
         };
 
+        // Save the checkpoint. It stays before the held-back changes, so a restart sends them
+        // again.
         state.cursors.clone_from(&hook.cursors());
         hook.held_back.rewind(&mut state.cursors);
         file.write(&state)?;
@@ -351,6 +353,7 @@ impl Webhook {
             backoff = (backoff * 2).min(RETRY_AFTER_MAX);
             self.refresher.refresh(flows).await;
         }
+
         Ok(Outcome::Done)
     }
 
@@ -370,6 +373,7 @@ impl Webhook {
 
         Ok(Some(match response {
             Ok(Ok(response)) if response.status().is_success() => return Ok(None),
+
             // The standard defines 410 as a request to stop sending.
             Ok(Ok(response)) if response.status() == StatusCode::GONE => {
                 let url = &self.url;
@@ -377,6 +381,7 @@ impl Webhook {
                 let message = format!("{url} accepts no more {feed}: it responded with 410");
                 return Err(Failure::Refused(message));
             }
+
             Ok(Ok(response)) => FailedAttempt::with_response(response.status(), response.headers()),
             Ok(Err(error)) => FailedAttempt::without_response(cause_of(&error)),
             Err(_) => FailedAttempt::without_response(format!(

@@ -89,6 +89,7 @@ impl DateOrders {
                 let reason = "does not have the stated order of day and month";
                 return Err(CellError::new("unclear_time", reason));
             }
+
             Evidence::Open(_) | Evidence::ShortYear => {
                 let proved =
                     || self.proved_for(|separator| time.evidence == Evidence::Open(separator));

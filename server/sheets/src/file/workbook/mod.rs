@@ -100,11 +100,13 @@ impl Book {
             "sheets" if element.is("sheet") => self.sheets.push(["name", "state", "id"].map(text)),
             // Old versions of Excel for Mac count days from 1904.
             "workbookPr" if is_on("date1904") => self.epoch = Some(date(1904, 1, 1)),
+
             "calcPr" => {
                 let is_manual = text("calcMode") == "manual" && is_off("calcOnSave");
                 self.is_stale = is_manual || is_off("calcCompleted");
                 self.is_calculated_on_load = is_on("fullCalcOnLoad");
             }
+
             "numFmts" => _ = self.formats.insert(number("numFmtId"), text("formatCode")),
             "fonts" if element.is("font") => self.struck_fonts.push(element.is_struck),
             "cellXfs" if element.is("xf") => self.styles.push(["numFmtId", "fontId"].map(number)),

@@ -30,6 +30,7 @@ impl Book {
         let is_found = archive.walk(path, |section, element| {
             let is_hidden =
                 |size| element.flag("hidden") == Some(true) || element.number(size) == Some(0);
+
             if section == "cols" && is_hidden("width") {
                 let [min, max] = ["min", "max"].map(|end| element.number(end).unwrap_or(1).max(1));
                 grid.hidden_columns.push(min - 1..=max - 1);
@@ -62,6 +63,7 @@ impl Book {
             return Err(damaged("a sheet is absent"));
         }
 
+        // `fill_merged` searches each row by column, so sort the cells first.
         for cells in grid.rows.values_mut() {
             cells.filled.sort_by_key(|(column, _)| *column);
         }

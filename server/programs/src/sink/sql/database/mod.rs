@@ -74,6 +74,7 @@ impl DatabaseError {
                 return Self { cause, message };
             }
         };
+
         Self { cause, message: format!("{message}; {advice}") }
     }
 

@@ -75,14 +75,17 @@ impl TlsPolicy {
             ("prefer", _) if !has_authority => unchecked(SslMode::Prefer, Some(SslMode::Disable)),
             ("require", _) if !has_authority => unchecked(SslMode::Require, None),
             ("require" | "verify-ca", Some(file)) => required(CertificateCheck::Authority(file)),
+
             ("verify-ca", None) => {
                 let advice =
                     "add sslrootcert=FILE, or use sslmode=verify-full with the system's CAs";
                 return Err(format!("sslmode=verify-ca needs a CA file: {advice}"));
             }
+
             ("allow" | "prefer" | "require" | "verify-full", file) => {
                 required(CertificateCheck::Full(file))
             }
+
             _ => {
                 return Err(format!(
                     "sslmode={mode} is invalid: use disable, allow, prefer, require, verify-ca or verify-full"

@@ -171,6 +171,7 @@ impl EarlierFacts {
                 lines.sort_by_key(|line| {
                     item_index(item_order, &line.promotion_id).or(line.item_index)
                 });
+
                 let has_line = |id: &String| lines.iter().any(|line| line.promotion_id == *id);
                 match order.state.as_str() {
                     _ if !item_order.is_empty() && item_order.iter().all(has_line) => {}

@@ -178,6 +178,7 @@ fn settle(
             warnings.push(format!("promotion {}: {units} {what}", row.promotion_id));
         }
     };
+
     warn(
         taken_before.saturating_sub(taken),
         "units were held by orders that are not in the tables; they are on sale again",
