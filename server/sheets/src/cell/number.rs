@@ -176,7 +176,8 @@ pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
 }
 
 /// Parses a number and multiplies it by `factor`. Returns `None` unless the result is an integer.
-/// If the number has exactly one `.`, that is read as the decimal point.
+/// The last `.` or `,` is the decimal point, as in `1.234,5`, except in a whole number such as
+/// `1,200` or `1.200.000`.
 pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     let (sign, number) = match number.strip_prefix(['-', '−']) {
         Some(number) => (-1, number),
@@ -184,8 +185,6 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     };
     let (number, power) = number.split_once('e').unwrap_or((number, "0"));
 
-    // The last `.` or `,` is the decimal point, except in a whole number such as `1,200` or
-    // `1.200.000`.
     let is_whole =
         is_grouped(number, ',') || number.matches('.').count() > 1 && !number.contains(',');
     let parts = if is_whole { None } else { number.rsplit_once(['.', ',']) };
