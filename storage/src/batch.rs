@@ -108,6 +108,7 @@ impl Batcher {
 
                 group.on_written(*epoch, first + values.len() as u64);
             }
+
             WriteOperation::Change { group, edits, end, .. } => {
                 summary.awaited = true;
 
@@ -119,6 +120,7 @@ impl Batcher {
                     group.on_written(*epoch, *end);
                 }
             }
+
             WriteOperation::Wake => {}
             WriteOperation::TestDisk(_) => summary.tests_disk = self.sync,
         }

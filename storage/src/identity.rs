@@ -182,6 +182,8 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
         file: path.clone(),
         detail: error.to_string(),
     };
+
+    // Read only the version first, so that a newer format is not reported as corrupt.
     let FormatField { format } = serde_json::from_str(&text).map_err(corrupt)?;
     if format > FORMAT_VERSION {
         return Err(OpenError::NewerFormat {
@@ -192,6 +194,8 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     }
 
     let file: IdentityFile = serde_json::from_str(&text).map_err(corrupt)?;
+
+    // During an unfinished upgrade, the content still has the older format.
     let format = if file.is_becoming { INTEGRITY_MARKS_FORMAT - 1 } else { format };
     let identity = Identity {
         cluster_id: file.cluster_id,

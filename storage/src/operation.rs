@@ -90,6 +90,7 @@ impl WriteOperation {
                 }
                 done(result);
             }
+
             Self::Change { group, end, done, .. } => {
                 if let (Ok(()), Some((epoch, end))) = (&result, end) {
                     group.state().on_durable(epoch, end);
@@ -98,6 +99,7 @@ impl WriteOperation {
                     done(result);
                 }
             }
+
             Self::Wake => {}
             Self::TestDisk(done) => done(result.is_ok()),
         }

@@ -123,6 +123,7 @@ impl WriterThread {
             self.last_committed_write = Instant::now();
             self.batcher.add_committed_indexes(&mut open_batch);
         }
+
         let summary = open_batch.summary;
 
         let started = Instant::now();
@@ -142,6 +143,7 @@ impl WriterThread {
             self.core.stats.on_sync(started.elapsed(), summary.entries, summary.bytes);
         }
 
+        // A synced write has already tested the disk.
         let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
         let is_disk_tested = if needs_test { self.core.test_disk() } else { true };
 

@@ -231,6 +231,7 @@ impl ChangeSet {
                 codec::put(&records.count, out);
                 out.extend_from_slice(&records.bytes);
             });
+
             for (bit, bytes) in [(DETAILS_BIT, &records.details), (AUDIT_BIT, &records.audit)] {
                 if !bytes.is_empty() {
                     out[0] = VERSION_DETAILS;

@@ -85,6 +85,7 @@ fn take_run<'a>(
             PurchaseStep::Payment { quantity } => (false, quantity),
             PurchaseStep::Booking(_) => return first.map(drop),
         };
+
         let next = (is_grant, quantity, record.at, record.promotion_id);
         if *first.get_or_insert(next) != next {
             return None;

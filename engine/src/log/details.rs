@@ -110,6 +110,7 @@ impl<'a> NewDetails<'a> {
                 prices: Prices::from_slice(&granted.prices),
                 more: MoreDetails::Nothing,
             }),
+
             Answer::Order(order) => {
                 let is_change =
                     matches!(first, FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_));
@@ -129,6 +130,7 @@ impl<'a> NewDetails<'a> {
                     },
                 })
             }
+
             _ => None,
         }
     }

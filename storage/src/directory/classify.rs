@@ -52,6 +52,7 @@ pub(super) fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
     let mut half_created = false;
     let entries =
         fs::read_dir(root).map_err(|error| OpenError::from_io("listing", root, &error))?;
+
     for entry in entries {
         let entry = entry.map_err(|error| OpenError::from_io("listing", root, &error))?;
         match entry.file_name().to_str() {

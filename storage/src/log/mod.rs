@@ -138,6 +138,7 @@ impl GroupLog {
             key: meta_key(id, MetaKind::Floor).to_vec(),
             payload: index_and_marker(through, &marker),
         }];
+
         let mut end = None;
         if state.end.is_none_or(|end| end <= through) {
             skip_to(&mut state, id, through + 1, &mut edits);
@@ -220,6 +221,7 @@ impl GroupLog {
 
             let epoch = state.epoch;
             drop(state);
+
             let database = &self.inner.core.database;
             match reader::read_run(database, self.group.id, from..end.min(tail_start), bytes_max) {
                 Ok(entries) => return Ok(entries),

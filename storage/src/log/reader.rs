@@ -181,6 +181,7 @@ pub(crate) fn load(
     let tail_end = end.unwrap_or(0);
     let committed_end = committed.as_ref().map_or(0, |(committed, _)| committed + 1);
     let tail = TailCache::new(tail_end, tail_bytes);
+
     Ok(LogState {
         first,
         floor,

@@ -214,6 +214,7 @@ impl SnapshotReader {
         let mut file = BufReader::with_capacity(BLOCK_BYTES, File::open(path).map_err(fail)?);
         let (group, index, meta) =
             read_header(&mut file).map_err(|error| fail(in_file(path, &error)))?;
+
         Ok(Self {
             file,
             path: path.to_path_buf(),

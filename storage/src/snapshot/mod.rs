@@ -330,6 +330,7 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
             _ => {}
         }
     }
+
     Ok(())
 }
 

@@ -174,6 +174,7 @@ impl DecideJob {
             Command::Settle(settle) => shards.decide_settle(settle, &mut refused, context),
             _ => shards.decide(task.first_shard, command, context),
         };
+
         if let Command::Grab(grab) = command {
             shards.count_attempts(task.first_shard, grab, &decision, context);
         }
@@ -230,6 +231,7 @@ impl DecideJob {
                 describe_second_step(owner, records, details);
             }
         }
+
         if let Command::Audited(audited) = self.submitted(task)
             && context.protocol_version >= protocol::AUDIT
         {

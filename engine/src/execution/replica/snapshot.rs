@@ -90,11 +90,13 @@ impl Replica {
         let bytes_per_shard = wave_bytes_max(executor) / executor.threads();
 
         while next < end {
+            // Encode the next shards in parallel, up to `bytes_per_shard` each.
             let wave = next..end.min(next + executor.threads());
             let load = |actor: &ShardActor| {
                 let is_in_wave = wave.contains(&actor.index.index());
                 usize::from(is_in_wave) * (1 + actor.shard.order_count())
             };
+
             let shared = progress.clone();
             let encode = move |actor: &mut ShardActor| {
                 let Saving { cursor, bytes } = &mut *lock(&shared[actor.index.index()]);
@@ -115,6 +117,7 @@ impl Replica {
                 next += 1;
             }
         }
+
         Ok(())
     }
 

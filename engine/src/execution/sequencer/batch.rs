@@ -90,6 +90,8 @@ impl<R> Sequencer<R> {
     fn propose_batch(&mut self, write_session: u64) {
         let at = self.batch.context.now;
 
+        // Kept units depend on several shards, so compute them before the actors collect their
+        // changed promotions.
         self.replica.note_kept_units();
         for_each(
             &mut self.replica.actors,
@@ -108,6 +110,7 @@ impl<R> Sequencer<R> {
             .pending
             .back()
             .map_or(self.replica.last_change_set, |pending| pending.change_set_id);
+
         // An older leader would reset the count, so counting starts when there is none.
         let is_counted = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
         let client_changes = std::mem::take(&mut self.batch.client_changes);

@@ -89,6 +89,7 @@ impl<R> Sequencer<R> {
             let end = ends[rebuild.shard].min(rebuild.slot + STEP_SLOTS);
             actor.shard.fill_next_filters(rebuild.slot..end);
             rebuild.slot = end;
+
             if end == ends[rebuild.shard] {
                 rebuild.shard += 1;
                 rebuild.slot = 0;
@@ -101,6 +102,7 @@ impl<R> Sequencer<R> {
             }
             return;
         }
+
         self.rebuild = Some(rebuild);
     }
 

@@ -93,6 +93,7 @@ impl FindShardsJob {
                     order_shards: ShardMask::NONE,
                     barrier: 0,
                 };
+
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
                 let ties_shards =
                     !required.is_single() && ShardSet::may_tie_shards(command.inner());

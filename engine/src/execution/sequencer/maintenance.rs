@@ -95,6 +95,7 @@ impl<R> Sequencer<R> {
                 promotions += self.purge_promotions(shard, retention)?;
             }
         }
+
         Ok(!may_purge || orders + promotions >= MANY_PURGED)
     }
 
@@ -121,6 +122,7 @@ impl<R> Sequencer<R> {
                 self.accept(&records)?;
             }
         }
+
         Ok(())
     }
 

@@ -105,9 +105,11 @@ impl AuditedChange {
             Answer::Promotion { view, .. } => records
                 .find_map(|record| AuditedPromotion::of(record, &view.promotion))
                 .map(Self::Promotion),
+
             Answer::Order(order) if order.state.is_waiting() => {
                 records.next().and_then(AuditedWaitingOrder::of).map(Self::Waiting)
             }
+
             Answer::Order(order) => {
                 let effect = OrderEffect::of(records.clone(), &order.order_id);
                 Some(match &audited.called_off {
@@ -117,10 +119,12 @@ impl AuditedChange {
                     }
                 })
             }
+
             Answer::Erased(step) => Some(Self::Erasure {
                 order_ids: erased_order_ids(records),
                 is_complete: matches!(step, ErasureStep::Complete { .. }),
             }),
+
             _ => None,
         }
     }

@@ -83,6 +83,7 @@ impl AuditTrail {
                         None => call_offs.push((mark.at, mark.by, step)),
                     }
                 }
+
                 Some(change) => self.push(mark.at, mark.by, change),
                 None => {}
             }

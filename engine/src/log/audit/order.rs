@@ -102,16 +102,19 @@ impl<'a> OrderEffect<'a> {
                     }
                     effect.add_released(lines);
                 }
+
                 FlowRecord::OrderChanged(changed) => {
                     effect.add_state(changed.state);
                     effect.pay_by = effect.pay_by.or(changed.pay_by);
                     effect.is_handed_over |= changed.pin.is_some();
                     effect.add_released(&changed.lines);
                 }
+
                 FlowRecord::OrderReplaced(replaced) => effect.add_exchange(replaced),
                 _ => {}
             }
         }
+
         effect
     }
 
@@ -160,6 +163,8 @@ impl AuditedOrder {
             _ => None,
         };
 
+        // Work out an item's earlier quantity. The units that a pool released for its members were
+        // not the buyer's own, so they do not count.
         let links = &order.extras().pools;
         let item = |promotion_id: &PromotionId, after: u32, price| {
             let pooled: i64 = links
@@ -175,6 +180,7 @@ impl AuditedOrder {
                 price,
             }
         };
+
         let listed = |line: &OrderLine| {
             // A returned order lists the quantities that it last had.
             let after = if returned.is_some() { 0 } else { line.quantity };

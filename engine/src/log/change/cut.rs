@@ -141,6 +141,7 @@ impl Requests {
                 expected.extend(withdrawals_after(&stored.record, has_missing));
             }
         }
+
         position
     }
 
@@ -172,12 +173,14 @@ fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> 
         promotion_id: promotion_id.clone(),
         units,
     };
+
     match record {
         FlowRecord::OrderChanged(changed) => changed
             .lines
             .iter()
             .map(|line| withdrawal(&line.promotion_id, Some(line.quantity)))
             .collect(),
+
         FlowRecord::OrderReplaced(replaced)
             if !replaced.is_grant()
                 && !replaced.changes_waiting_order()
@@ -185,9 +188,11 @@ fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> 
         {
             replaced.units().map(|(id, ..)| withdrawal(id, None)).collect()
         }
+
         FlowRecord::Returned { lines, .. } if has_missing => {
             lines.iter().map(|line| withdrawal(&line.promotion_id, None)).collect()
         }
+
         _ => Vec::new(),
     }
 }

@@ -47,6 +47,8 @@ pub(super) fn decisions_in(
     let (records, mut unvisited) = decode(change_set)?;
     let mut members = members_of(&records);
 
+    // Advance each section until its next decision has to wait for earlier records on another
+    // shard.
     while let Some(first_left) = unvisited.iter().position(|section| !section.is_empty()) {
         let mut has_advanced = false;
         for section in first_left..unvisited.len() {
@@ -71,6 +73,7 @@ pub(super) fn decisions_in(
             }
         }
     }
+
     Ok(())
 }
 
@@ -108,6 +111,7 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
                 stored.details = Some(details);
             }
         }
+
         for (_, mark) in marks.iter().filter(|(marked, _)| *marked == shard) {
             let marked = first_from(in_section, mark.records.start)
                 ..first_from(in_section, mark.records.end);
@@ -162,6 +166,7 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
             }
         }
     }
+
     join_erasure_steps(records, &mut members);
     members
 }

@@ -117,6 +117,7 @@ impl OrderEvent {
         if let Some(grant) = decision.main.grant() {
             return decision.granted(&grant);
         }
+
         match decision.main {
             // In the legacy two-phase commit, `Sealed` on the first shard granted the order.
             FlowRecord::Sealed { order_id, pay_by, items, .. } if !items.is_empty() => {
@@ -361,6 +362,7 @@ pub(super) fn pools_of(items: &[EventItem], extras: Option<&OrderExtras>) -> Vec
         let Some(member) = items.iter().find(|item| item.promotion_id == link.member) else {
             continue;
         };
+
         match pools.iter_mut().find(|pool| pool.promotion_id == link.pool) {
             Some(pool) => {
                 pool.quantity =
@@ -375,6 +377,7 @@ pub(super) fn pools_of(items: &[EventItem], extras: Option<&OrderExtras>) -> Vec
             }),
         }
     }
+
     pools
 }
 

@@ -21,6 +21,7 @@ pub(super) fn replaced(
     });
     let first = records.clone().find(|replaced| replaced.after.is_first())?;
     let others = records.clone().filter(|other| !other.after.is_first());
+
     let before = Order::join(first.before.clone()?, []);
     let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
 

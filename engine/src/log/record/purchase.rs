@@ -138,12 +138,14 @@ impl<'a> PurchaseRecord<'a> {
                     revision,
                 })
             }
+
             PurchaseStep::Payment { quantity } => FlowRecord::Confirmed {
                 order_id,
                 lines: [Item { promotion_id, quantity }].into(),
                 from: OrderState::Held,
                 at,
             },
+
             PurchaseStep::Booking(total) => FlowRecord::Booked(Box::new(Booking {
                 order_id,
                 amounts: [Amount { promotion_id, total, moved: 0 }].into(),

@@ -190,6 +190,7 @@ impl Refund {
 pub(crate) fn offset_refunds(amounts: &mut [Amount]) {
     let mut by_id: SmallVec<[usize; 2]> = (0..amounts.len()).collect();
     by_id.sort_by_key(|position| &amounts[*position].promotion_id);
+
     for &from in &by_id {
         for &to in &by_id {
             let released = amounts[from].total;

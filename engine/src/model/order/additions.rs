@@ -113,6 +113,7 @@ impl OrderExtras {
         for (quantity, price) in own_lots.into_iter().chain([(taken - own_taken, None)]) {
             self.additions.push(Addition { promotion_id: id.clone(), quantity, price, at });
         }
+
         // The buyer's other new units were taken from the pool earlier, for one of its members.
         for (units, price) in prices.0.into_iter().filter(|(_, price)| price.is_some()) {
             self.reassign_units(id, units, price, granted_at);
@@ -142,6 +143,7 @@ impl OrderExtras {
                 }
                 None => (units, granted_at),
             };
+
             units -= quantity;
             self.additions.push(Addition { promotion_id: pool.clone(), quantity, price, at });
         }

@@ -200,6 +200,7 @@ impl From<EncodedExtras<'_>> for OrderExtras {
                 owners = key_owners;
                 extras.position = position;
             }
+
             MoreExtras::WithCheckout { missing, key_owners, checkout, earlier_unpaid } => {
                 extras.missing = missing.into_owned();
                 owners = key_owners;

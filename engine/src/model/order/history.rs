@@ -17,6 +17,7 @@ impl Order {
     ) -> bool {
         let mut lines = OrderLines::from(self.lines());
         let mut extras = self.extras().clone();
+
         while lines.len() + extras.pools.len() > ORDER_LINES_MAX {
             let is_spare = |line: &OrderLine| {
                 let id = &line.promotion_id;

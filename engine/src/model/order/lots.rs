@@ -67,12 +67,14 @@ pub(crate) fn amounts_between(
     before: Option<&Order>,
     after: Option<&Order>,
 ) -> SmallVec<[Amount; 1]> {
+    // Net the units of each promotion and price, so that unchanged units cancel out.
     let mut moved: SmallVec<[(&PromotionId, UnitPrice, i64); 2]> = SmallVec::new();
     for (order, sign) in [(before, -1), (after, 1)] {
         let Some(order) = order else { continue };
         for lot in order.lots() {
             let Some(price) = lot.price else { continue };
             let units = sign * i64::from(lot.quantity);
+
             let same_lot = moved
                 .iter_mut()
                 .find(|(id, lot_price, _)| (*id, *lot_price) == (lot.promotion_id, price));
@@ -83,6 +85,7 @@ pub(crate) fn amounts_between(
         }
     }
 
+    // Sum their value by promotion and currency.
     let mut amounts: SmallVec<[Amount; 1]> = SmallVec::new();
     for (promotion_id, price, units) in moved {
         let total = Total::of_units(price, units);
@@ -95,5 +98,6 @@ pub(crate) fn amounts_between(
             None => amounts.push(Amount { promotion_id: promotion_id.clone(), total, moved: 0 }),
         }
     }
+
     amounts
 }

@@ -151,6 +151,7 @@ impl Order {
             });
             (*shard, sub_order)
         };
+
         shards.iter().map(sub_order).collect()
     }
 

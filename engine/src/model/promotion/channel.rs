@@ -245,9 +245,11 @@ impl<'de> Deserialize<'de> for Channels {
         struct ChannelsVisitor;
         impl<'de> Visitor<'de> for ChannelsVisitor {
             type Value = Channels;
+
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a set of channels")
             }
+
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Channels, A::Error> {
                 let missing = |length| A::Error::invalid_length(length, &self);
                 let bits: u8 = parts.next_element()?.ok_or_else(|| missing(0))?;
@@ -255,12 +257,14 @@ impl<'de> Deserialize<'de> for Channels {
                     0 => Vec::new(),
                     _ => parts.next_element()?.ok_or_else(|| missing(1))?,
                 };
+
                 Ok(Channels {
                     bits: bits & !HAS_DECLARED,
                     ..declared.into_iter().map(Channel::Declared).collect()
                 })
             }
         }
+
         deserializer.deserialize_tuple(2, ChannelsVisitor)
     }
 }

@@ -193,6 +193,7 @@ impl From<Limits> for EncodedLimits {
                 MoreLimits::WithIpv6Prefix { per_ip, unpaid_per_pin, ipv6_prefix }
             }
         };
+
         EncodedLimits { per_order: limits.per_order, per_pin: limits.per_pin, more }
     }
 }
@@ -224,6 +225,7 @@ impl From<EncodedLimits> for Limits {
                 (per_ip, unpaid_per_pin, ipv6_prefix)
             }
         };
+
         limits
     }
 }
@@ -363,6 +365,7 @@ impl From<EncodedPromotion> for Promotion {
             MoreState::WithRevenue(closed, revenue) => (closed, revenue, None),
             MoreState::CalledOff(closed, revenue, at) => (closed, revenue, Some(at)),
         };
+
         Promotion {
             id: stored.id,
             terms: stored.terms,

@@ -29,6 +29,7 @@ impl Shard {
         let order_id = &changed.order_id;
         let state = changed.state;
         let slot = self.slot_in(order_id, state)?;
+
         let as_granted = self
             .orders
             .take_original_grant(slot)
@@ -41,6 +42,7 @@ impl Shard {
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
             self.return_units(slot, item, Units::of(state), direction)?;
         }
+
         if let Some(items) = self.orders.cart_items_mut(slot) {
             for released in &changed.order_lines {
                 let quantity = items
@@ -70,6 +72,7 @@ impl Shard {
         if !is_other_shard && as_granted != self.order_at(slot).current_grant() {
             self.orders.keep_original_grant(slot, as_granted);
         }
+
         Ok(())
     }
 

@@ -54,6 +54,7 @@ impl Shard {
             extras: order.extras.as_deref(),
             checkout: order.extras().checkout,
         };
+
         let slot = self.put_order(new_order, &mut lines)?;
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
 
@@ -93,6 +94,7 @@ impl Shard {
                 (line.pin, line.ip) = (UsageSlot::MAX, UsageSlot::MAX);
                 continue;
             };
+
             self.buyers.add_line(slot, line, (pin, ip), &self.orders, &self.promotions);
             if line.counts(state, &self.promotions) {
                 self.buyers.count_units(*line, line.quantity, true, &self.promotions);

@@ -206,6 +206,7 @@ impl Shard {
             }
         };
 
+        // Subtract the orders' usage under the old setting, and add it again under the new one.
         count(self, false);
         let terms = Arc::make_mut(&mut self.promotions[number].terms);
         terms.limits.ignores_waiting = limits.ignores_waiting;

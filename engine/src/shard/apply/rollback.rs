@@ -85,13 +85,16 @@ impl Shard {
                 Ok(())
             }
             ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
+
             ReturnedFrom::Confirmed { at } => {
                 let paid = OrderState::Confirmed { at: *at };
                 self.noting_refunds(order_id, Revert, |shard| shard.move_order(slot, paid))
             }
+
             ReturnedFrom::Waiting { ticket } => {
                 self.move_order(slot, OrderState::Waiting { ticket: *ticket })
             }
+
             ReturnedFrom::Unknown { .. } => {
                 self.take_order(slot);
                 Ok(())

@@ -91,6 +91,7 @@ impl Shard {
                     Units::Held => &mut counters.held,
                     Units::Confirmed => &mut counters.confirmed,
                 };
+
                 let moved =
                     if add { counter.checked_add(quantity) } else { counter.checked_sub(quantity) };
                 let Some(moved) = moved else { return false };

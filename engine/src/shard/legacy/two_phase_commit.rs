@@ -104,6 +104,7 @@ impl ShardSet<'_> {
 
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
         let order = self.order_at(first).stored();
+
         let record = |sub_order: &SubOrderRef| {
             let view = self.order_at(*sub_order);
             let record = match order.state() {

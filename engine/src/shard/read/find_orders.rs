@@ -45,6 +45,7 @@ impl ShardSet<'_> {
     ) -> (Vec<SubOrderRef>, Option<Position>) {
         let mut orders = Vec::new();
         let shard_index = self.first_shard_index(&search.filter);
+
         let start = || match search.filter.state {
             _ if context.protocol_version >= protocol::LIST_OPTIONS
                 && self.is_one_list(&search.filter) =>
@@ -83,6 +84,7 @@ impl ShardSet<'_> {
             let is_match = |sub_order: &SubOrderRef| self.is_match(*sub_order, search, position);
             orders.extend(sub_order.filter(is_match));
         }
+
         (orders, next)
     }
 
@@ -136,12 +138,14 @@ impl ShardSet<'_> {
                 let Some((slot, next)) = shard.orders.in_bucket(bucket, slot.map(OrderSlot)) else {
                     return (None, Some(self.next_bucket_position(bucket, shard_index, filter)));
                 };
+
                 let next = match next {
                     Some(next) => Some(Position::Due { bucket, shard_index, slot: Some(next.0) }),
                     None => Some(self.next_bucket_position(bucket, shard_index, filter)),
                 };
                 (Some(SubOrderRef { shard_index, slot }), next)
             }
+
             Position::Slot { shard_index, slot } => {
                 let shard = self.shard(shard_index);
                 let found = slot_to_scan(shard, slot, filter);
@@ -156,6 +160,7 @@ impl ShardSet<'_> {
                 let taken = found.filter(|slot| shard.orders.get(*slot).taken());
                 (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
             }
+
             Position::Waiting { rank } => {
                 let list = self.list_of(filter);
                 let shard_index = self.first_shard_index(filter);
@@ -166,6 +171,7 @@ impl ShardSet<'_> {
                     next.map(|key| Position::Waiting { rank: key.rank }),
                 )
             }
+
             Position::Newest(_) => (None, None),
         }
     }
@@ -262,6 +268,7 @@ fn slot_to_scan(shard: &Shard, from: u32, filter: &OrderFilter) -> Option<OrderS
     {
         return None;
     }
+
     match &filter.promotion_id {
         Some(id) => {
             let number = shard.promotions.number_of(id)?;

@@ -428,6 +428,7 @@ impl Shard {
             {
                 (old.clone(), UpdateKind::Counters(promotion.counters, waiting))
             }
+
             (Some(promotion), _) => {
                 // The number may have belonged to another promotion, which was purged.
                 let other = newest.take_if(|old| *old.id() != promotion.id);
@@ -444,6 +445,7 @@ impl Shard {
                 });
                 (new.clone(), UpdateKind::Put(newest.replace(new)))
             }
+
             (None, _) => match newest.take() {
                 Some(old) => (old, UpdateKind::Remove),
                 // It was created and purged within one change set.

@@ -187,6 +187,7 @@ impl Shard {
                 *cursor = SaveCursor::Orders(slots.start);
             }
         }
+
         Ok(())
     }
 
@@ -198,16 +199,19 @@ impl Shard {
                     self.put_promotion(&promotion)?;
                 }
             }
+
             SavedBlock::ErasedPins(bytes) => {
                 for (hash, through) in codec::decode::<Vec<(PinHash, u64)>>(bytes)? {
                     self.set_erased_pin(hash, Some(through));
                 }
             }
+
             SavedBlock::Statements(bytes) => {
                 for (id, statement) in codec::decode::<Vec<(PromotionId, Statement)>>(bytes)? {
                     self.replace_statement(&id, None, Some(&statement))?;
                 }
             }
+
             SavedBlock::Orders(bytes) => {
                 for orders in codec::decode::<Vec<SubOrder>>(bytes)?.chunks(PREFETCH_MAX) {
                     let mut prefetcher = Prefetcher::default();
@@ -222,13 +226,16 @@ impl Shard {
                     }
                 }
             }
+
             SavedBlock::Nonces(bytes) => drop(codec::decode::<Vec<(TryId, UnixMs)>>(bytes)?),
+
             SavedBlock::End(digest) => {
                 self.check_digest(*digest)?;
                 // Loading a promotion does not count as changing it.
                 self.clear_dirty();
             }
         }
+
         Ok(())
     }
 }

@@ -101,6 +101,7 @@ impl ShardSet<'_> {
         let change =
             OrderChange { exchange: Since(Some(exchange)), ..OrderChange::of(&grab.order_id) };
         let decision = self.decide_change_of(first, &change, context)?;
+
         if let Decision::Records(records) = &decision {
             check_size(records, &self.whole_order(first))?;
         }

@@ -85,6 +85,7 @@ impl ShardSet<'_> {
             pin: None,
             at: context.now,
         };
+
         if !is_emptied {
             self.add_new_terms(view, change, &kept, &mut changed)?;
             if !grows && released.is_empty() && changed.pay_by.is_none() && changed.pin.is_none() {
@@ -138,6 +139,7 @@ impl ShardSet<'_> {
         if is_paid && releases && !change.refund {
             return reject(Code::OrderConfirmed, None);
         }
+
         let is_swap = change.options().keep_price;
         if is_swap && (grows != releases || grows && !is_paid) {
             return reject(Code::UnevenSwap, None);
@@ -212,6 +214,7 @@ impl ShardSet<'_> {
         if !grown.is_empty() && items.count() + links.count() > ITEMS_MAX {
             return reject(Code::TooManyItems, None);
         }
+
         Ok(grown)
     }
 
@@ -232,6 +235,7 @@ impl ShardSet<'_> {
             let order = view.stored();
             let lines = view.local_items();
             let state = order.state();
+
             let changed = OrderChanged {
                 lines: lines.into_iter().map(released).collect(),
                 order_lines: if is_cart && *sub_order == first {
@@ -246,6 +250,7 @@ impl ShardSet<'_> {
             let record = FlowRecord::OrderChanged(Box::new(changed));
             state.live().then_some((sub_order.shard_index, record))
         };
+
         sub_orders.iter().filter_map(record).collect()
     }
 

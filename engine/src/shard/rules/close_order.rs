@@ -81,6 +81,7 @@ pub(crate) fn closing_record(
             from: state,
             at,
         }),
+
         Closing::Returned(reason) => {
             let from = match state {
                 OrderState::Tentative => ReturnedFrom::Tentative,

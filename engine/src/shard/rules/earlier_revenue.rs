@@ -187,6 +187,7 @@ impl RevenueCount {
                 Some(_) if PoolRules::of(shards).is_pool(&promotion.id) => None,
                 refunds => refunds,
             };
+
             let total = self.totals.get(&number).cloned().unwrap_or_default();
             FlowRecord::RevenueCounted(Box::new(RevenueCounted {
                 promotion_id: promotion.id.clone(),

@@ -82,6 +82,7 @@ impl<'a> ShardSet<'a> {
         let mut step = BTreeMap::<_, Vec<_>>::new();
         let mut seen = BTreeSet::new();
         let mut items = 0;
+
         let slots_of_pin = |shard: &'a Shard| {
             let current = shard.buyers.all_orders_of(pin, &shard.orders);
             current.chain(shard.orders.with_traces_of(pin))
@@ -109,6 +110,7 @@ impl<'a> ShardSet<'a> {
                     step.entry(shard_index).or_default().push(order);
                 }
             }
+
             if is_full {
                 break;
             }

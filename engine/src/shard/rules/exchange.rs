@@ -84,6 +84,7 @@ impl ShardSet<'_> {
         if stored_items != before[0].1.all_items().len() {
             return Err(self.mismatch(first));
         }
+
         let order = self.exchange(original, change, target, context)?;
 
         for line in order.lines() {
@@ -231,6 +232,7 @@ impl ShardSet<'_> {
                 price,
             });
         }
+
         lines[position].quantity = wanted.quantity;
         if before.all == 0 && after.all > 0 || before.own == 0 && after.own > 0 {
             lines[position].price = price;
@@ -242,6 +244,7 @@ impl ShardSet<'_> {
         {
             extras.abandoned.push(id.clone());
         }
+
         Ok(())
     }
 

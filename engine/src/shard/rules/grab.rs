@@ -182,6 +182,7 @@ impl ShardSet<'_> {
                 return reject(Code::OrderReturned, None);
             }
         }
+
         refused
     }
 

@@ -29,6 +29,7 @@ impl ShardSet<'_> {
         };
 
         match before.state {
+            // A payment that matches the paid order is a retry.
             OrderState::Confirmed { .. }
                 if before.holds_exactly(&payment.items) && check_prices(&before).is_ok() =>
             {
@@ -39,6 +40,7 @@ impl ShardSet<'_> {
             OrderState::Returned { .. } if !before.accepts_late_payment(context.now) => {
                 reject(Code::OrderReturned, None)
             }
+
             _ => {
                 let changed = self.order_to_pay(first, &before, &payment.items, &[], context)?;
                 check_prices(changed.as_ref().unwrap_or(&before))?;
@@ -169,6 +171,7 @@ impl ShardSet<'_> {
             LimitRules::of(shard).check_paid(number, &purchase, &order.extras().keys)?;
             self.check_stock(shard, number, line.quantity, now)?;
         }
+
         Ok(())
     }
 }

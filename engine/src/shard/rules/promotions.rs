@@ -216,6 +216,7 @@ impl<'a> PromotionRules<'a> {
             stopped_after: promotion.stopped,
             at: context.now,
         });
+
         Ok(PromotionDecision::Record(match promotion.closed {
             None => FlowRecord::PromotionChanged(changed),
             Some((_, ended_at)) => FlowRecord::PromotionReopened { changed, ended_at },
@@ -379,6 +380,7 @@ pub(crate) fn list_promotions(
         .take(limit)
         .map(|number| shard.view_with_kept(number, context))
         .collect();
+
     match last {
         Some(last) if views.len() < limit => {
             Answer::PromotionsUpTo { views, scanned_to: last.clone() }
@@ -410,6 +412,7 @@ pub(crate) fn find_holders(
         if holds && orders.line(slot, number).quantity > 0 {
             order_ids.push(orders.id(slot));
         }
+
         if order_ids.len() == HOLDERS_MAX {
             break;
         }
@@ -545,6 +548,7 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     let Some(extras) = &change.extras.0 else {
         return terms;
     };
+
     if let Some(waiting_list) = extras.waiting_list {
         terms.waiting_list = waiting_list;
     }

@@ -78,6 +78,7 @@ impl<'a> LimitRules<'a> {
     pub(crate) fn is_waiting_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.orders.keys().get(slot);
+
         self.orders.lines(slot).filter(|line| !line.counts(state, self.promotions)).any(|line| {
             let purchase = Purchase {
                 pin: &Pin::from_stored(self.buyers.pin_of(&line)),

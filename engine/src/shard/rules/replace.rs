@@ -83,6 +83,8 @@ impl ShardSet<'_> {
         let before = self.whole_order(first);
         check_replaceable(&before, grab, replace)?;
 
+        // A revision that is not newer changes nothing. It succeeds as a retry if it states the
+        // order's current items.
         let revision = replace.revision;
         if before.extras().checkout.is_some_and(|checkout| revision <= checkout.revision) {
             if !before.holds_exactly(&grab.items) {
@@ -124,6 +126,7 @@ impl ShardSet<'_> {
                     && promotion
                         .is_some_and(|promotion| promotion.is_abandoned_by(reason, line.quantity))
             };
+
             let abandoned = order
                 .lines()
                 .iter()
@@ -272,6 +275,7 @@ impl ShardSet<'_> {
         if !order.trim_history(|id| self.shard_index_of(id), was_empty) {
             return reject(Code::TooManyItems, None);
         }
+
         Ok(order)
     }
 

@@ -61,6 +61,7 @@ impl ShardSet<'_> {
                 continue;
             }
 
+            // An order is purged as a whole, when the scan reaches its first sub-order.
             let sub_order = SubOrderRef { shard_index, slot: OrderSlot(slot) };
             if shard.orders.get(sub_order.slot).taken()
                 && self.is_past_retention(sub_order, now, retention)
@@ -78,6 +79,7 @@ impl ShardSet<'_> {
                     }
                 }
             }
+
             slot += 1;
         }
 
@@ -114,6 +116,7 @@ impl ShardSet<'_> {
             let Some(promotion) = promotion else {
                 return true;
             };
+
             promotion.closed.is_some_and(|(reason, at)| {
                 let cannot_sell = reason == CloseReason::Deleted || retry_window_passed;
                 cannot_sell && is_past(Some(at), kept_ms)

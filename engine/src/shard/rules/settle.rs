@@ -118,6 +118,7 @@ impl ShardSet<'_> {
                 .collect();
         }
 
+        // Nothing can be sold, so cancel the order.
         self.decide_cancel(first, CANCEL_UNSOLD, context)
     }
 }
@@ -206,6 +207,7 @@ fn reduce(
         Code::SoldOut { remaining } => u32::try_from(remaining).unwrap_or(u32::MAX),
         _ => 0,
     };
+
     if (1..item.quantity).contains(&possible) {
         item.quantity = possible;
         Ok(item.promotion_id.clone())

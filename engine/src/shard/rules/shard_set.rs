@@ -113,6 +113,7 @@ impl<'a> ShardSet<'a> {
                             self.decide_cancel(first, cancel, context)
                         }
                     }
+
                     Err(Rejection { code: Code::OrderNotFound, .. }) => {
                         self.decide_cancel_in_advance(order_id, *reason, promotion_ids, context)
                     }
@@ -247,6 +248,7 @@ impl<'a> ShardSet<'a> {
             }
             _ => {}
         }
+
         answer
     }
 }

@@ -114,6 +114,7 @@ impl ShardSet<'_> {
             };
             (sub_order.shard_index, FlowRecord::OrderReplaced(Box::new(replaced)))
         };
+
         sub_orders.iter().map(record).collect()
     }
 

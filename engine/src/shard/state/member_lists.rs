@@ -170,6 +170,7 @@ impl MemberLists {
                 lists.add(new, pools);
             }
             self.queue_count += lists.queues.len();
+
             if lists.last_tickets.is_empty() {
                 self.by_pool.remove(pool);
             }
@@ -239,6 +240,7 @@ impl ListSummary {
         let units_max =
             if is_strict && member_units > 0 { member.order_units_max() } else { member_units };
         let mut candidates = candidates(member, &orders.tree, units_max);
+
         let mut keeps = Vec::new();
         if is_strict {
             keeps = keeps_of(&candidates, &orders.tree, member_units);

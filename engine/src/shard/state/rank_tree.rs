@@ -100,6 +100,7 @@ impl RankTree {
             Children::Trees(trees) => {
                 let child = child_for(trees, key);
                 trees[child].remove(key);
+
                 if trees[child].len == 0 {
                     trees.remove(child);
                 }
@@ -108,6 +109,7 @@ impl RankTree {
                 }
             }
         }
+
         self.recount();
     }
 

@@ -126,6 +126,7 @@ impl Texts {
                 class.chunks.grow();
                 self.nearly_full |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
             }
+
             assert!(
                 (class.used as usize) < self.class_texts_max,
                 "records that do not fit are refused"
@@ -138,6 +139,7 @@ impl Texts {
         let mut offset = at % CHUNK_TEXTS * width;
         class.chunks.take_slot(at / CHUNK_TEXTS, CHUNK_TEXTS * width);
         let chunk = class.chunks.items_mut(at / CHUNK_TEXTS);
+
         let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
             None => (number, width - bytes.len()),
             Some(long) => {

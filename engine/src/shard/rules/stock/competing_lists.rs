@@ -235,6 +235,7 @@ impl<'a> WaitingRules<'a> {
             .filter(|(_, dirty)| dirty.kept_max > 0)
             .map(|(list, _)| list)
             .collect();
+
         let mut to_visit = changed;
         while let Some(list) = to_visit.pop() {
             let Some(promotion) = self.promotion_of(list) else {
@@ -257,6 +258,7 @@ impl<'a> WaitingRules<'a> {
                 }
             }
         }
+
         (lists, candidates)
     }
 

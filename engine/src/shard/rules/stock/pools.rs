@@ -105,6 +105,7 @@ impl<'a> PoolRules<'a> {
                 .number_of(id)
                 .into_iter()
                 .flat_map(|number| shard.waiting.members_of(number));
+
             for (position, member) in members.enumerate() {
                 if position == MEMBERS_ROUTED_MAX {
                     return self.stock.shard_indexes().collect();
@@ -113,6 +114,7 @@ impl<'a> PoolRules<'a> {
                 related |= ShardMask::of(index) | self.shards_of_pools(index, member);
             }
         }
+
         related
     }
 }

@@ -208,6 +208,7 @@ impl Buyers {
 
         let end_mark = ChainKind::Pin.links(earlier, line.promotion, orders).last();
         let chain = (pin, end_mark.unwrap_or(earlier));
+
         if let Some(front) = self.older_chains.remove(&chain) {
             let front = ChainKind::Pin.unlink(front, slot, line, orders);
             if front.order().is_some() {

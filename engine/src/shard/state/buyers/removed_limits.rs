@@ -82,6 +82,7 @@ impl Buyers {
     ) {
         let (RemovedLimit::Period(number) | RemovedLimit::Ipv6Prefix(number)) = limit;
         let limits = promotions.get(number).map(|promotion| &promotion.terms.limits);
+
         match limit {
             RemovedLimit::Period(_) if limits.is_none_or(|limits| limits.period_ms.is_none()) => {
                 let old = self.limit_usage.set_period(number, None);

@@ -72,6 +72,7 @@ impl<B: Ord + Copy> TimedUsage<B> {
             }
             Entry::Vacant(_) => self.count_in_total(buyer, grant, add),
             Entry::Occupied(entry) => {
+                // Unless this removes the single grant, the buyer moves to `totals`.
                 let single = entry.remove();
                 if add || single != grant {
                     self.count_in_total(buyer, single, true);

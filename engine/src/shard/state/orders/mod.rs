@@ -296,6 +296,7 @@ impl Orders {
 
         let id = self.ids.insert(new.order_id.as_bytes());
         let (first, more) = lines.split_first().expect("an order has an item");
+
         let channel = new.buyer.map_or(&Channel::App, |(_, _, channel)| channel);
         let built_in = channel.built_in_index();
         let mut order = StoredOrder::new(id, new.granted_at, new.pay_within_ms, built_in, *first);
