@@ -103,6 +103,7 @@ impl MetaState {
                 after: self.document(),
             }),
         };
+
         let Some(change) = change else {
             return outcome;
         };

@@ -321,6 +321,7 @@ impl Cluster {
         if others().count() >= NODES_MAX {
             return Err(ClusterRefusal::TooManyNodes);
         }
+
         self.check_primary_admits(&info.dc)?;
         check_dc(others().map(|(_, member)| member), &info.dc)?;
         Ok(former)

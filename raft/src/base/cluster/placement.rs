@@ -125,12 +125,15 @@ pub fn plan(
     let mut voters = Vec::new();
     let primary_nodes = primary.and_then(|dc| centres.get(dc));
     let seats_beside_primary = primary_nodes.map(|centre| centre.len().min(seats_per_dc) - 1);
+
     for (dc, mut centre) in centres {
         let seats = if Some(dc) == primary {
             seats_per_dc
         } else {
             seats_beside_primary.unwrap_or(seats_per_dc)
         };
+
+        // Current voters keep their seats. Among the rest, nodes that may lead come first.
         centre.sort_by_key(|id| (!present.voters.contains(id), drains(id), *id));
         voters.extend(centre.into_iter().take(seats));
     }

@@ -198,6 +198,7 @@ impl MetaState {
                 self.trim_versions();
                 EntryOutcome::Done(current + 1)
             }
+
             MetaCommand::PutCluster { next } => {
                 let current = self.cluster.revision;
                 if next.revision != current + 1 {
@@ -207,10 +208,12 @@ impl MetaState {
                 self.cluster = Arc::new(next);
                 EntryOutcome::Done(current + 1)
             }
+
             MetaCommand::Lineage(change) => {
                 self.lineage.apply(change);
                 EntryOutcome::Done(self.cluster.revision)
             }
+
             MetaCommand::SetProtocol { protocol } => {
                 self.protocol = self.protocol.max(protocol);
                 EntryOutcome::Done(protocol.into())

@@ -115,6 +115,7 @@ impl Dialler {
                         return error.kind() == io::ErrorKind::TimedOut;
                     }
                 }
+
                 _ = ticker.tick() => if link.should_close() {
                     return true;
                 },
@@ -162,11 +163,13 @@ async fn send_frames(
 async fn read_responses(reader: ReadHalf<Box<dyn Stream>>, link: &Link) {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     let mut responses = Vec::new();
+
     loop {
         let read = read_frame(&mut reader, FRAME_BYTES_MAX, |message| {
             responses.push(message);
         })
         .await;
+
         match read {
             Ok(true) => link.deliver_responses(&mut responses),
             Ok(false) => return,

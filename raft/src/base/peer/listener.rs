@@ -27,6 +27,7 @@ pub(crate) async fn accept_peers<F: Future<Output = ()> + Send>(
     serve: impl Fn(Box<dyn Stream>) -> F + Clone + Send + 'static,
 ) {
     let permits = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
+
     while let Ok(permit) = permits.clone().acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -45,6 +46,7 @@ pub(crate) async fn accept_peers<F: Future<Output = ()> + Send>(
                     drop(permit);
                 });
             }
+
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer's connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -56,6 +56,8 @@ impl Resolver {
         }
 
         let mut name = self.refresh(address);
+
+        // Wait only briefly for the lookup if an earlier one has left addresses to fall back on.
         let deadline = {
             let state = name.borrow();
             if state.addresses.is_empty() {

@@ -243,6 +243,7 @@ async fn read_requests(
             })
             .await
         };
+
         let has_frame = tokio::select! {
             biased;
             () = connection.closed.notified() => return Ok(()),
@@ -261,6 +262,7 @@ async fn read_requests(
 
         has_asked = true;
         connection.had_request.store(true, Ordering::Relaxed);
+
         for (count, PeerMessage { id, kind, payload }) in (1..).zip(requests.drain(..)) {
             handler.handle(incoming, kind, payload, connection.begin(id));
             if count % REQUESTS_PER_YIELD == 0 {
@@ -278,6 +280,7 @@ async fn write_responses(
 ) -> io::Result<()> {
     // These traffic classes carry slow requests: installing a snapshot, or stopping all groups.
     let may_take_long = matches!(class, TrafficClass::Bulk | TrafficClass::Recovery);
+
     loop {
         tokio::select! {
             biased;
@@ -296,12 +299,14 @@ async fn write_responses(
             let Some(frame) = connection.lock().take() else {
                 break;
             };
+
             if !is_current() {
                 return Ok(());
             }
             writer.write_all(&frame.bytes).await?;
             connection.has_capacity.notify_one();
         }
+
         writer.flush().await?;
     }
 }

@@ -73,6 +73,7 @@ impl Backfill {
     pub async fn run(self) {
         // For each group: the gaps that no node could fill, and the time of that attempt.
         let mut missing: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
+
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // A node that has not been added to the cluster does not need flows yet.
@@ -152,6 +153,7 @@ pub(crate) async fn find_entries(
 ) -> Option<EntryPage> {
     let request = ShardRequest::Entries { group: group.0, range: missing.clone() };
     let mut earliest: Option<EntryPage> = None;
+
     for node in candidate_nodes(groups) {
         let response = call_bulk::<Option<EntryPage>>(groups, node, &request, ENTRIES_TIMEOUT);
         let Ok(Some(page)) = response.await else {
@@ -165,6 +167,7 @@ pub(crate) async fn find_entries(
         let is_earlier = |page: &EntryPage| {
             earliest.as_ref().is_none_or(|earliest| page.first_index < earliest.first_index)
         };
+
         if lies_within(&page) && is_earlier(&page) {
             let is_first = page.first_index == missing.start;
             earliest = Some(page);
@@ -255,12 +258,14 @@ async fn removable_for_log(
             missing.extend(log_ranges.gaps);
         }
     }
+
     if 2 * responses <= staying.len() {
         return BTreeSet::new();
     }
 
     let mut removable = BTreeSet::new();
     for node in leaving {
+        // A node must stay while it has entries that a voter lacks.
         let can_go = match fetch_log_ranges(groups, node, group).await {
             Some(log_ranges) => !overlap(&log_ranges.runs, &missing),
             None => is_lost(groups, cluster, node),

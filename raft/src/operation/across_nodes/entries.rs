@@ -58,8 +58,10 @@ pub(crate) async fn read_entries(
 async fn why_missing(groups: &Groups, log: &CommittedLog, from: u64) -> MissingEntry {
     let mut resumes_at = log.resumes_after(from);
     let mut unreachable = None;
+
     for node in candidate_nodes(groups) {
         let runs = fetch_log_ranges(groups, node, log.log.group()).await.map(|ranges| ranges.runs);
+
         // A node that has the entry but did not send it counts as unreachable. It may have just
         // started, and not applied the entry yet.
         let lacks_entry = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));

@@ -106,6 +106,7 @@ impl ChangeFeed {
             {
                 return Err(FlowError::NodeUnreachable { node, oldest: None });
             }
+
             from = missing.resumes_at;
             has_lost_entries = true;
         };
@@ -129,6 +130,8 @@ impl ChangeFeed {
         logs: &[CommittedLog],
         from: u64,
     ) -> Result<FeedChunk, ReadFailure> {
+        // Each log is read no further than the one before it, so all of them have the entries up to
+        // `end`.
         let mut entries_by_log = Vec::new();
         let mut end = u64::MAX;
         for mut log in logs.iter().cloned() {
@@ -145,6 +148,7 @@ impl ChangeFeed {
                 .iter_mut()
                 .filter_map(|(log, entries)| Some((*log, entries.next()?.change_set?)))
                 .collect();
+
             if !change_sets.is_empty() {
                 entries.push(FeedEntry {
                     index,

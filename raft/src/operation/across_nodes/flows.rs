@@ -131,6 +131,7 @@ impl FlowReads {
         let Some(gap) = page.gap.take() else {
             return Ok(page);
         };
+
         let rest = FlowQuery {
             after: query.after.max(before(gap)),
             limit: query.limit - page.flows.len(),
@@ -206,6 +207,7 @@ impl FlowReads {
                 .peers
                 .request::<Result<T, FlowError>>(node, MessageKind::Shard, request, timeout)
                 .await;
+
             failure = match response {
                 Ok(Ok(flows)) => return Ok(flows),
                 Ok(Err(error)) => failure.or(error),

@@ -374,6 +374,7 @@ impl<R: Read> Reader<R> {
         let mut head = [0; FRAME_BYTES];
         self.take_bytes(&mut head)?;
         let [kind, length @ ..] = head;
+
         let kind = match kind {
             1 => FrameKind::Header,
             2 => FrameKind::Data,
@@ -399,6 +400,7 @@ impl<R: Read> Reader<R> {
         payload.resize(length, 0);
         self.take_bytes(&mut payload)?;
 
+        // The stored checksum does not cover itself, so `fill` reads it instead of `take_bytes`.
         let expected = self.checksum;
         let mut found = [0; 4];
         self.fill(&mut found)?;

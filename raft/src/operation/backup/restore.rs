@@ -249,8 +249,10 @@ fn fill_store(
     }
 
     raise_format(store)?;
+
     let source_id = &contents.header.cluster_id;
     let mut legacy_replicas = Vec::new();
+
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
         let to_error = |source| write_error(&cut, source);
@@ -326,6 +328,7 @@ fn single_node_state(
     let source_cluster = &state.cluster;
     let node_id = options.node_id;
     let info = &options.info;
+
     let mut removed: BTreeSet<u64> = source_cluster.removed.clone();
     removed.extend(source_cluster.nodes.keys());
     removed.remove(&node_id);

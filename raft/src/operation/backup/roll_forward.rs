@@ -202,6 +202,7 @@ impl RollForward {
                 continue;
             }
 
+            // Turn the target into the last cursor before the request that it points into.
             if let RestoreTarget::Before(cursor) = self.target
                 && cursor <= *cursors_of(index).end()
             {
@@ -224,6 +225,7 @@ impl RollForward {
                     break;
                 }
 
+                // The target lies within this entry, so restore the entry only up to the target.
                 (RestoreTarget::Cursor(last), bytes) if last < cursor => {
                     self.has_reached_target = true;
                     let part = bytes
@@ -231,6 +233,7 @@ impl RollForward {
                         .map(|bytes| part_until(bytes, last))
                         .transpose()
                         .map_err(|error| unreadable(index, &error))?;
+
                     let Some((part, reached)) = part.flatten() else {
                         break;
                     };

@@ -87,6 +87,7 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
     let mut saved_lagging = BTreeSet::new();
     let mut saved_at = Instant::now();
     let mut committed_before = 0;
+
     loop {
         sleep_to_tick(CHECK_INTERVAL).await;
         let Some((current, committed)) = groups.shards.with_metrics(Acknowledged::of).flatten()

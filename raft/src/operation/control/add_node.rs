@@ -42,6 +42,7 @@ impl Admin {
                 node_number(node_id)
             ));
         }
+
         let own_identity = self.groups.peers.credentials().identity();
         if peer.cluster_id != own_identity.cluster_id {
             return refused(format!(
@@ -49,6 +50,7 @@ impl Admin {
                 peer.cluster_id
             ));
         }
+
         if introduction.info.dc != dc {
             return refused(format!(
                 "node {number} reports that it is in data centre {:?}, not {dc:?}",
@@ -113,6 +115,7 @@ impl Admin {
             .peers
             .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
             .await;
+
         let (peer, body) = match response {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {

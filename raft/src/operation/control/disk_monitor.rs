@@ -18,6 +18,7 @@ const READING_INTERVAL: Duration = Duration::from_millis(200);
 /// Runs until the task is dropped.
 pub async fn run_disk_monitor(groups: Arc<Groups>) {
     let mut has_warned = false;
+
     loop {
         let shared_groups = groups.clone();
         let result = blocking(move || measure(&shared_groups)).await.flatten();

@@ -59,6 +59,7 @@ impl Heartbeats {
                 let requested_at = Instant::now();
                 let kind = MessageKind::NodeHeartbeat as u8;
                 let call = groups.peers.call(other, TrafficClass::Control, kind, &heartbeat);
+
                 let heartbeats = self.clone();
                 let timeout = 2 * interval;
                 spawn(async move {

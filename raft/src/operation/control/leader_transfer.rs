@@ -66,6 +66,7 @@ impl LeaderTransfer {
                 } else {
                     Err("the target is shutting down, cannot commit or is behind".to_owned())
                 };
+
                 let Err(error) = result else {
                     break;
                 };
@@ -88,10 +89,12 @@ impl LeaderTransfer {
             if report.draining || !report.can_commit() || report.disk_health().is_failing() {
                 break;
             }
+
             // All shards share one log, so the first shard stands for all.
             if report.groups.first().map(|sales| sales.applied_index) >= Some(applied) {
                 return true;
             }
+
             if Instant::now() >= until {
                 break;
             }
@@ -118,6 +121,7 @@ impl LeaderTransfer {
             return Err(format!("node {} is not a voter", node_number(to)));
         }
 
+        // Let the target catch up before the pause, so that sales stop only briefly.
         let last = raft.with_metrics(|metrics| metrics.last_log_index);
         let until = self.deadline(CATCH_UP_TIMEOUT);
         while matched(&raft, to) < last {
@@ -210,6 +214,7 @@ impl LeaderTransfer {
             let cluster = self.groups.cluster();
             let can_lead = |id: &u64| cluster.nodes.get(id).is_some_and(Member::leads);
             let own_dc = &self.groups.info.dc;
+
             let mut candidates: Vec<u64> = voters
                 .into_iter()
                 .filter(|id| {

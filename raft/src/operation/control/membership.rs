@@ -99,6 +99,7 @@ fn next_step(
         let members: BTreeMap<u64, NodeInfo> =
             config.nodes().map(|(id, info)| (*id, info.clone())).collect();
         let with_desired_info = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
+
         let missing: BTreeMap<u64, NodeInfo> = wanted
             .union(&learners)
             .filter(|id| !members.contains_key(id))
@@ -138,6 +139,7 @@ pub(super) async fn take_step(
     step: MembershipStep,
 ) -> Result<(), String> {
     tracing::debug!(group = name(group), ?step, "changing the group's membership");
+
     let change = match step {
         MembershipStep::AddLearners(nodes) => {
             for (node_id, info) in nodes {

@@ -111,6 +111,7 @@ impl MetaLeader {
             if Instant::now() + RETRY_INTERVAL >= until {
                 return answer;
             }
+
             hint = leader;
             sleep(RETRY_INTERVAL).await;
         }
@@ -248,11 +249,14 @@ impl MetaLeader {
                 Err(_) if !self.groups.is_confirmed_meta_leader() => {
                     return MetaResponse::NotLeader { leader: None };
                 }
+
+                // The request is repeated, and the node has been added already.
                 Err(_) if cluster.has_added(&change) => {
                     return MetaResponse::Done(cluster.revision);
                 }
                 Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
             };
+
             let requester = match requester {
                 Some(requester) if is_audited(&change, &cluster, &next) => Some(requester),
                 _ => None,

@@ -262,6 +262,8 @@ impl Reconciler {
     async fn retire_nodes(&self, cluster: &Cluster) {
         let leaving = cluster.nodes.iter().filter(|(_, member)| member.duty == Duty::Leaving);
         for (leaving, _) in leaving {
+            // Ask the leader of each group. If a leader does not respond, the node counts as a
+            // member.
             let mut has_left = true;
             for group in GROUPS {
                 let mut leader_responded = false;
@@ -275,6 +277,7 @@ impl Reconciler {
                         break;
                     }
                 }
+
                 if !leader_responded || !has_left {
                     has_left = false;
                     break;
@@ -353,6 +356,7 @@ impl Reconciler {
                 metrics.membership_config.voter_ids().any(|voter| voter == id)
             })
         };
+
         let is_eligible = |id: &u64| {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
             *id != own_id && !is_witness && is_voter(*id) && self.groups.is_healthy(group, *id)
@@ -367,6 +371,7 @@ impl Reconciler {
         let relieves = |id: u64| {
             leads(id) && works(id) && primary.is_none_or(|primary_dc| dc(id) == Some(primary_dc))
         };
+
         let is_wanted = |id: &u64| {
             if is_stalled && !must_step_down {
                 return relieves(*id);

@@ -109,6 +109,7 @@ impl Upgrade {
         // Only a node that supports the protocol accepts these connections.
         let peers = &self.groups.peers.with_newest_protocol();
         let cluster = self.groups.cluster();
+
         let calls = cluster.nodes.iter().map(|(id, member)| async move {
             if *id == self.groups.node_id {
                 return Ok(self.readiness());
@@ -124,6 +125,7 @@ impl Upgrade {
                 Ok(_) => "another node has its address".to_owned(),
                 Err(error) => error.to_string(),
             };
+
             Err(format!(
                 "node {} is not known to support protocol {} ({why}): start it with the new binary, or remove it",
                 node_number(*id),

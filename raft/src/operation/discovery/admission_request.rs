@@ -32,6 +32,7 @@ pub async fn request_admission(
         .filter(|(_, contact)| contact.greeting.is_ok())
         .filter_map(|(_, contact)| contact.cluster_id())
         .collect();
+
     let failures = survey.describe_failures();
     let Some(cluster_id) = clusters.first() else {
         return Err(format!(

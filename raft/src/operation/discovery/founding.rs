@@ -44,6 +44,7 @@ impl Founding {
         candidates.sort_by_key(|NodeCandidate { info, .. }| {
             (info.dc == WITNESS_DC, info.dc.clone(), info.peer_address.clone())
         });
+
         let mut nodes = BTreeMap::new();
         for candidate in &candidates {
             let free_number = || (1..=u64::MAX).find(|number| taken_numbers.insert(*number));

@@ -154,6 +154,7 @@ impl DiskProbe {
             if has_synced {
                 probe.queued = probe.waited;
             }
+
             is_due = !std::mem::replace(&mut probe.is_submitted, true);
             if probe.waited >= probe.queued + STALLED_AFTER {
                 self.stalled_at = Some(now);

@@ -63,6 +63,7 @@ impl Reporter {
         let groups = &self.groups;
         let shards = &groups.shards;
         let cluster = groups.meta_state.borrow().cluster.clone();
+
         let members = cluster.nodes.iter().map(|(id, member)| Member {
             id: *id,
             is_reached: groups.reaches(*id),
@@ -70,6 +71,7 @@ impl Reporter {
             health: groups.health_of(*id),
         });
         let silent = cluster.nodes.keys().filter(|id| groups.is_silent(**id));
+
         let own_health = *shards.health();
         let probed_at = own_health.leader_probed_at;
         let leader = shards.leader();
@@ -125,6 +127,7 @@ impl NodeReport {
         let health = self.health.0.as_ref();
         let sites = self.sites.0.as_ref();
         let reported_stop = self.stop();
+
         let observations = Observations {
             node_id: self.node_id,
             fault: self.fault.clone(),

@@ -126,6 +126,7 @@ impl Observations<'_> {
     fn why_outside(&self) -> Option<NotSelling> {
         let number = node_number(self.node_id);
         let mut stopped = self.groups.iter().filter_map(|group| group.stopped.as_deref());
+
         let mut cause = Cause::OutOfCluster;
         let detail = if self.is_removed {
             format!("node {number} was removed from the cluster: stop it")
@@ -165,6 +166,7 @@ impl Observations<'_> {
         // A leader sends heartbeats over its own connections, even if its peer port is closed.
         let is_silent = |id| self.silent_nodes.contains(&node_number(id));
         let commit_block = if sales.has_quorum { self.commit_block } else { None };
+
         let (cause, summary) = match commit_block {
             Some(CommitBlock::Disks) => DISKS,
             _ if !is_led && self.do_disks_block(&sales.voters) => DISKS,
@@ -210,6 +212,7 @@ impl Observations<'_> {
                 .filter(|member| has(member))
                 .map(|member| node_number(member.id).to_string())
                 .collect();
+
             let nodes = match numbers.split_last()? {
                 (only, []) => format!("node {only}"),
                 (last, others) => format!("nodes {} and {last}", others.join(", ")),

@@ -64,6 +64,7 @@ impl StateFile {
         let dir = self.dir.clone();
         let name = self.name;
         let written = blocking(move || replace(&dir, name, &value).map(|()| value)).await;
+
         match written.flatten() {
             Ok(value) => {
                 self.saved = value;

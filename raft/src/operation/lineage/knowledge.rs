@@ -275,6 +275,7 @@ impl Knowledge {
         let now = Some(Instant::now());
         contact.quorum_times.merge(&card.quorum_times);
         contact.seen_at = now;
+
         let addresses = card
             .verdicts
             .iter()

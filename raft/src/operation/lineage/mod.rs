@@ -84,6 +84,7 @@ impl Lineage {
     ) -> Self {
         let (knowledge_file, knowledge) = StateFile::open(dir, files::KNOWLEDGE);
         let (times_file, quorum_times) = StateFile::open(dir, files::QUORUM_TIMES);
+
         let quorum_times = quorum_times.unwrap_or_else(|| {
             // An older binary has recorded no times. Assume a quorum for as long as it has run.
             let mut assumed = QuorumTimes::default();

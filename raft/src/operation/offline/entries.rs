@@ -63,6 +63,7 @@ impl fmt::Display for Missing {
                 "shards {shards}: all log entries from {first} on are missing, and with them all flows with cursors from {first_cursor} on: "
             ),
         }?;
+
         match &self.why {
             MissingReason::Damaged(detail) => write!(f, "damaged: {detail}"),
             MissingReason::ReplacedBySnapshot => {
@@ -161,6 +162,8 @@ impl EntryReader {
                 }
                 Ok(values) => self.read = values.into_iter(),
                 Err(error) if self.missing.is_none() => return Err(error.into()),
+
+                // The error does not show which entries are readable, so read them one by one.
                 Err(_) => {
                     let run = self.log.runs().into_iter().find(|run| run.contains(&index));
                     let run_end = run.map_or(index + 1, |run| run.end);
@@ -220,6 +223,7 @@ impl EntryReader {
             return Err(OfflineError::Missing(missing));
         };
 
+        // Adjacent damaged entries are reported as one range.
         match ranges.last_mut() {
             Some(last)
                 if last.last.map(|last| last + 1) == Some(missing.first)

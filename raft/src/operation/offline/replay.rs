@@ -114,6 +114,7 @@ impl Offline {
             let is_large = newest.is_some_and(|newest| newest.bytes > LARGE_SNAPSHOT_BYTES);
             let shard_count = self.log_layout.shards_per_log();
             let at_once = if is_large { FEW_SHARDS } else { shard_count };
+
             let part = |first: usize| (log, first..shard_count.min(first + at_once));
             parts.extend((0..shard_count).step_by(at_once).map(part));
         }
@@ -301,6 +302,7 @@ fn replay_legacy(
             .map(|bytes| replay.replica.decode(&bytes))
             .transpose()
             .map_err(|error| to_error(io::Error::other(error)))?;
+
         let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
         if let Some(change_set) = change_set
             && is_effective
@@ -308,6 +310,7 @@ fn replay_legacy(
             change_set.records().for_each(|(_, record)| each(shard, record));
         }
     }
+
     // The current log continues from the end of this one, so nothing may be missing.
     if let Some(missing) = entries.missing().into_iter().next() {
         return Err(OfflineError::Missing(missing));

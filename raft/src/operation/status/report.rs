@@ -125,6 +125,8 @@ impl Reporter {
         let mut report = self.report();
 
         if protocol < protocol::NODE_HEALTH {
+            // Older nodes cannot read `health`, so report a failing disk as a reason for catching
+            // up.
             if report.disk_health().is_stalled {
                 report.catching_up = Since(Some(DISK_FAILS.to_owned()));
             } else if report.disk_health().is_blocked {

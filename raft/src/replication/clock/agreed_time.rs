@@ -241,6 +241,7 @@ impl Clocks {
     /// fallen to half of the tolerance.
     fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
         self.skewed_nodes.retain(|node| offsets.contains_key(node));
+
         for (&id, &ahead_ms) in offsets {
             let node = node_number(id);
             if !agree(ahead_ms, 0) && self.skewed_nodes.insert(id) {

@@ -124,6 +124,7 @@ impl EarlyResponder {
         let only_reads = commands.first()?.is_read();
         let mut attempts = Vec::new();
         let mut results = PerCommand::new();
+
         for command in commands {
             results.push(match command {
                 Command::GetPromotion { promotion_id } if only_reads => {
@@ -215,6 +216,7 @@ impl EarlyResponder {
                     (&group.known_keys, shard_index),
                     &context,
                 )?;
+
                 if overtaken > refused.overtakes_max || !may_overtake(&grab.order_id, unsubmitted) {
                     return None;
                 }

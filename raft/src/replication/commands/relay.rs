@@ -71,6 +71,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
 
     let empty_request: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
     let payload = codec::encode(&empty_request);
+
     let mut probes: FuturesUnordered<_> = others
         .map(|id| {
             let kind = MessageKind::Forward as u8;

@@ -164,6 +164,7 @@ impl<'a> RetryState<'a> {
     pub fn fail_overtaken(&mut self) {
         let mut any_decided = false;
         let mut non_grab_decided = false;
+
         for position in (0..self.commands.len()).rev() {
             let is_grab = matches!(self.commands[position], Command::Grab(_));
             match &self.outcomes[position] {

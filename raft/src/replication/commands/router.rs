@@ -261,6 +261,7 @@ impl Router {
         let mut sampler = RefusalSampler::default();
         let list = commands.as_mut_slice();
         let mut kept = 0;
+
         for at in 0..list.len() {
             if matches!(list[at], Command::Grab(_))
                 && sampler.selects(kept)
@@ -308,6 +309,7 @@ impl Router {
                 if leader.is_some() && self.has_lost_leader() {
                     leader = None;
                 }
+
                 if let Some(leader) = leader
                     && !commands.is_empty()
                 {
@@ -319,9 +321,11 @@ impl Router {
                     return;
                 }
             }
+
             return answer(to, ForwardResponse::NotLeader { leader });
         }
 
+        // An empty relay request is a probe, which asks only whether this node knows a leader.
         if commands.is_empty() {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });

@@ -115,6 +115,7 @@ impl Listings {
                     .take(*limit);
                 running.chain(upcoming).for_each(|listing| visit(&listing.id));
             }
+
             SkuSelection::All { after, limit } => {
                 let is_skipped = |listing: &Arc<Listing>| Some(&listing.id) <= after.as_ref();
                 let start = self.all.partition_point(is_skipped);

@@ -199,6 +199,8 @@ async fn release_old_entries(
         matches!(&kept_snapshots[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
     if !is_covered_twice && applied > snapshot.max(last_old) {
         let bytes = next_snapshot_bytes(groups);
+
+        // No snapshot covers the entries yet, so two are needed. Build the first one entry earlier.
         if snapshot < last_old {
             let log = groups.store.log(SALES_GROUP).map_err(|error| fail(error.to_string()))?;
             let log_store = LogStore::new(log);

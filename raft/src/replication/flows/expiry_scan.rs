@@ -53,6 +53,8 @@ impl ExpiryScan {
 
                 let batch = log.read(self.next, run.end.min(to), bytes_max);
                 bytes_max *= 4;
+
+                // If the batch cannot be read, its first entry may still be readable.
                 let values = match batch.or_else(|_| log.read(self.next, self.next + 1, 1)) {
                     Ok(values) => values,
                     Err(error) => {

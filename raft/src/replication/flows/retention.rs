@@ -126,6 +126,7 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
         .map(|applied| applied.index);
 
     let end = match kept_snapshots.map_err(io::Error::other)?.as_slice() {
+        // An idle follower relies on one snapshot. Any other node needs two.
         [.., newest] if Some(newest.index) == follows_at => newest.index.min(floor) + 1,
         [oldest, _, ..] => oldest.index.min(floor) + 1,
         _ => 0,

@@ -86,6 +86,7 @@ impl DeletedFlows {
                 let Ok(change_set) = change_set_in(self.end, &value) else {
                     return self.skip_unread(end);
                 };
+
                 if let Some(change_set) = change_set
                     && !is_skipped(self.end)
                 {
@@ -95,6 +96,7 @@ impl DeletedFlows {
                         }
                     }
                 }
+
                 self.end += 1;
             }
         }

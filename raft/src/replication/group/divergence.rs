@@ -56,6 +56,7 @@ impl Groups {
         if self.is_sole_voter(group) {
             let last = log.last().map_err(error_text)?;
             let vote = log.vote().map_err(error_text)?;
+
             // A candidate's longer log does not always prove that this node has lost data. This
             // node may have sent entries and crashed before it synced them. The longer log is proof
             // only if this node has been elected again since that crash.

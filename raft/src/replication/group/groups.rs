@@ -327,6 +327,7 @@ impl Groups {
             let replay_end = committed.min(log.last_index()).unwrap_or_default();
             shards.replay_end.store(replay_end, Ordering::Release);
             self.forget_caught_up_index();
+
             let to_sequencer = ToSequencer {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),

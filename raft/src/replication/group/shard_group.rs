@@ -340,6 +340,7 @@ impl ShardGroup {
                 self.write_session_ended_at.lock().unwrap_or_else(PoisonError::into_inner);
             *ended_at = Some(Instant::now());
         }
+
         self.deciding.store(may_sell, Ordering::Relaxed);
         let decided_at = sequencer.context().now.0;
         self.decided_at.store(decided_at, Ordering::Release);

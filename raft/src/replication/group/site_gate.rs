@@ -189,6 +189,7 @@ impl SiteGate {
                 }
                 pending::<()>().await;
             };
+
             tokio::select! {
                 biased;
                 () = self.wakeup.notified() => {}

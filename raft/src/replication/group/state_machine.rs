@@ -170,6 +170,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
                 sequencer.sites.deliver_snapshot(meta.last_log_id, index, replica);
             }
+
             Machine::Meta(meta) => {
                 let import = move || snapshot::import(&log, &snapshots, &file, MetaState::read);
                 meta.replace(blocking(import).await??);

@@ -53,6 +53,8 @@ pub fn join(store: &Store) -> io::Result<()> {
     let identity = store.identity();
     match identity.old_logs {
         Some(old_logs) if old_logs.is_joined => Ok(()),
+
+        // An earlier merge was interrupted, so resume it.
         Some(old_logs) => {
             let logs = u16::try_from(old_logs.logs.len()).map_err(io::Error::other)?;
             let replayed = if has_all_shards(store)? {
@@ -62,6 +64,7 @@ pub fn join(store: &Store) -> io::Result<()> {
             };
             continue_first_log(store, replayed, old_logs)
         }
+
         None if identity.logs == 1 => Ok(()),
         None => {
             tracing::info!(logs = identity.logs, "merging the logs of the shards into one");

@@ -190,6 +190,9 @@ impl Mailbox {
 
         if !admitted.is_empty() {
             let commands = admitted.iter().flat_map(|(chunk, _)| chunk.commands());
+
+            // Hold the guard until the commands are queued, so that their numbers match the queue's
+            // order.
             let _in_order = self.0.undecided.add(commands);
             self.0.commands.push(admitted.into_iter());
         }

@@ -70,8 +70,10 @@ impl ShardThreads {
                 {
                     tracing::debug!(%error, "cannot lower the priority of background work");
                 }
+
                 Ok(work(Arc::new(WorkerPool::start(threads)?)))
             })?;
+
             owner.join().unwrap_or_else(|panic| resume_unwind(panic))
         })
     }

@@ -68,6 +68,7 @@ impl MetaState {
                 next += 1;
             }
         }
+
         Ok((state, membership))
     }
 

@@ -163,6 +163,7 @@ pub fn replay(
             if let Some(bytes) = change_set_in(next, value)? {
                 change_sets.push((next, bytes));
             } else if let Some(switch) = switch_in(next, value)? {
+                // Apply the earlier change sets first, to keep the log's order.
                 apply(&mut state.replica, &std::mem::take(&mut change_sets))?;
                 state.replica.apply_site_switch(switch);
             } else if let Some(membership) = membership_in(next, value)? {

@@ -65,6 +65,7 @@ pub(super) async fn vote(
     let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
     let request = what.into_request(raft.with_metrics(|metrics| metrics.vote));
 
+    // A witness uses this time to notice that only it can be elected.
     let candidate_index = request.last_log_id.map(|id| id.index);
     if pre && candidate_index < raft.with_metrics(|metrics| metrics.last_log_index) {
         *raft.shorter_log_met_at() = Some(Instant::now());

@@ -101,6 +101,7 @@ impl Handler for PeerHandler {
             MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
             MessageKind::Upgrade => to.respond(&reply(&Ok(node.upgrade().readiness()))),
             MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),
+
             MessageKind::Append => {
                 arrival.respond_with(to, async move { reply(&append(&node, &payload).await) });
             }
@@ -116,6 +117,7 @@ impl Handler for PeerHandler {
                     async move { reply(&transfer_leader(&node, &payload).await) },
                 );
             }
+
             MessageKind::SnapshotChunk => arrival.respond_with(to, async move {
                 reply(&receive_chunk(&node, transfers, from, &payload).await)
             }),
@@ -125,6 +127,7 @@ impl Handler for PeerHandler {
                     reply(&install(&node, &transfers, &installations, from, &payload).await)
                 });
             }
+
             MessageKind::Meta => {
                 arrival.respond_with(to, async move { reply(&meta(&node, from, &payload).await) });
             }

@@ -41,6 +41,7 @@ impl Node {
         match (Identity::read(&options.data_dir)?, &options.start_mode) {
             (Some(known), _) => Ok(node_number(known.node_id)),
             (None, StartMode::Discovered(identity)) => Ok(node_number(identity.node_id)),
+
             (None, StartMode::Join(addresses)) => {
                 let request = codec::encode(&options.info.peer_address);
                 let joiner = Joiner::new(options, environment);
@@ -57,6 +58,7 @@ impl Node {
                     response => Ok(response?.2),
                 }
             }
+
             (None, StartMode::Bootstrap | StartMode::Existing) => Ok(options.node_id),
         }
     }
@@ -148,11 +150,13 @@ impl<'a> Joiner<'a> {
     ) -> io::Result<(PeerIdentity, T)> {
         let mut closed_connections = 0;
         let mut last_logged = String::new();
+
         loop {
             let error = match within(JOIN_TIMEOUT, self.connect(address)).await {
                 Ok(probe) if probe.identity.cluster_id.is_empty() => {
                     io::Error::other("it has no cluster yet")
                 }
+
                 Ok(probe) => {
                     let peer = probe.identity.clone();
                     match within(JOIN_TIMEOUT, probe.call(kind as u8, request)).await {
@@ -166,6 +170,7 @@ impl<'a> Joiner<'a> {
                         Err(error) => error,
                     }
                 }
+
                 Err(error) => error,
             };
 

@@ -138,6 +138,7 @@ impl Node {
         let result = start_groups(&groups, may_bootstrap, founding.as_ref())
             .await
             .and_then(|()| open_flow_readers(&groups));
+
         let flow_readers = match result {
             Ok(readers) => readers,
             Err(error) => {
@@ -154,6 +155,7 @@ impl Node {
             context.clock.clone(),
             time_updater,
         ));
+
         let started = StartedGroups {
             groups,
             context,

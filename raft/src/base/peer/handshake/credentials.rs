@@ -315,6 +315,7 @@ impl Credentials {
                 );
             }
 
+            // A caller without a cluster is not a member, so the checks below do not apply to it.
             if request.identity.cluster_id.is_empty() {
                 return HandshakeResponse::Accepted(local.clone());
             }
@@ -339,6 +340,7 @@ impl Credentials {
                 );
                 reject(reason, None)
             };
+
             if request.class == TrafficClass::Recovery {
                 return accept_if_compatible();
             }

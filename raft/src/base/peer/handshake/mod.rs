@@ -134,12 +134,14 @@ pub async fn send_handshake(
             credentials.upgrade_protocol(agreed_protocol).await?;
             Ok((identity, agreed_protocol))
         }
+
         Some((HandshakeResponse::Rejected { reason, exclusion }, _)) => {
             if let Some(exclusion) = exclusion {
                 credentials.set_exclusion(exclusion, &reason);
             }
             Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
         }
+
         None => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }
@@ -177,6 +179,7 @@ pub async fn receive_handshake(
         credentials.record_foreign_call(ForeignCall { from, to });
     }
 
+    // A caller from a later incarnation shows that a recovery has superseded this one.
     if request.identity.cluster_id == local_identity.cluster_id
         && request.identity.incarnation > local_identity.incarnation
         && request.class != TrafficClass::Recovery

@@ -168,6 +168,9 @@ impl SiteSwitcher {
 
         let (mut observed, sites) = self.observe(&raft);
         let mut by = None;
+
+        // A site that has been silent since the start may have been recovered, so an operator must
+        // confirm the switch.
         if observed.may_go_alone() && !self.has_had_contact(&sites).await {
             let Some(requester) = self.confirmation.given() else {
                 return true;

@@ -190,6 +190,7 @@ fn find_survivors<'a>(
 ) -> Result<BTreeMap<u64, &'a SurvivorState>, RecoverError> {
     let in_dc = |id: &u64| discovery.nodes.get(id).is_some_and(|info| info.dc == dc);
     let is_lost = |id: &u64| !in_dc(id) || lost.contains(&node_number(*id));
+
     if let Some((id, why)) = discovery.incompatible.iter().find(|(id, _)| is_lost(id) && !force) {
         let number = node_number(*id);
         let address = &discovery.nodes[id].peer_address;
@@ -235,6 +236,7 @@ fn check_no_heartbeats_from_lost(
 ) -> Result<(), RecoverError> {
     let is_silent =
         |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
+
     for (id, state) in survivors {
         if let Some(lost) = state.alive_peers.iter().find(is_silent) {
             return refused(format!(

@@ -129,6 +129,7 @@ impl Coordinator<'_> {
             .peers
             .call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT)
             .await;
+
         match response {
             Ok((peer, _)) => (peer.node_id == node).then(|| "it responded too late".to_owned()),
             Err(error) => {

@@ -109,6 +109,7 @@ impl Coordinator<'_> {
     ) -> Result<Recovered, RecoverError> {
         let mut discovery = self.discover_nodes().await;
         let mut checked = self.check_recovery(&discovery, dc, lost, force);
+
         // The check may have failed on outdated data: the survivors may still report live peers and
         // leaders from just before the outage.
         if checked.is_err() && discovery.only_dc_responds(dc) {
@@ -134,6 +135,8 @@ impl Coordinator<'_> {
             discovery.merge(&fenced.cluster);
             ends.insert(*node, fenced.ends);
         }
+
+        // The cluster may have changed between the first check and the fence.
         check_fenced(&discovery, &ends, dc, lost, loses_commits)
             .map_err(RecoverError::Interrupted)?;
 

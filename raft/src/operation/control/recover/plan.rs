@@ -49,6 +49,7 @@ pub(super) fn plan(
             let has_voted = end.voters.iter().any(|voters| voters.contains(node));
             (end.last, has_voted, votes(node), Reverse(*node))
         });
+
         let Some((best, _)) = longest else {
             return Err(RecoverError::Interrupted(format!(
                 "no survivor has group {}",

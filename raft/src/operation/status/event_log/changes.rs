@@ -311,6 +311,7 @@ impl Changes {
             .keys()
             .filter(|id| !members.contains_key(id))
             .map(|id| format!("node {} has left", node_number(*id)));
+
         let other_changes = members.iter().filter_map(|(id, member)| {
             let number = node_number(*id);
             let (_, role) = member;
@@ -346,6 +347,7 @@ impl Changes {
 
         let ago = |at: UnixMs| spell(Duration::from_millis(now.ms_since(at)));
         let before = std::mem::replace(&mut self.site_mode, mode);
+
         let line = match (&self.site_mode, before.lone_site()) {
             (SiteMode::Alone(lone) | SiteMode::Rejoining(lone), _) => Line::warning(
                 "primary_alone",

@@ -124,6 +124,7 @@ impl EventLog {
     fn membership(&self, cluster: &Cluster) -> Membership {
         let raft = self.status.groups.raft(SALES_GROUP);
         let voters = raft.map_or_else(Vec::new, |raft| raft.with_metrics(members).0);
+
         cluster
             .nodes
             .iter()

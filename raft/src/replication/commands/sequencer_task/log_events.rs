@@ -25,12 +25,14 @@ impl SequencerTask {
         let mut had_events = false;
         // Consecutive change sets are passed together, so that the actors get one large job.
         let mut change_sets = Vec::new();
+
         for _ in 0..self.events_max {
             let Some(event) = self.group.mailbox.take_log() else {
                 break;
             };
             had_events = true;
 
+            // Apply the collected change sets before any other event, to keep the log's order.
             if !matches!(event, LogEvent::ChangeSet { .. }) {
                 sequencer.handle_change_sets(&std::mem::take(&mut change_sets))?;
             }

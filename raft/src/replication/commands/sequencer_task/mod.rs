@@ -199,6 +199,7 @@ impl SequencerTask {
         let Some(mut sequencer) = self.sequencer.take() else {
             return self.wait_for_reset().await;
         };
+
         match self.run_sequencer(&mut sequencer).await {
             Ok(was_busy) => {
                 self.sequencer = Some(sequencer);

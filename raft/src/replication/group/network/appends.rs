@@ -74,6 +74,7 @@ impl SentAppend {
                 Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
                 None => invalid("a follower reported a conflict for entries without a predecessor"),
             },
+
             // Ignore a follower that claims to be the leader itself. It may have lost its log and
             // elected itself, and then it must not depose this node. A real new leader still
             // deposes this node, through its own appends or through the other followers' responses.

@@ -216,6 +216,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                 return Some((response, (!has_failed).then_some((connection, input, in_flight))));
             }
         });
+
         Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) })
     }
 

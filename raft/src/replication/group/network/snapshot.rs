@@ -75,6 +75,7 @@ impl RaftConnection {
         let index = snapshot.snapshot.index;
         let chunk_bytes = (capacity(SNAPSHOT_CHUNK_KIB) << 10) as u64;
         let mut offset = 0;
+
         loop {
             let chunk_bytes = (file_bytes - offset).min(chunk_bytes);
             let shared_file = file.clone();
@@ -86,6 +87,7 @@ impl RaftConnection {
                     return Err(to_error(error));
                 }
             };
+
             if bytes.is_empty() {
                 break;
             }
