@@ -53,6 +53,9 @@ public final class FlashSale {
         /** Stores the granted sale lines by SKU, in place of the earlier ones. Returns false if the order is final. */
         boolean recordGrant(String orderId, Map<String, Line> cart);
 
+        /** Lowers the stored units of each SKU and promotion to those of the cart. */
+        void limitGrant(String orderId, Map<String, Line> cart);
+
         /** The units of this SKU and promotion in the last grant, or in the order's entry on a waiting list. */
         long grantedUnits(String orderId, String sku, String promotionId);
 
@@ -140,6 +143,8 @@ public final class FlashSale {
     }
 
     private Checkout reserve(String orderId, String pin, String ip, Map<String, Line> cart) {
+        // If the response is lost, the SKUs that this cart drops must not get the units of those that it adds.
+        orders.limitGrant(orderId, cart);
         List<Line> saleLines = List.copyOf(cart.values());
         if (saleLines.isEmpty()) {
             // This releases the units of an earlier checkout. Ordinary goods do not wait for it.

@@ -487,6 +487,22 @@ async def a_removed_sku_does_not_get_the_held_units_of_another_sku(s: Stage) -> 
 
 
 @scenario
+async def a_removed_sku_does_not_get_the_units_of_a_grant_whose_response_was_lost(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), await s.reserves(smartwatch=3)
+    await s.expire(sale)
+    await remove_watch(s, sale)
+    await ann.choose(smartwatch=0, cable=3)
+    s.network.loses_responses = True
+    assert await ann.check_out() == "unavailable"
+    await s.holds(sale, 3)
+    s.network.loses_responses = False
+    await s.shows("cable", SALE)
+    await ann.choose(cable=0, smartwatch=3)
+    assert await s.checks_out(ann) == "price_changed"
+    await s.pays(await s.reserves(ann, smartwatch=1), WATCH, smartwatch=1)
+
+
+@scenario
 async def a_removed_sku_is_swapped_in_while_the_payment_page_is_open(s: Stage) -> None:
     sale, ann = await mistaken_sale(s), s.buyer()
     await ann.choose(cable=3, smartwatch=3)

@@ -161,6 +161,16 @@ def check_sales(number: str, cart: Any, lines: dict[str, list[Any]]) -> str | No
     return "price_changed" if repriced else "only_held_units"
 
 
+def limit_grant(cart: Any, lines: dict[str, list[Any]]) -> None:
+    """Forgets the granted units that the basket drops. After a lost response, qiang may hold other SKUs instead."""
+    cart.granted = {
+        sku: [sale, min(quantity, lines[sku][1])]
+        for sku, (sale, quantity) in cart.granted.items()
+        if sku in lines and lines[sku][0] == sale
+    }
+    cart.save(update_fields=["granted"])
+
+
 class PreviewView(CardPaymentView):
     def generate_order_number(self, basket: Any) -> str:
         return str(100_000 + cart_of(basket).pk)
@@ -236,6 +246,7 @@ class PreviewView(CardPaymentView):
         email = getattr(self.request.user, "email", "") or self.checkout_session.get_guest_email()
         cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
         cart.save(update_fields=["pin", "reserved"])
+        limit_grant(cart, self.items_by_sku())
         connection.close()
         order = {"order_id": number, "pin": cart.pin, "ip": ip, "channel": "web", "keys": {"card": number}}
         if not self.items():

@@ -61,6 +61,8 @@ class Checkout:
                 return CartRefusal("out_of_stock", sale_units(cart))
             if refusal := await self.check_sales(order_id, cart):
                 return refusal
+            # If the response is lost, the SKUs that this cart drops must not get the units of those that it adds.
+            self.db.limit_grant(order_id, cart)
             if items := sale_lines(cart):
                 try:
                     result, held = await self.reserve(order_id, ip, items)
@@ -109,7 +111,7 @@ class Checkout:
             held = Counter()
 
         # qiang counts by promotion. Only the last granted cart tells which SKUs those units are.
-        granted = Counter({(line.sku, line.promotion_id): line.quantity for line in self.db.cart(order_id)})
+        granted = self.db.granted_units(order_id)
         units = {}
         for line in lines:
             sale = str(line.promotion_id)

@@ -43,6 +43,8 @@ CREATE TABLE IF NOT EXISTS lines (
     price_cents INTEGER NOT NULL,
     promotion_id TEXT,
     has_sale_price INTEGER NOT NULL,
+    -- The granted units that no later checkout has dropped, so that qiang may still hold them for this SKU.
+    granted INTEGER NOT NULL,
     -- The provider's reference of the payment. Null if the buyer pays on delivery.
     charge TEXT,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
@@ -131,6 +133,18 @@ class Database:
         """Takes no lock. What the order has already deducted counts as available."""
         own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
         return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
+
+    def granted_units(self, order_id: str) -> Counter[tuple[str, str | None]]:
+        """By SKU and promotion."""
+        return Counter({(line["sku"], line["promotion_id"]): line["granted"] for line in self._lines(order_id)})
+
+    def limit_grant(self, order_id: str, cart: list[Line]) -> None:
+        """Forgets the granted units that the cart drops."""
+        wanted = Counter({(line.sku, line.promotion_id): line.quantity for line in cart})
+        with self._sql:
+            for line in self._lines(order_id):
+                units = min(line["granted"], wanted[line["sku"], line["promotion_id"]])
+                self._sql.execute("UPDATE lines SET granted = ? WHERE rowid = ?", (units, line["rowid"]))
 
     def save_cart(
         self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime
@@ -387,8 +401,8 @@ class Database:
         return next((line for line in self._lines(order_id) if line["sku"] == sku and line["kept"] >= units), None)
 
     def _add_line(self, order_id: str, line: Line, charge: str | None) -> None:
-        row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price, charge)
-        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0, NULL)", row)
+        row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price)
+        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, ?, 0, NULL)", (*row, line.quantity, charge))
         self._allocate(self._lines(order_id)[-1], line.quantity)
 
     def _stock(self, sku: str) -> int:

@@ -179,6 +179,11 @@ public final class Purchases implements FlashSale.Orders {
         for (String buyer : List.of("holder", "served")) {
             is(null, checkOut(shop, buyer, Map.of("watch", one)).refusal());
         }
+
+        // A checkout forgets the watches before it calls qiang, so also if it gets no grant.
+        granted.put("swapper", Map.of("watch", two));
+        is("sold_out", checkOut(shop, "swapper", Map.of("cable", new Line("mixed", 9))).refusal());
+        is("price_changed", checkOut(shop, "swapper", Map.of("watch", two)).refusal());
     }
 
     private static Line kettles(long quantity, long cents) {
@@ -240,6 +245,16 @@ public final class Purchases implements FlashSale.Orders {
     public boolean recordGrant(String orderId, Map<String, Line> cart) {
         granted.put(orderId, cart);
         return !orderId.equals("paid-during-reserve");
+    }
+
+    @Override
+    public void limitGrant(String orderId, Map<String, Line> cart) {
+        Map<String, Line> limited = new HashMap<>();
+        cart.forEach((sku, line) -> {
+            long units = Math.min(line.quantity(), grantedUnits(orderId, sku, line.promotionId()));
+            limited.put(sku, new Line(line.promotionId(), units));
+        });
+        granted.put(orderId, limited);
     }
 
     @Override
