@@ -16,7 +16,7 @@ use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::opening::SaleOpener;
 use crate::sale;
-use crate::usage::{ProcessUsage, disk_written_bytes};
+use crate::usage::{MachineTicks, ProcessUsage, disk_written_bytes};
 use crate::workload::WorkloadKind;
 
 /// The result of a run.
@@ -44,6 +44,9 @@ pub struct ServerUsage {
     pub disk_bytes: Option<u64>,
     /// The growth of resident memory, in bytes.
     pub resident_bytes: i64,
+    /// The share of the machine's CPU time that its host took, in percent. `None` if the kernel
+    /// does not report it.
+    pub steal_percent: Option<f64>,
 }
 
 /// The servers whose resource usage is measured.
@@ -73,11 +76,13 @@ pub fn measure(
         })
     };
 
+    let machine_before = MachineTicks::now();
     let client_before = ProcessUsage::own();
     let before = sample();
     let load = drive()?;
     let client_after = ProcessUsage::own();
     let after = sample();
+    let steal_percent = machine_before.and_then(MachineTicks::steal_percent_since);
 
     let client_cpu_seconds = client_before
         .zip(client_after)
@@ -88,6 +93,7 @@ pub fn measure(
         disk_bytes: after.1.zip(before.1).map(|(after, before)| after - before),
         resident_bytes: after.0.resident_bytes.cast_signed()
             - before.0.resident_bytes.cast_signed(),
+        steal_percent,
     });
     Ok((load, client_cpu_seconds, usage))
 }

@@ -26,10 +26,11 @@ const ROW_GROUPS: [&str; 6] = ["cluster", "cpu", "sale", "sql", "instructions", 
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  qiang-load compare                       all rows: about two hours
-  qiang-load compare --quick               shorter runs: about twenty minutes
+  qiang-load compare                       all rows: several hours
+  qiang-load compare --quick               shorter runs: half an hour or more
   qiang-load compare --only grabs-64 --only batch --rounds 3
   qiang-load compare --only cluster        the rows with four nodes
+  qiang-load compare --only whole-sale     3 million purchases, with their snapshots
   qiang-load compare --only headline --rounds 3 --duration-s 60
   qiang-load compare --only cpu --skip Redis
   qiang-load compare --only sale           the rows with TLS, confirms and reads
@@ -70,6 +71,9 @@ pub(super) struct CompareArgs {
     /// Take fewer and shorter measurements
     #[arg(long)]
     quick: bool,
+    /// Start each measurement at once, without waiting for a calm disk
+    #[arg(long)]
+    no_wait: bool,
     /// Measurements per contender. Default: 5, or 2 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
@@ -125,6 +129,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         skipped: args.skip.clone(),
         preload: args.preload,
         profile_dir: args.profile_dir.clone(),
+        waits_for_calm_disk: !args.no_wait,
     };
 
     let env = BenchEnv {
@@ -164,7 +169,13 @@ fn effort(args: &CompareArgs) -> Effort {
     let effort = if args.quick { Effort::QUICK } else { Effort::FULL };
     let rounds = args.rounds.map_or(effort.rounds, |rounds| rounds as usize);
     if let Some(orders) = args.count {
-        return Effort { rounds, warm_up: Duration::ZERO, limit: RunLimit::Orders(orders), orders };
+        return Effort {
+            rounds,
+            warm_up: Duration::ZERO,
+            limit: RunLimit::Orders(orders),
+            orders,
+            sale_orders: orders,
+        };
     }
 
     let duration = args.duration_s.map(Duration::from_secs);

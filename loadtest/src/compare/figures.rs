@@ -4,8 +4,10 @@
 use serde::Serialize;
 
 use super::disk::DiskLatency;
+use super::quiet::WaitResult;
 use super::running::Sample;
 use super::snapshots::SnapshotTimes;
+use super::whole_sale::WholeSaleFigures;
 use crate::client::ResponseCode;
 use crate::opening::OpeningSummary;
 use crate::run::{ServerUsage, rate};
@@ -32,6 +34,9 @@ pub struct Figures {
     /// The servers' snapshots, if the measurement waited for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<SnapshotTimes>,
+    /// The results of a whole sale.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub whole_sale: Option<WholeSaleFigures>,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
     /// 99th percentile latency, in milliseconds.
@@ -50,6 +55,10 @@ pub struct Figures {
     pub stored_bytes: f64,
     /// The disk's sync latency just before the measurement.
     pub disk: DiskLatency,
+    /// The wait for a calm disk before the measurement. `None` with `--no-wait`.
+    pub disk_wait: Option<WaitResult>,
+    /// The share of the machine's CPU time that its host took during the load, in percent.
+    pub steal_percent: f64,
 }
 
 impl Figures {
@@ -87,6 +96,7 @@ impl Figures {
             connections: sample.plan.connections,
             opening: OpeningSummary::of(&sample.plan.workload, record),
             snapshots: None,
+            whole_sale: None,
             p50_ms: ms(latency.value_at_quantile(0.5)),
             p99_ms: ms(latency.value_at_quantile(0.99)),
             max_ms: ms(latency.max()),
@@ -96,6 +106,8 @@ impl Figures {
             record_bytes: f64::NAN,
             stored_bytes: f64::NAN,
             disk: sample.disk,
+            disk_wait: None,
+            steal_percent: sample.server.and_then(|usage| usage.steal_percent).unwrap_or(f64::NAN),
         }
     }
 }

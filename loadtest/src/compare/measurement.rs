@@ -10,7 +10,7 @@ use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::RunningContender;
 use super::snapshots::SnapshotWatch;
-use super::{ComparisonPlan, Effort, disk, postgres};
+use super::{ComparisonPlan, Effort, disk, postgres, whole_sale};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
@@ -43,7 +43,13 @@ pub(super) fn take(
         Some(running) => running.resume(env)?,
         None => start(env, comparison, case, server_cores)?,
     };
+    let disk_wait = if comparison.waits_for_calm_disk {
+        Some(disk::wait_until_calm(&env.directory, &env.stop)?)
+    } else {
+        None
+    };
     let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
+    figures.disk_wait = disk_wait;
 
     if comparison.preload.is_some() && row.method.is_timed() {
         *paused = running.pause();
@@ -98,6 +104,9 @@ fn measure(
             let mut figures = Figures::of(&running.observed_sample(env, &plan, &mut watch)?);
             figures.snapshots = Some(watch.times);
             Ok(figures)
+        }
+        MeasureMethod::WholeSale => {
+            whole_sale::measure(env, running, &by_orders(plan, effort.sale_orders))
         }
         MeasureMethod::Latency { rate } => {
             plan.pace = open_loop(&plan.workload, rate.into());

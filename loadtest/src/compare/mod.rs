@@ -2,7 +2,7 @@
 //!
 //! Invariant: the compared servers are measured in turn (A B A B …), so that a slow period of the
 //! machine affects all of them. A result of qiang or of a peer counts only if the audit of that
-//! same run finds no difference.
+//! same run finds no difference. Whether the machine counts as disturbed never depends on a result.
 
 mod bare;
 mod callgrind;
@@ -20,6 +20,7 @@ mod postgres;
 mod print;
 pub(crate) mod process;
 mod purchase_rows;
+mod quiet;
 mod redis;
 mod redis_data;
 mod rows;
@@ -32,6 +33,7 @@ mod sites;
 mod snapshots;
 mod tigerbeetle;
 mod tigerbeetle_rows;
+mod whole_sale;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -62,6 +64,8 @@ pub struct Effort {
     pub limit: RunLimit,
     /// The number of orders, for rows that measure a fixed count instead of a duration.
     pub orders: u64,
+    /// The number of purchases in a whole sale.
+    pub sale_orders: u64,
 }
 
 impl Effort {
@@ -71,6 +75,7 @@ impl Effort {
         warm_up: Duration::from_secs(2),
         limit: RunLimit::Duration(Duration::from_secs(10)),
         orders: 1_000_000,
+        sale_orders: 3_000_000,
     };
 
     /// For a quick estimate.
@@ -79,6 +84,7 @@ impl Effort {
         warm_up: Duration::from_secs(1),
         limit: RunLimit::Duration(Duration::from_secs(2)),
         orders: 100_000,
+        sale_orders: 100_000,
     };
 }
 
@@ -99,6 +105,8 @@ pub struct ComparisonPlan {
     pub preload: Option<u64>,
     /// Where to keep callgrind's profiles.
     pub profile_dir: Option<PathBuf>,
+    /// Whether each round first waits for a calm disk.
+    pub waits_for_calm_disk: bool,
 }
 
 impl ComparisonPlan {
@@ -220,7 +228,11 @@ fn compare_row(
         }
     }
 
-    Ok(ComparedRow::new(row, samples))
+    let compared = ComparedRow::new(row, samples);
+    for warning in &compared.warnings {
+        observer.on_note(&format!("warning: {}: {warning}", row.name));
+    }
+    Ok(compared)
 }
 
 /// Tries TigerBeetle out if the plan needs it, or removes its rows if the user has not named it.

@@ -3,11 +3,17 @@
 
 use serde::Serialize;
 
+use super::disk::SLOW_SYNC;
 use super::figures::{Figures, MinMedianMax};
 use super::rows::{ComparisonRow, Goal, MeasureMethod};
+use super::whole_sale::WholeSaleFigures;
 use crate::opening::OpeningSummary;
 use crate::report::{table, thousands};
 use crate::workload::WorkloadKind;
+
+/// The share of CPU time, in percent, above which the host has disturbed a system's rounds. Less
+/// than that hides in the usual difference between two rounds.
+const STEAL_PERCENT_MAX: f64 = 10.0;
 
 /// The results of one contender in a row.
 #[derive(Debug, Clone, Serialize)]
@@ -16,6 +22,8 @@ pub struct ComparedCase {
     pub label: String,
     /// The row's main figure over all rounds.
     pub figure: MinMedianMax,
+    /// The share of the machine's CPU time that its host took during all rounds, in percent.
+    pub steal_percent: f64,
     /// Every measurement, in order.
     pub samples: Vec<Figures>,
 }
@@ -59,6 +67,8 @@ pub struct ComparedRow {
     pub fastest_peer: Option<FastestPeer>,
     /// The goals whose contenders all ran.
     pub goals: Vec<GoalResult>,
+    /// The reasons to distrust the figures. Empty if the machine was not disturbed.
+    pub warnings: Vec<String>,
 }
 
 impl ComparedRow {
@@ -72,6 +82,7 @@ impl ComparedRow {
             .map(|(case, samples)| ComparedCase {
                 label: case.name(),
                 figure: MinMedianMax::of(samples.iter().map(|figures| figures.value)),
+                steal_percent: steal_percent(&samples),
                 samples,
             })
             .collect();
@@ -104,9 +115,47 @@ impl ComparedRow {
                 ratio: ratios(first, peer),
             }),
             goals: goals.collect(),
+            warnings: cases.iter().flat_map(warnings).collect(),
             cases,
         }
     }
+}
+
+/// The mean of the rounds' steal, weighted by their length. NaN if no round has a value.
+fn steal_percent(samples: &[Figures]) -> f64 {
+    let rounds = || samples.iter().filter(|figures| !figures.steal_percent.is_nan());
+    let weighted: f64 = rounds().map(|figures| figures.steal_percent * figures.measured_s).sum();
+    let seconds: f64 = rounds().map(|figures| figures.measured_s).sum();
+    weighted / seconds
+}
+
+/// The reasons to distrust a case's figures.
+fn warnings(case: &ComparedCase) -> Vec<String> {
+    let label = &case.label;
+    let mut warnings = Vec::new();
+
+    if case.steal_percent > STEAL_PERCENT_MAX {
+        warnings.push(format!(
+            "{label}: the host took {:.1} % of the CPU time; measure again later",
+            case.steal_percent
+        ));
+    }
+
+    for (round, figures) in (1..).zip(&case.samples) {
+        if figures.disk_wait.is_some_and(|wait| wait.timed_out) {
+            warnings.push(format!(
+                "{label}: round {round} started although syncs still took {} ms or more; measure again later",
+                SLOW_SYNC.as_millis()
+            ));
+        }
+        if figures.whole_sale.is_some_and(|sale| sale.snapshot_wait.timed_out) {
+            warnings.push(format!(
+                "{label}: round {round} ended with an unfinished snapshot, so its CPU time is too low"
+            ));
+        }
+    }
+
+    warnings
 }
 
 /// The ratio of the two printed medians, with the range of the ratios within each round.
@@ -167,6 +216,10 @@ fn row_table(row: &ComparedRow) -> String {
     if row.unit == MeasureMethod::SellOut.unit() {
         text.extend(row.cases.iter().map(opening_line));
     }
+    if row.cases.iter().flat_map(|case| &case.samples).any(|figures| figures.whole_sale.is_some()) {
+        text.push('\n');
+        text.push_str(&whole_sale_table(row));
+    }
     text.extend(row.cases.iter().filter_map(failures_line));
     text.extend(row.fastest_peer.as_ref().map(|peer| fastest_peer_line(&row.cases[0], peer)));
 
@@ -176,6 +229,8 @@ fn row_table(row: &ComparedRow) -> String {
         text.push('\n');
         text.push_str(&table(&columns, &goals));
     }
+
+    text.extend(row.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
 
     text
 }
@@ -200,6 +255,7 @@ fn cases_table(row: &ComparedRow) -> String {
                 median(case, |figures| figures.written_bytes),
                 median(case, |figures| figures.disk.growing_us as f64),
                 median(case, |figures| figures.disk.recycled_us as f64),
+                number(case.steal_percent),
             ]
         })
         .collect();
@@ -218,8 +274,40 @@ fn cases_table(row: &ComparedRow) -> String {
         ">WRITTEN B",
         ">GROWING µS",
         ">RECYCLED µS",
+        ">STEAL %",
     ];
     table(&columns, &cases)
+}
+
+/// The rate beside the wait for snapshots, and the CPU time per purchase.
+fn whole_sale_table(row: &ComparedRow) -> String {
+    let line = |case: &ComparedCase| {
+        let median = |figure: fn(WholeSaleFigures) -> f64| {
+            let sales = case.samples.iter().filter_map(|figures| figures.whole_sale);
+            MinMedianMax::of(sales.map(figure)).median
+        };
+        vec![
+            case.label.clone(),
+            number(case.figure.median),
+            number(median(|sale| sale.snapshot_wait.waited_s)),
+            thousands(median(|sale| sale.snapshots as f64)),
+            number(median(|sale| sale.servers_cpu_us)),
+            number(median(|sale| sale.leader_cpu_us)),
+            number(median(|sale| sale.busiest_thread_cpu_us)),
+        ]
+    };
+    let lines: Vec<Vec<String>> = row.cases.iter().map(line).collect();
+
+    let columns = [
+        "WITH SNAPSHOTS",
+        ">PURCHASES/S",
+        ">WAIT S",
+        ">SNAPSHOTS",
+        ">SERVERS CPU µS",
+        ">LEADER CPU µS",
+        ">BUSIEST THREAD µS",
+    ];
+    table(&columns, &lines)
 }
 
 /// Formats the median of a figure over a case's rounds.
@@ -255,7 +343,12 @@ fn fastest_peer_line(first: &ComparedCase, peer: &FastestPeer) -> String {
 pub(super) fn purchase_round(figures: &Figures) -> String {
     let times = figures.snapshots.map(|times| (times.began_s, times.completed_s));
     let snapshot = match times {
-        None => String::new(),
+        None => figures.whole_sale.map_or_else(String::new, |sale| {
+            format!(
+                "; {} snapshots, and a wait of {:.1} s for them",
+                sale.snapshots, sale.snapshot_wait.waited_s
+            )
+        }),
         Some((None, _)) => "; no snapshot: raise --duration-s".to_owned(),
         Some((Some(began), None)) => {
             format!("; unfinished snapshot from {began:.0} s: raise --duration-s")

@@ -19,9 +19,10 @@ use crate::drive::RunLimit;
 use crate::workload::WorkloadKind::Purchase;
 
 /// The rows, in the order of the report.
-pub fn rows() -> [ComparisonRow; 2] {
+pub fn rows() -> [ComparisonRow; 3] {
     let leader = Contender::FourNodes { target_count: 1 };
     let one_site = Case { pipeline: 16, ..case("qiang, four nodes", leader, Purchase, 64) };
+    let whole_sale = Case { pipeline: 32, connections: 128, ..one_site };
     // A purchase takes at least 22 ms, so these 4,096 callers can make 186,000 per second.
     let two_sites = Case {
         pipeline: 32,
@@ -31,6 +32,13 @@ pub fn rows() -> [ComparisonRow; 2] {
 
     let ahead_of = |to, least| Goal::MinRatio { of: 0, to, least };
     [
+        ComparisonRow {
+            name: "whole-sale",
+            title: "A whole sale of one promotion by 4,096 callers, in batches of 32, four nodes, real syncs, loopback network",
+            method: MeasureMethod::WholeSale,
+            cases: vec![whole_sale, VALKEY_BATCH_REPLICATED.beside(whole_sale)],
+            goals: vec![ahead_of(1, 1.5)],
+        },
         ComparisonRow {
             name: "cluster-purchase",
             title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes, real syncs, loopback network",

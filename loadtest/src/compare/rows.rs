@@ -17,6 +17,9 @@ pub enum MeasureMethod {
     /// The same, in rounds that last until every server has written a snapshot. A row with the
     /// latencies at half that rate follows.
     SustainedRate,
+    /// Purchases per second over a fixed number of them. CPU time counts until no snapshot is
+    /// running or due.
+    WholeSale,
     /// The p99 latency in milliseconds, in an open loop at the same rate for every contender.
     Latency {
         /// Requests per second, or purchases per second.
@@ -39,21 +42,20 @@ pub enum MeasureMethod {
 impl MeasureMethod {
     /// Whether the result is a rate or a time. Other results depend on the server's earlier loads.
     pub(super) fn is_timed(self) -> bool {
-        matches!(
-            self,
-            Self::Rate | Self::SustainedRate | Self::Latency { .. } | Self::CpuTime | Self::SellOut
-        )
+        self.is_rate() || matches!(self, Self::Latency { .. } | Self::CpuTime | Self::SellOut)
     }
 
     /// Whether the result is a rate. For every other result, less is better.
     pub(super) fn is_rate(self) -> bool {
-        matches!(self, Self::Rate | Self::SustainedRate)
+        matches!(self, Self::Rate | Self::SustainedRate | Self::WholeSale)
     }
 
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {
-            MeasureMethod::Rate | MeasureMethod::SustainedRate => "answers/s",
+            MeasureMethod::Rate | MeasureMethod::SustainedRate | MeasureMethod::WholeSale => {
+                "answers/s"
+            }
             MeasureMethod::Latency { .. } => "p99 ms",
             MeasureMethod::CpuTime => "CPU µs/request",
             MeasureMethod::Memory => "bytes/order",

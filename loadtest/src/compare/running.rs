@@ -202,7 +202,15 @@ impl RunningContender {
         &self,
         commands: impl FnOnce(&mut SetupConnection) -> std::io::Result<T>,
     ) -> Result<T, LoadTestError> {
-        let address = self.scripts_at.expect("the contender runs scripts");
+        self.with_setup_at(self.scripts_at.expect("the contender runs scripts"), commands)
+    }
+
+    /// Runs `commands` on a new connection to a plaintext Redis port.
+    fn with_setup_at<T>(
+        &self,
+        address: SocketAddr,
+        commands: impl FnOnce(&mut SetupConnection) -> std::io::Result<T>,
+    ) -> Result<T, LoadTestError> {
         SetupConnection::connect(address, self.secrets.client_token.as_deref())
             .and_then(|mut setup| commands(&mut setup))
             .map_err(|error| {
@@ -284,11 +292,35 @@ impl RunningContender {
             })
     }
 
-    /// The directory of each server's snapshots, for a contender in two sites.
+    /// The replies of a Redis master and of its replicas to `INFO persistence`.
+    ///
+    /// # Errors
+    /// A server did not reply.
+    pub fn persistence_infos(&self) -> Result<Vec<String>, LoadTestError> {
+        let info = |setup: &mut SetupConnection| setup.call(&[b"INFO", b"persistence"]);
+
+        let mut infos = vec![self.with_setup(info)?];
+        for replica in &self.replicas {
+            infos.push(self.with_setup_at(replica.resolve()?, info)?);
+        }
+        Ok(infos)
+    }
+
+    /// The process of the first server, which gets the load. `None` if it is a node of qiang that
+    /// is not the leader.
+    pub fn leader_pid(&self, env: &BenchEnv) -> Option<u32> {
+        if self.contender.is_qiang() {
+            env.runtime.block_on(sale::leader(&self.nodes[..1]))?;
+        }
+        Some(self.pids[0])
+    }
+
+    /// The directory of each server's snapshots, for a contender with four servers.
     pub fn snapshot_directories(&self) -> Vec<PathBuf> {
         let directory = |index| match self.contender {
             Contender::Redis(_) => format!("redis-{index}/appendonlydir"),
-            _ => format!("node-{}/snapshots/0", index + 1),
+            Contender::TwoSites => format!("node-{}/snapshots/0", index + 1),
+            _ => format!("demo/node-{}/snapshots/0", index + 1),
         };
         (0..self.pids.len()).map(|index| self.servers.dir().join(directory(index))).collect()
     }

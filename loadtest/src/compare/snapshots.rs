@@ -4,7 +4,7 @@
 //! Invariant: the servers decide when to write one. Only files that appear after the warm-up and
 //! during the load count.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,6 +19,22 @@ const EXTENSION_MAX: u32 = 2;
 
 /// The extensions of the complete snapshots of qiang and of Valkey.
 const COMPLETE: [&str; 2] = ["snapshot", "rdb"];
+
+/// The files in the servers' snapshot directories. A directory may not exist yet.
+pub fn files_in(directories: &[PathBuf]) -> Vec<PathBuf> {
+    directories
+        .iter()
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect()
+}
+
+/// Whether a file is a complete snapshot.
+pub fn is_complete(file: &Path) -> bool {
+    COMPLETE.iter().any(|extension| file.extension() == Some(extension.as_ref()))
+}
 
 /// When the first snapshots were written, in seconds since the warm-up.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -63,14 +79,7 @@ impl SnapshotWatch {
 
     /// Looks for new files. Returns whether the load may end.
     fn poll(&mut self, elapsed: Duration) -> bool {
-        let mut files: Vec<PathBuf> = self
-            .directories
-            .iter()
-            .flat_map(std::fs::read_dir)
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-            .collect();
+        let mut files = files_in(&self.directories);
         let old_files = self.old_files.get_or_insert_with(|| files.clone());
         files.retain(|file| !old_files.contains(file));
 
@@ -78,7 +87,7 @@ impl SnapshotWatch {
             self.times.began_s.get_or_insert(elapsed.as_secs_f64());
         }
 
-        files.retain(|file| COMPLETE.iter().any(|end| file.extension() == Some(end.as_ref())));
+        files.retain(|file| is_complete(file));
         let has_one = |directory| files.iter().any(|file| file.starts_with(directory));
         if self.directories.iter().all(has_one) {
             self.times.completed_s.get_or_insert(elapsed.as_secs_f64());

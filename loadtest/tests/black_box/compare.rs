@@ -4,6 +4,7 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use qiang_testkit::binary;
 use serde_json::Value;
@@ -13,11 +14,15 @@ use super::node::qiang_load;
 /// Runs a row, by default for one round, and checks that every contender has results. Returns the
 /// row and stderr.
 fn compare(row: &str, further: &[&str]) -> (Value, String) {
+    compare_with(&binary(), row, &[further, &["--no-wait"]].concat())
+}
+
+/// The same with another binary. Each round waits for a calm disk, unless `further` says otherwise.
+fn compare_with(qiang: &Path, row: &str, further: &[&str]) -> (Value, String) {
     let home = tempfile::tempdir().expect("a directory");
     // PostgreSQL runs as another user if the tests run as root.
     std::fs::set_permissions(&home, Permissions::from_mode(0o755)).expect("it is ours");
     let directory = home.path().to_str().expect("a plain path");
-    let qiang = binary();
     let arguments = [
         "compare",
         "--quick",
@@ -58,6 +63,45 @@ fn one_node_is_measured_and_audited() {
     let (row, _) = compare("sold-out-64", &["--count", "10000", "--qiang-only"]);
     assert_eq!(labels(&row), ["qiang, one node"]);
     assert_eq!(row["cases"][0]["samples"][0]["failed"], 0, "{row}");
+
+    let steal_percent = row["cases"][0]["steal_percent"].as_f64().expect("a number");
+    assert!((0.0..=100.0).contains(&steal_percent), "{row}");
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
+fn a_whole_sale_waits_for_the_snapshots_that_are_due_at_its_end() {
+    // A few entries make a snapshot due. A node checks that only every 2 s, so this short load
+    // usually ends before the snapshot begins.
+    let home = tempfile::tempdir().expect("a directory");
+    let wrapper = home.path().join("qiang");
+    let qiang = binary();
+    let script =
+        format!("#!/bin/sh\nQIANG_STORAGE__SNAPSHOT_ENTRIES=1 exec '{}' \"$@\"\n", qiang.display());
+    std::fs::write(&wrapper, script).expect("a scratch file");
+    std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("it is ours");
+
+    let (row, errors) = compare_with(&wrapper, "whole-sale", &["--count", "10001"]);
+    assert_eq!(row["unit"], "purchases/s");
+    let has_valkey = !errors.contains("Valkey is not installed");
+    let expected = ["qiang, four nodes", "Valkey hold_batch.lua, 1 + 3, always, WAIT 2"];
+    assert_eq!(labels(&row), expected[..=usize::from(has_valkey)]);
+
+    for case in row["cases"].as_array().expect("cases") {
+        let sample = &case["samples"][0];
+        let figure = |path: &str| sample.pointer(path).and_then(Value::as_f64).expect(path);
+        assert!((figure("/rate") * figure("/measured_s") - 10_001.0).abs() < 0.5, "{case}");
+        assert!(sample["disk_wait"]["timed_out"].is_boolean(), "{case}");
+        assert_eq!(sample["whole_sale"]["snapshot_wait"]["timed_out"], false, "{case}");
+
+        let leader = figure("/whole_sale/leader_cpu_us");
+        let thread = figure("/whole_sale/busiest_thread_cpu_us");
+        assert!(thread > 0.0 && leader > 0.0, "{case}");
+        assert!(leader.max(thread) < figure("/whole_sale/servers_cpu_us"), "{case}");
+    }
+
+    let sale = &row["cases"][0]["samples"][0]["whole_sale"];
+    assert!(sale["snapshots"].as_u64() >= Some(4), "{sale}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 use super::*;
 use crate::compare::disk::DiskLatency;
+use crate::compare::quiet::WaitResult;
 use crate::compare::{purchase_rows, rows};
 
 fn figures(value: f64) -> Figures {
@@ -10,6 +11,7 @@ fn figures(value: f64) -> Figures {
         connections: 64,
         opening: None,
         snapshots: None,
+        whole_sale: None,
         measured_s: 1.0,
         p50_ms: 1.0,
         p99_ms: 2.0,
@@ -20,6 +22,8 @@ fn figures(value: f64) -> Figures {
         record_bytes: f64::NAN,
         stored_bytes: f64::NAN,
         disk: DiskLatency { growing_us: 400, recycled_us: 110 },
+        disk_wait: Some(WaitResult { waited_s: 0.0, timed_out: false }),
+        steal_percent: 0.0,
     }
 }
 
@@ -113,6 +117,63 @@ fn the_headline_is_followed_by_latencies_at_half_the_slower_median() {
     };
     assert_eq!(next("headline"), Some(MeasureMethod::Latency { rate: 200 }));
     assert_eq!(next("cluster-purchase"), None);
+}
+
+#[test]
+fn steal_is_weighted_by_the_length_of_the_rounds_and_a_warning_follows_above_ten_percent() {
+    let round = |steal_percent, measured_s| Figures { measured_s, steal_percent, ..figures(1.0) };
+    let samples = vec![
+        vec![round(40.0, 1.0), round(0.0, 3.0), round(f64::NAN, 5.0)],
+        vec![round(0.0, 1.0), round(16.0, 3.0)],
+        vec![round(f64::NAN, 1.0)],
+    ];
+    let compared = ComparedRow::new(&row("sold-out-64"), samples);
+
+    let shares: Vec<_> = compared.cases.iter().map(|case| number(case.steal_percent)).collect();
+    assert_eq!(shares, ["10.00", "12.00", "-"]);
+    let warning = "bare hyper: the host took 12.0 % of the CPU time; measure again later";
+    assert_eq!(compared.warnings, [warning]);
+
+    let text = tables(&[compared]);
+    assert!(text.contains("STEAL %") && text.contains(&format!("warning: {warning}")), "{text}");
+}
+
+#[test]
+fn a_round_that_started_on_a_slow_disk_is_marked_and_still_counts() {
+    let disk_wait = Some(WaitResult { waited_s: 59.0, timed_out: true });
+    let samples = vec![vec![figures(100.0), Figures { disk_wait, ..figures(20.0) }]];
+    let compared = ComparedRow::new(&row("batch"), samples);
+
+    assert_eq!(number(compared.cases[0].figure.median), "60.00");
+    assert_eq!(compared.warnings.len(), 1);
+    assert!(compared.warnings[0].contains("round 2 started although syncs"), "{compared:?}");
+}
+
+fn whole_sale(timed_out: bool) -> ComparedRow {
+    let whole_sale = Some(WholeSaleFigures {
+        snapshot_wait: WaitResult { waited_s: 7.5, timed_out },
+        snapshots: 12,
+        servers_cpu_us: 40.0,
+        leader_cpu_us: 17.0,
+        busiest_thread_cpu_us: 8.6,
+    });
+    ComparedRow::new(&row("whole-sale"), vec![vec![Figures { whole_sale, ..figures(50_000.0) }]])
+}
+
+#[test]
+fn a_whole_sale_shows_the_wait_and_the_cpu_times_beside_the_rate() {
+    let text = tables(&[whole_sale(false)]);
+    let cells: Vec<&str> = text.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(cells.join(" "), "qiang, four nodes 50,000 7.50 12 40.00 17.00 8.60", "{text}");
+}
+
+#[test]
+fn a_whole_sale_with_an_unfinished_snapshot_is_marked() {
+    let text = tables(&[whole_sale(true)]);
+    assert!(
+        text.contains("warning: qiang, four nodes: round 1 ended with an unfinished"),
+        "{text}"
+    );
 }
 
 #[test]
