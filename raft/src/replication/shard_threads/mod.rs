@@ -62,6 +62,7 @@ impl ShardThreads {
         let threads = self.snapshots.threads().min(threads_max);
         // A thread cannot raise its priority again, so the caller's thread is not used.
         thread::scope(|scope| {
+            // `qiang-load compare` recognises a running snapshot by the name of this thread.
             let builder = thread::Builder::new().name("background".to_owned());
             let owner = builder.spawn_scoped(scope, || {
                 // On Linux, this changes only this thread and the workers that it starts.
