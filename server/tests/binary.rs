@@ -1,5 +1,6 @@
 //! Cargo builds a package's binary for `cargo test` only if the package has an integration test.
-//! The tests that start `qiang` are in `tests/`, so this one makes Cargo build it together with them.
+//! The tests that start `qiang` are in `tests/`, so this one makes Cargo build it together with
+//! them.
 
 use std::process::Command;
 

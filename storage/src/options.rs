@@ -1,6 +1,10 @@
 //! The settings of a store. Every queue and buffer in this crate is bounded, either here or by a
 //! constant next to its use.
 
+/// RocksDB stops all writes when this many memtables are full and wait for a flush. Two would not
+/// be enough: during a paced flush, RocksDB closes the next memtable when it is only half full.
+pub(crate) const MEMTABLES_MAX: u8 = 4;
+
 /// The settings of a [`crate::Store`]. The defaults suit a node with sixteen shards.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -32,6 +36,16 @@ pub struct Options {
     /// Whether writes are synced. If not, a power failure loses acknowledged entries, so disable it
     /// only in benchmarks.
     pub sync: bool,
+}
+
+impl Options {
+    /// How much the store's memory may grow in a short time. A snapshot fills the block cache, and
+    /// further memtables exist besides the active one while flushes lag.
+    pub fn memory_growth_bytes_max(&self) -> u64 {
+        let waiting_bytes =
+            (self.memtable_bytes as u64).saturating_mul(u64::from(MEMTABLES_MAX - 1));
+        waiting_bytes.saturating_add(self.block_cache_bytes as u64)
+    }
 }
 
 impl Default for Options {

@@ -13,12 +13,11 @@ use rocksdb::{
 };
 
 use crate::database::encoding::log_key;
+use crate::options::MEMTABLES_MAX;
 use crate::{GROUPS_MAX, GroupId, OpenError, Options};
 
 const META: &str = "meta";
 
-/// Memtables per column family. One is active, and the others wait to be flushed.
-const MEMTABLES_MAX: i32 = 4;
 /// The uncompressed block size. It is large because the log is read sequentially.
 const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// A table file is synced incrementally after this many bytes. One large sync at the end of a flush
@@ -138,10 +137,10 @@ impl RocksDb {
         self.db.write_opt(batch, &write_options(sync))
     }
 
-    /// The size of the memtables that accept writes.
-    pub(crate) fn buffered_bytes(&self) -> u64 {
+    /// The size of the memtables that accept writes, and of those that wait for a flush.
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
         let size = |family| {
-            let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
+            let property = rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
             self.db.property_int_value_cf(family, property).ok()?
         };
         self.families().filter_map(size).sum()
@@ -304,6 +303,18 @@ fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
     logs.chain([meta]).collect()
 }
 
+/// The options that all column families share. They are flushed together, so RocksDB would stop all
+/// writes at the lowest limit on memtables that any of them has.
+fn family_options(options: &Options) -> rocksdb::Options {
+    let mut family = rocksdb::Options::default();
+    // A single family may use the whole shared memtable budget.
+    family.set_write_buffer_size(options.memtable_bytes);
+    family.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
+    family.set_max_write_buffer_number(MEMTABLES_MAX.into());
+    family.set_compression_type(DBCompressionType::None);
+    family
+}
+
 /// The options of a log column family.
 ///
 /// Each group's log is appended at the end and deleted from the start. With one column family per
@@ -315,12 +326,7 @@ fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
 /// compaction would rewrite each entry two to three more times. This crate's benchmark measures
 /// that.
 fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut log = rocksdb::Options::default();
-    // A single group may use the whole shared memtable budget.
-    log.set_write_buffer_size(options.memtable_bytes);
-    log.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
-    log.set_max_write_buffer_number(MEMTABLES_MAX);
-    log.set_compression_type(DBCompressionType::None);
+    let mut log = family_options(options);
 
     let mut table = BlockBasedOptions::default();
     table.set_block_size(LOG_BLOCK_BYTES);
@@ -332,14 +338,50 @@ fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
 }
 
 fn meta_options(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut meta = rocksdb::Options::default();
-    meta.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
-    meta.set_write_buffer_size(options.memtable_bytes);
-    meta.set_compression_type(DBCompressionType::None);
+    let mut meta = family_options(options);
 
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     meta.set_block_based_table_factory(&table);
 
     meta
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::properties;
+
+    use super::*;
+
+    #[test]
+    fn writes_continue_while_two_memtables_wait_for_their_flush() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { memtable_bytes: 1 << 20, ..Options::default() };
+        let mut general = general_options(&options);
+        general.create_if_missing(true);
+        general.create_missing_column_families(true);
+        // At this rate, the first flush takes two seconds, and the writes take milliseconds.
+        general.set_ratelimiter(448 << 10, PACE_INTERVAL_US, PACE_FAIRNESS);
+        let db = DB::open_cf_descriptors(&general, dir.path(), families(&options)).unwrap();
+        let log = db.cf_handle("log-00").unwrap();
+        let meta = db.cf_handle(META).unwrap();
+
+        // With this option, a write fails instead of waiting.
+        let mut write = WriteOptions::default();
+        write.set_no_slowdown(true);
+        let waiting = || db.property_int_value_cf(meta, properties::NUM_IMMUTABLE_MEM_TABLE);
+        let mut writes_while_two_wait = 0;
+        for index in 0_u32..1000 {
+            let mut batch = WriteBatch::default();
+            batch.put_cf(log, index.to_be_bytes(), [7; 16 << 10]);
+            batch.put_cf(meta, WARM_KEY, b"");
+            db.write_opt(batch, &write).unwrap();
+
+            writes_while_two_wait += u32::from(waiting().unwrap() == Some(2));
+            if writes_while_two_wait == 5 {
+                return;
+            }
+        }
+        panic!("two memtables never waited");
+    }
 }

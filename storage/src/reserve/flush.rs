@@ -2,15 +2,16 @@
 //!
 //! RocksDB allocates a whole WAL file in advance, so the log needs new space only when the
 //! memtables are flushed: for a table file, and for the next WAL file. A flush that finds no space
-//! faults the store.
+//! faults the store. While flushes lag, several memtables wait, and each of them needs its table
+//! file, also after a restart.
 //!
 //! Invariant: the reserve gives up space only for a flush that starts at once. A flush is paced, so
 //! another program has half a second to take that space. The table file needs less than half of it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::database::RocksDb;
+use crate::options::MEMTABLES_MAX;
 use crate::store::StoreCore;
 
 /// The space for RocksDB's small files, including a new manifest, which is allocated in advance.
@@ -22,56 +23,62 @@ const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
 /// What a batch may add to the memtables besides its entries.
 const BATCH_OVERHEAD_BYTES: u64 = 256;
 
-/// The space that even an empty database needs to open. RocksDB allocates a WAL file of 1.1
-/// memtables. If that fails on ext4, the file keeps all the free space, and the next write fails.
-pub(crate) fn open_bytes(memtable_bytes: u64) -> u64 {
-    memtable_bytes + memtable_bytes / 10 + SMALL_FILES_BYTES
+/// The space that a flush or an open of the database needs, with `unflushed_bytes` in the
+/// memtables.
+///
+/// Even an empty database allocates a WAL file of 1.1 memtables. If that fails on ext4, the file
+/// keeps all the free space, and the next write fails.
+pub(crate) fn flush_bytes(memtable_bytes: u64, unflushed_bytes: u64) -> u64 {
+    let wal_bytes = memtable_bytes + memtable_bytes / 10;
+    wal_bytes + unflushed_bytes + SMALL_FILES_BYTES
 }
 
 /// The most space that a flush or an open of the database needs.
-pub(crate) fn flush_bytes(memtable_bytes: u64) -> u64 {
-    2 * memtable_bytes + SMALL_FILES_BYTES
+pub(crate) fn flush_bytes_max(memtable_bytes: u64) -> u64 {
+    flush_bytes(memtable_bytes, u64::from(MEMTABLES_MAX) * memtable_bytes)
 }
 
 /// Follows the size of the memtables on the writer's thread.
 pub(crate) struct FlushPlanner {
     core: Arc<StoreCore>,
     memtable_bytes: u64,
+    /// The size of all unflushed memtables at the last measurement.
+    measured_bytes: u64,
     /// The bytes written since the last measurement.
     unmeasured_bytes: u64,
 }
 
 impl FlushPlanner {
     pub(crate) fn new(core: Arc<StoreCore>, memtable_bytes: u64) -> Self {
-        FlushPlanner { core, memtable_bytes, unmeasured_bytes: 0 }
+        FlushPlanner { core, memtable_bytes, measured_bytes: 0, unmeasured_bytes: 0 }
     }
 
     /// Call before writing a batch with `entry_bytes` of entries. If a flush is near and the disk
     /// has no room for it, this takes the room from the reserve and flushes.
     pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
         let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
-        let buffered = &self.core.buffered_bytes;
 
         if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE {
-            buffered.store(database.buffered_bytes(), Ordering::Relaxed);
+            self.measured_bytes = database.unflushed_bytes();
             self.unmeasured_bytes = 0;
         }
         self.unmeasured_bytes += batch_bytes;
 
-        // RocksDB flushes at seven eighths of the limit.
-        let expected = buffered.load(Ordering::Relaxed) + self.unmeasured_bytes;
+        // RocksDB starts no flush before all memtables together have seven eighths of the limit.
+        let expected = self.measured_bytes + self.unmeasured_bytes;
         if expected < self.memtable_bytes / 4 * 3 {
             return;
         }
 
-        let claim = self.core.reserve.claim(flush_bytes(self.memtable_bytes));
+        let needed_bytes = flush_bytes(self.memtable_bytes, expected.max(self.memtable_bytes));
+        let claim = self.core.reserve.claim(needed_bytes);
         if claim.used_reserve {
             // After a failed flush, RocksDB rejects the next write, which faults the store.
             if let Err(error) = database.flush() {
                 tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
             }
 
-            buffered.store(0, Ordering::Relaxed);
+            self.measured_bytes = 0;
             self.unmeasured_bytes = batch_bytes;
         }
     }

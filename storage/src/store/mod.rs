@@ -15,11 +15,12 @@ use std::sync::{Arc, PoisonError};
 
 use crossbeam::channel::TrySendError;
 
+use crate::database::RocksDb;
 use crate::log::reader;
 use crate::log::state::GroupState;
 use crate::operation::{TestCallback, WriteOperation};
 use crate::recovery::salvage;
-use crate::reserve::flush::{flush_bytes, open_bytes};
+use crate::reserve::flush::{flush_bytes, flush_bytes_max};
 use crate::{GROUPS_MAX, GroupId, GroupLog, ReadError, Reserve, SnapshotDir, Stats, WriteError};
 
 pub(crate) use self::handle::StoreHandle;
@@ -148,9 +149,11 @@ impl Store {
     /// again. `state_bytes` is the size of the state, which bounds what can still be written about
     /// it. A small store is far from its next flush, and needs less.
     pub fn log_needed_bytes(&self, state_bytes: u64) -> u64 {
-        let buffered_bytes = self.inner.core.buffered_bytes.load(Ordering::Relaxed);
-        let by_size = open_bytes(self.inner.memtable_bytes) + 3 * (state_bytes + buffered_bytes);
-        by_size.min(flush_bytes(self.inner.memtable_bytes))
+        let memtable_bytes = self.inner.memtable_bytes;
+        let unflushed_bytes = self.inner.core.database.rocks().map_or(0, RocksDb::unflushed_bytes);
+
+        let by_size = flush_bytes(memtable_bytes, 3 * (state_bytes + unflushed_bytes));
+        by_size.min(flush_bytes_max(memtable_bytes))
     }
 
     /// The bytes that this store can still use on its file system, including its reserve.

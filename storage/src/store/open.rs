@@ -13,7 +13,7 @@ use crate::directory::{self, DataDirectory};
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::wal_check;
-use crate::reserve::flush::flush_bytes;
+use crate::reserve::flush::flush_bytes_max;
 use crate::snapshot;
 use crate::writer::WriterThread;
 use crate::{Identity, OpenError, Options, Reserve};
@@ -32,11 +32,11 @@ impl Store {
 
         let reserve = Reserve::new(dir);
         let memtable_bytes = options.memtable_bytes as u64;
-        let _claim = reserve.claim(flush_bytes(memtable_bytes));
+        let _claim = reserve.claim(flush_bytes_max(memtable_bytes));
         let database = RocksDb::open(&path, options, directory.is_new())?;
 
         // Warming only makes syncs faster, so it must not take the last space.
-        let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes(memtable_bytes);
+        let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes_max(memtable_bytes);
         if reserve.free_bytes().unwrap_or(u64::MAX) >= warming_bytes {
             database.warm(options.wal_warm_bytes)?;
         }

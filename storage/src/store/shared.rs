@@ -27,8 +27,6 @@ pub(crate) struct StoreCore {
     /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
     pub(crate) asleep: AtomicBool,
     pub(crate) reserve: Reserve,
-    /// The size of the memtables at the writer's last measurement.
-    pub(crate) buffered_bytes: AtomicU64,
     /// The sync watermark file. `None` in a store opened offline.
     pub(super) watermark: Option<SyncWatermark>,
     pub(crate) directory: DataDirectory,
@@ -67,7 +65,6 @@ impl StoreCore {
             dirty_committed: AtomicU64::new(0),
             asleep: AtomicBool::new(false),
             reserve: Reserve::new(directory.root()),
-            buffered_bytes: AtomicU64::new(0),
             watermark,
             directory,
         }

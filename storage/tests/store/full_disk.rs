@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use qiang_storage::{Bytes, OpenError, Store, WriteError};
+use qiang_storage::{Bytes, OpenError, Options, Store, WriteError};
 
 use crate::common::{append, check, completion_channel, identity, log, save_vote, small};
 
@@ -78,8 +78,7 @@ fn the_reserve_pays_for_flushes_and_a_restart_after_another_program_has_filled_t
         return;
     };
     let dir = disk.path().join("data");
-    let options =
-        qiang_storage::Options { memtable_bytes: 1 << 20, wal_warm_bytes: 1 << 20, ..small() };
+    let options = Options { memtable_bytes: 1 << 20, wal_warm_bytes: 1 << 20, ..small() };
     let store = Store::open(&dir, &identity(), &options).unwrap();
     store.reserve().resize(56 * MIB, 0).unwrap();
     let handle = log(&store, 1);
@@ -97,6 +96,37 @@ fn the_reserve_pays_for_flushes_and_a_restart_after_another_program_has_filled_t
     let store = Store::open(&dir, &identity(), &options).unwrap();
     append(&log(&store, 1), end..end + 20).unwrap();
     assert_eq!(log(&store, 1).last_index(), Some(end + 19));
+}
+
+#[test]
+fn the_reserve_pays_for_a_restart_with_four_unflushed_memtables() {
+    let Some(disk) = SmallDisk::mount(192 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 8 << 20, ..small() };
+
+    // One large memtable leaves as much in the WAL as four that a crash kept from being flushed.
+    let large = Options { memtable_bytes: 64 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    let needed_bytes = store.log_needed_bytes(1 << 30);
+    store.close();
+    let store = Store::open(&dir, &identity(), &large).unwrap();
+    let handle = log(&store, 1);
+    for index in 0..32 {
+        let (done, completion) = completion_channel();
+        handle.append(index, vec![Bytes::from(vec![7; 1 << 20])], done);
+        completion.recv().unwrap().unwrap();
+    }
+    store.reserve().resize(needed_bytes, 0).unwrap();
+    drop(handle);
+    store.close();
+
+    fill(&disk, "other");
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    let handle = log(&store, 1);
+    assert_eq!(handle.last_index(), Some(31));
+    append(&handle, 32..40).unwrap();
 }
 
 #[test]

@@ -12,10 +12,7 @@ use crate::base::memory::{MemoryReading, MemoryStatus};
 impl Node {
     /// Records how much memory the process uses. Without readings, this node is never full.
     pub fn record_memory(&self, reading: MemoryReading) {
-        let storage = &self.options().storage;
-        // A snapshot fills the block cache, and a second memtable exists during a flush.
-        let caches_bytes =
-            (storage.block_cache_bytes as u64).saturating_add(storage.memtable_bytes as u64);
+        let caches_bytes = self.options().storage.memory_growth_bytes_max();
         self.groups().shards.memory.record(reading, caches_bytes);
         self.groups().check_for_full_nodes();
     }

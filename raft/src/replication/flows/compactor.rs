@@ -288,7 +288,7 @@ pub fn disk_need(groups: &Groups) -> DiskNeed {
     let log_bytes = groups.store.log_needed_bytes(next_bytes);
     DiskNeed {
         log_bytes,
-        // Free space falls by a whole table file at a time, which is about half of the log's need.
+        // Free space falls by whole files, and by several at once while flushes lag.
         slack_bytes: (log_bytes / 2).min(2 * next_bytes),
         snapshots_bytes: next_bytes + next_bytes.saturating_sub(replaced_bytes),
     }
