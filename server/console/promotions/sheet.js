@@ -13,6 +13,7 @@ import { button, choice, heading, link, list, pages, paragraph, small, subheadin
 import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
+import { lastCurrency } from "./remembered.js";
 import { Mapping } from "./sheet_columns.js";
 import { enteredPlan, Leftovers, planOf, rememberPlan } from "./sheet_plan.js";
 import { Questions } from "./sheet_questions.js";
@@ -37,6 +38,9 @@ const BYTES_MAX = 1 << 20;
 /** The maximum number of rows that one request creates. */
 const ROWS_AT_ONCE = 200;
 
+/** The currency that a node assumes if it is given no other default. */
+const NODE_CURRENCY = "CNY";
+
 /** @type {Values} The options for reading the file. */
 let settings = { time_zone: ZONE, currency: "", plan: "" };
 
@@ -45,6 +49,9 @@ let chosen = {};
 
 /** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers, problem?: Problem }} */
 let read = {};
+
+/** The remembered currency when the file was read. The form may have saved another one since. */
+let rememberedAtRead = "";
 
 let mapping = new Mapping(readFile);
 
@@ -77,7 +84,7 @@ export const show = (_, place) => [
       "label",
       {},
       t("field.currency"),
-      element("input", { name: "currency", value: settings.currency, size: 4, placeholder: "CNY" }),
+      element("input", { name: "currency", value: settings.currency, size: 4, placeholder: defaultCurrency() }),
     ),
     formatChoice(),
     chosen.sheets && sheetChoice(chosen.sheets),
@@ -89,6 +96,7 @@ export const show = (_, place) => [
         element("input", { name: "plan", value: settings.plan, size: 12 }),
       ),
   ),
+  chosen.file && currencyNote(),
   chosen.file && paragraph("note", t(settings.plan ? "sheet.about_plan" : "sheet.without_plan")),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
@@ -97,6 +105,17 @@ export const show = (_, place) => [
     ? !mapping.needsConfirmation && [read.repeats.show(), preview(read.repeats, place)]
     : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
+
+/** The currency of prices that name none, while the user has entered none. */
+const defaultCurrency = () => (chosen.file ? rememberedAtRead : lastCurrency()) || NODE_CURRENCY;
+
+function currencyNote() {
+  // A shop's export has no default, and needs an entered currency.
+  if (settings.currency || settings.mapping) return null;
+
+  const key = rememberedAtRead ? "sheet.remembered_currency" : "sheet.default_currency";
+  return paragraph("note", t(key, { currency: defaultCurrency() }));
+}
 
 /** The columns that look like terms of the sale, but are not imported. */
 const missed = () => missedTerms(read.columns ?? []);
@@ -163,6 +182,7 @@ async function readFile() {
   reading = new AbortController();
   const { signal } = reading;
   read = {};
+  rememberedAtRead = lastCurrency();
   questions = new Questions();
   location.hash = "sheet";
   redraw();
@@ -170,7 +190,13 @@ async function readFile() {
   try {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
-    const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
+    const query = {
+      ...settings,
+      ...mapping.query,
+      default_currency: rememberedAtRead,
+      accept_suggestions: true,
+      update: true,
+    };
     const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
     if (sheet.is_export && sheet.plan && !enteredPlan(chosen.file)) {

@@ -388,6 +388,9 @@ export const en = {
     "Upload an XLSX or CSV file with one promotion per row. ID and quantity are required. You can review everything before importing.",
   "sheet.choose_again": "Upload a corrected or different file.",
   "sheet.zone": "Time zone of the file",
+  "sheet.remembered_currency":
+    "Prices that name no currency are read as {currency}, which you last saved in this browser.",
+  "sheet.default_currency": "Prices that name no currency are read as {currency}. For another currency, enter its code.",
   "sheet.sheet": "Sheet",
   "sheet.row": "Row",
   "sheet.outcome": "Status",

@@ -379,6 +379,8 @@ export const zh = {
   "sheet.about": "支持 Excel、WPS 保存的 XLSX 和 CSV。每行一个活动，活动编号和数量必填。先预览，确认后才创建。",
   "sheet.choose_again": "改好表格后，点击这里重新上传。",
   "sheet.zone": "表格所用时区",
+  "sheet.remembered_currency": "未注明币种的价格按 {currency} 导入，这是你在本浏览器中上次保存的币种。",
+  "sheet.default_currency": "未注明币种的价格按 {currency} 导入。如需其他币种，请填写其代码。",
   "sheet.sheet": "工作表",
   "sheet.row": "行号",
   "sheet.outcome": "结果",

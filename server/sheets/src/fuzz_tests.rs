@@ -16,6 +16,7 @@ pub(crate) fn options_in(time_zone: &str) -> SheetOptions {
     SheetOptions {
         time_zone: Some(zone(time_zone).expect("a known zone")),
         currency: None,
+        default_currency: None,
         sheet: None,
         mapping: Mapping::default(),
         saved: Mapping::default(),

@@ -53,8 +53,11 @@ use warnings::Warning;
 pub struct SheetOptions {
     /// The zone of times that do not name one.
     pub time_zone: Option<TimeZone>,
-    /// The currency of prices that do not name one.
+    /// The currency that the user states for the file. Only a column of currencies overrides it.
     pub currency: Option<String>,
+    /// Replaces CNY as the currency of a price for which neither the file nor the user states one.
+    /// It never changes the currency of an existing promotion.
+    pub default_currency: Option<String>,
     /// The sheet of a workbook to import.
     pub sheet: Option<String>,
     /// The user's mapping for this file. It overrides the `saved` mapping.
@@ -89,6 +92,10 @@ impl SheetOptions {
     /// Whether existing promotions are updated, as they are in every plan.
     pub fn updates(&self) -> bool {
         self.update || self.plan().is_some()
+    }
+
+    fn default_currency(&self) -> &str {
+        self.default_currency.as_deref().unwrap_or(cell::money::CURRENCY_DEFAULT)
     }
 
     fn id_from(&self) -> &[String] {

@@ -195,8 +195,11 @@ impl Row {
             .iter()
             .any(|change| change["field"] == "price.currency" && !change["old"].is_null());
         if converts && self.has_default_currency && outcome == Outcome::Changed {
-            let detail = "the promotion is not in CNY, and the row states no currency: state one";
-            return self.refuse("unclear_currency", detail);
+            let default = self.term("price")["currency"].as_str().unwrap_or_default();
+            let detail = format!(
+                "the promotion is not in {default}, and the row states no currency: state one"
+            );
+            return self.refuse("unclear_currency", &detail);
         }
 
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {

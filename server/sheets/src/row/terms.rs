@@ -35,7 +35,7 @@ impl RowReader<'_> {
             .or_else(|| self.table.options.currency.clone())
             .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)));
         self.row.has_default_currency = currency.is_none();
-        let currency = currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
+        let currency = currency.unwrap_or_else(|| self.table.options.default_currency().to_owned());
 
         for field in both {
             let mut cents =

@@ -225,6 +225,7 @@ impl ImportArgs {
         Ok(SheetOptions {
             time_zone: zone.map(|text| time::zone(text)).transpose().map_err(invalid)?,
             currency: currency.map_err(|error| invalid(format!("currency: {error}")))?,
+            default_currency: None,
             sheet: self.sheet.clone(),
             channels: Some(Vec::new()),
             mapping: self.mapping.flags(),

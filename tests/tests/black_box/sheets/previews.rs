@@ -143,3 +143,63 @@ fn a_person_overwrites_no_edit_by_hand_without_being_asked() {
     );
     assert_eq!(price(&node, "M"), 800);
 }
+
+/// The price of each row, such as `990 USD`, or the code of its first problem.
+fn previewed_prices(node: &Node, sheet: &str, query: &str) -> Vec<String> {
+    let describe = |row: &Value| {
+        let price = &row["promotion"]["price"];
+        let text = match row["problems"].get(0) {
+            Some(problem) => problem["code"].to_string(),
+            None => format!("{} {}", price["promotion_cents"], price["currency"]),
+        };
+        text.replace('"', "")
+    };
+    previewed(node, sheet, query).as_array().expect("rows").iter().map(describe).collect()
+}
+
+#[test]
+fn a_default_currency_applies_only_to_prices_that_name_none() {
+    let node = Node::start();
+    let signs = "id,qty,price\na,5,9.90\nb,5,€9.90\nc,5,¥9.90\nd,5,$9.90\n";
+    let column = "id,qty,price,currency\na,5,9.90,GBP\nb,5,9.90,\n";
+    let heading = "id,qty,price (EUR)\na,5,9.90\n";
+    let bare = "id,qty,price\na,5,990\n";
+
+    for (sheet, query, expected) in [
+        (signs, "default_currency=USD", &["990 USD", "990 EUR", "990 CNY", "990 USD"][..]),
+        (signs, "update=true", &["990 CNY", "990 EUR", "990 CNY", "unclear_currency"]),
+        (column, "default_currency=USD", &["990 GBP", "990 USD"]),
+        (heading, "default_currency=USD", &["990 EUR"]),
+        (bare, "default_currency=JPY", &["990 JPY"]),
+        (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
+    ] {
+        assert_eq!(previewed_prices(&node, sheet, query), expected, "{query}: {sheet}");
+    }
+
+    let invalid = node.post_text("/v1/sheets/preview?default_currency=coins", bare);
+    invalid.invalid_field("default_currency");
+}
+
+#[test]
+fn a_default_currency_never_changes_the_currency_of_a_promotion() {
+    let node = Node::start();
+    let sheet = |prices: [&str; 3]| {
+        let row = |(id, price)| format!("{id},5,{price},2127/11/11 10:00\n");
+        let rows: String = ["euro", "yuan", "dollar"].into_iter().zip(prices).map(row).collect();
+        format!("id,qty,price,start\n{rows}")
+    };
+    import(&node, &sheet(["€99", "99", "US$99"]), "--plan weekly").ok();
+
+    for rule in ["plan=weekly", "update=true"] {
+        let query = format!("default_currency=USD&{rule}");
+        let bare = sheet(["99", "99", "89"]);
+        let refused = ["unclear_currency", "unclear_currency", "8900 USD"];
+        assert_eq!(previewed_prices(&node, &bare, &query), refused, "{rule}");
+
+        let detail = previewed(&node, &bare, &query)[0]["problems"][0]["detail"].to_string();
+        assert!(detail.contains("is not in USD"), "{detail}");
+
+        let named = sheet(["€89", "US$89", "89"]);
+        assert_eq!(previewed_prices(&node, &named, &query), ["8900 EUR", "8900 USD", "8900 USD"]);
+    }
+}

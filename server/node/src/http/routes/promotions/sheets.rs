@@ -136,17 +136,14 @@ fn parse_query(
     let repeated = ["column", "ignore_column", "ignore_note", "where"];
     let mut query = Query::parse_with_repeats(query, &repeated)?;
 
-    let currency = query
-        .take("currency")
-        .map(|text| money::currency(&text))
-        .transpose()
-        .map_err(|error| Problem::invalid("currency", &error.to_string()))?;
+    let currency = take_currency(&mut query, "currency")?;
 
     let id_from = query.take("id_from").unwrap_or_default();
     let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
         saved: take_built_in(&mut query, currency.is_some())?,
         currency,
+        default_currency: take_currency(&mut query, "default_currency")?,
         sheet: query.take("sheet"),
         mapping: Mapping {
             columns: query.take_all("column"),
@@ -172,6 +169,11 @@ fn parse_query(
 
     query.finish()?;
     Ok(options)
+}
+
+fn take_currency(query: &mut Query<'_>, name: &'static str) -> Result<Option<String>, Problem> {
+    let currency = query.take(name).map(|text| money::currency(&text)).transpose();
+    currency.map_err(|error| Problem::invalid(name, &error.to_string()))
 }
 
 fn take_parsed<T: FromStr<Err = String>>(
