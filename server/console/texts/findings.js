@@ -88,6 +88,7 @@ const CHINESE = {
   "{} cannot sell while its pool {} is {}": "库存池 {1} {2}时，{0} 无法售卖",
   "Resume or extend the pool": "恢复或延长库存池",
   "{} ends before its pool {} starts": "{0} 结束时，它的库存池 {1} 还未开始",
+  "{} ends before its pool starts": "{0} 结束时，各自的库存池还未开始",
   "Start the pool earlier": "提前库存池的开始时间",
   "other promotions have a SKU, but these priced ones have none: {}": "其他活动有 SKU，这些有价格的活动却没有：{0}",
   "Add the SKU, or no product page finds the sale": "补上 SKU，否则商品页找不到这场活动",
@@ -153,11 +154,15 @@ const PATTERNS = Object.entries(CHINESE).map(([english, chinese]) => {
 });
 
 /**
- * A value may be a state, or a list such as `2 in a, 2 in b`.
+ * A value may be a state, or a list such as `2 in a, 2 in b` or `each of tea, rice`.
  * @param {string} value
  */
 const valueInChinese = (value) =>
-  textIfKnown(`state.${value}`) ?? value.replace(/(\d) in /g, "$1 个在 ").replace(/([\d\])]) and /g, "$1 和 ");
+  textIfKnown(`state.${value}`) ??
+  value
+    .replace(/^each of /, "")
+    .replace(/(\d) in /g, "$1 个在 ")
+    .replace(/([\d\])]) and /g, "$1 和 ");
 
 /** @param {string} sentence */
 function inChinese(sentence) {

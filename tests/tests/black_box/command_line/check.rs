@@ -40,7 +40,7 @@ fn check_names_each_problem_with_its_remedy() {
     let checked = node.cli(&["check", "--dc", "b"]);
     for (name, part) in [
         ("promotions", "dear costs more"),
-        ("promotions", "dear overlaps"),
+        ("promotions", "each of dear, twin overlaps"),
         ("promotions", "its pool pool is stopped"),
         ("promotions", "fine is stopped"),
         ("switches", "degraded=false"),
@@ -150,26 +150,78 @@ fn check_compares_only_the_first_500_ended_sales_and_only_if_they_sold() {
 }
 
 #[test]
-fn check_shows_the_mistakes_of_single_sales_before_one_finding_about_currencies() {
+fn check_lists_all_rarer_currencies_in_one_finding() {
     let node = Node::start();
     for (id, currency) in [("a", "USD"), ("b", "USD"), ("c", "CNY"), ("d", "EUR")] {
         node.promotion(id).with("price", price_in(currency)).create();
     }
-    let found = || line(&node.cli(&["check"]), "promotions");
-    let currencies = "the usual currency is USD, but these differ: CNY (c), EUR (d).";
-    assert!(found().contains(currencies), "{}", found());
 
-    let pool = node.promotion("pool").per_pin(1);
-    pool.starts_in_ms(3 * 3_600_000).create();
-    let member = node.promotion("early").pools(&["pool"]);
-    let member = member.starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000);
-    member.create();
-    for number in 1..=5 {
-        let unlimited = node.promotion(&format!("unlimited-{number}"));
-        unlimited.starts_in_ms(3_600_000).create();
+    let found = line(&node.cli(&["check"]), "promotions");
+    let currencies = "the usual currency is USD, but these differ: CNY (c), EUR (d).";
+    assert!(found.contains(currencies), "{found}");
+}
+
+#[test]
+fn check_shows_each_kind_of_warning_once_after_the_failures_and_a_missing_limit_last() {
+    let node = Node::start();
+    let coming = |id: &str| {
+        let sale = node.promotion(id).starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000);
+        sale.with("price", price_in("USD"))
+    };
+    let with_sku = |id: &str| coming(id).with("sku_ids", vec![id]);
+    let found = || line(&node.cli(&["check"]), "promotions");
+
+    for slot in 1..=5 {
+        with_sku(&format!("milk-{slot}")).create();
     }
-    let last = "unlimited-5 has no limit per person; and 2 more.";
-    assert!(found().contains(last), "{}", found());
+    let free = json!({"promotion_cents": 0, "currency": "USD"});
+    with_sku("radio").per_pin(1).with("price", free).create();
+    with_sku("stool").quantity(1).per_pin(2).create();
+    with_sku("kettle").per_pin(1).with("price", price_in("CNY")).create();
+    coming("toaster").per_pin(1).create();
+    node.promotion("hall").per_pin(1).starts_in_ms(3 * 3_600_000).create();
+    with_sku("ticket").per_pin(1).pools(&["hall"]).create();
+
+    let warnings = "radio is free, or costs less than 5% of its original price; \
+        stool has a purchase limit above its quantity; \
+        other promotions have a SKU, but these priced ones have none: toaster; \
+        the usual currency is USD, but these differ: CNY (kettle); \
+        ticket ends before its pool hall starts; \
+        each of milk-1, milk-2, milk-3, milk-4, milk-5 has no limit per person.";
+    assert!(found().starts_with(&format!("warning promotions {warnings}")), "{}", found());
+
+    for number in 1..=6 {
+        let id = format!("stopped-{number}");
+        with_sku(&id).per_pin(1).create();
+        node.cli(&["promo", "stop", &id]).ok();
+    }
+    assert!(found().starts_with("FAILED promotions stopped-1 is stopped"), "{}", found());
+    assert!(found().contains(&format!("; and 1 more; {warnings}")), "{}", found());
+}
+
+#[test]
+fn one_warning_names_the_first_ten_sales_of_all_late_pools() {
+    let node = Node::start();
+    let member = |id: &str, pool| {
+        let member = node.promotion(id).pools(&[pool]);
+        member.starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000).create();
+    };
+    let found = || line(&node.cli(&["check"]), "promotions");
+    for pool in ["hall", "yard"] {
+        node.promotion(pool).per_pin(1).starts_in_ms(3 * 3_600_000).create();
+    }
+
+    member("a", "hall");
+    member("b", "hall");
+    assert!(found().contains(" each of a, b ends before its pool hall starts."), "{}", found());
+
+    for number in 1..=9 {
+        member(&format!("c-{number}"), "yard");
+    }
+    for part in [" each of a (hall), b (hall), c-1 (yard), ", "c-8 (yard), … ends before its pool"]
+    {
+        assert!(found().contains(part), "{}", found());
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The console's translations: every language has every key, and every key is used.
 
 use super::files::files;
-use qiang_tests::Node;
+use qiang_tests::{Browser, Node};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ENGLISH: &str = "/console/texts/en.js";
@@ -62,6 +62,19 @@ fn an_action_has_the_name_of_its_command() {
             assert!(label.to_lowercase().starts_with(&name), "{label}");
         }
     }
+}
+
+#[test]
+fn a_warning_about_several_sales_is_translated() {
+    let Some(page) = Browser::with_language("zh-CN") else {
+        return;
+    };
+    let node = Node::start();
+    for id in ["milk", "tea"] {
+        node.promotion(id).starts_in_ms(3_600_000).create();
+    }
+
+    page.open(&node, "cluster").sees("milk, tea 没有每人限购").does_not_see("each of");
 }
 
 /// Parses the `"key": "text"` pairs of a translation file.

@@ -8,10 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use qiang_engine::PromotionId;
 use qiang_engine::promotion::{Promotion, Terms};
 
-use super::findings::Findings;
-
-/// The most promotions that one list names.
-const NAMED_MAX: usize = 3;
+use super::findings::{Findings, list};
 
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
@@ -60,13 +57,13 @@ impl Comparison {
 
     pub(super) fn report(&self, found: &mut Findings) {
         if let Some(ids) = self.names(|sale| self.has_skus && !sale.has_sku) {
-            found.warn(
+            found.summarise(
                 format!("other promotions have a SKU, but these priced ones have none: {ids}"),
                 "Add the SKU, or no product page finds the sale",
             );
         }
         if let Some(detail) = self.currency_finding() {
-            found.warn(detail, "Check that your shop sells in these currencies");
+            found.summarise(detail, "Check that your shop sells in these currencies");
         }
     }
 
@@ -102,13 +99,11 @@ impl Comparison {
 
     /// Lists the current sales that differ, if any do. No shop shows a pool, so none is listed.
     fn names(&self, differs: impl Fn(&PricedSale) -> bool) -> Option<String> {
-        let mut ids = self
+        let ids = self
             .current
             .iter()
             .filter(|(id, sale)| differs(sale) && !self.pools.contains(*id))
             .map(|(id, _)| id.as_str());
-        let mut named: Vec<&str> = ids.by_ref().take(NAMED_MAX).collect();
-        named.extend(ids.next().map(|_| "…"));
-        (!named.is_empty()).then(|| named.join(", "))
+        list(ids)
     }
 }

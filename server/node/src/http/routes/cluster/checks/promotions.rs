@@ -1,9 +1,9 @@
 //! The check of the coming promotions. It includes the hints of the console's calendar.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_api::reply::checks_view::CheckView;
-use qiang_api::reply::pool_warning::NOT_STARTED;
+use qiang_api::reply::pool_warning::{NOT_STARTED, PoolWarning};
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_api::request::offer::Offer;
@@ -13,7 +13,7 @@ use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
 use super::comparison::Comparison;
-use super::findings::Findings;
+use super::findings::{Findings, list};
 use crate::http::routes::promotions::pool_warnings::{self, Pools};
 use crate::http::routes::promotions::same_sku::overlaps;
 use crate::service::Service;
@@ -48,6 +48,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
     let overlapping = read_overlaps(service, &coming).await?;
 
     let now = service.now();
+    let mut sales_by_warning: BTreeMap<Warning, Vec<String>> = BTreeMap::new();
     let mut late_pools = Vec::new();
     for (view, others) in coming.iter().zip(overlapping) {
         let id = &view.promotion.id;
@@ -67,12 +68,11 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         }
 
         for warning in pool_warnings::of(&view.promotion, &pools, now) {
-            let detail = format!("{id} {warning}");
             // Scripts rely on the exit code, which has never been a failure for a late pool.
             if warning.code == NOT_STARTED {
-                late_pools.push(detail);
+                late_pools.push((id, warning));
             } else {
-                found.fail(detail, "Resume or extend the pool");
+                found.fail(format!("{id} {warning}"), "Resume or extend the pool");
             }
         }
 
@@ -93,7 +93,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             match warning {
                 Warning::NoLimitPerPin if is_limited => {}
                 Warning::PriceAboveOriginal => found.fail(format!("{id} {warning}"), CORRECT),
-                _ => found.warn(format!("{id} {warning}"), CORRECT),
+                _ => sales_by_warning.entry(warning).or_default().push(id.to_string()),
             }
         }
 
@@ -101,17 +101,42 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         tokio::task::consume_budget().await;
     }
 
-    // Only the first few warnings are shown, so these must not displace the ones above.
+    // A missing limit is often intended, so it comes last.
+    let unlimited = sales_by_warning.remove(&Warning::NoLimitPerPin);
+    for (warning, ids) in sales_by_warning {
+        found.summarise(format!("{} {warning}", subject(&ids)), CORRECT);
+    }
     match add_started(service, comparison).await {
         Ok(comparison) => comparison.report(found),
-        Err(_) => found.warn("the running promotions cannot be read", FIND_CAUSE),
+        Err(_) => found.summarise("the running promotions cannot be read", FIND_CAUSE),
+    }
+    if let Some(detail) = late_pool_finding(&late_pools) {
+        found.summarise(detail, "Start the pool earlier");
+    }
+    if let Some(ids) = unlimited {
+        found.summarise(format!("{} {}", subject(&ids), Warning::NoLimitPerPin), CORRECT);
     }
 
-    // One late pool can have many members, so these come last.
-    for detail in late_pools {
-        found.warn(detail, "Start the pool earlier");
-    }
     Ok(coming.len())
+}
+
+/// Names one or more sales as the subject of a warning, whose verb is singular.
+fn subject(sales: &[String]) -> String {
+    let names = list(sales.iter().map(String::as_str)).unwrap_or_default();
+    if sales.len() > 1 { format!("each of {names}") } else { names }
+}
+
+/// Names the sales that end before a pool of theirs starts, and those pools.
+fn late_pool_finding(late_pools: &[(&PromotionId, PoolWarning)]) -> Option<String> {
+    let (_, first) = late_pools.first()?;
+    if late_pools.iter().all(|(_, warning)| warning.pool == first.pool) {
+        let ids: Vec<String> = late_pools.iter().map(|(id, _)| id.to_string()).collect();
+        return Some(format!("{} {first}", subject(&ids)));
+    }
+
+    let sales: Vec<String> =
+        late_pools.iter().map(|(id, warning)| format!("{id} ({})", warning.pool)).collect();
+    Some(format!("{} ends before its pool starts", subject(&sales)))
 }
 
 /// Reads the coming promotions. The comparison gets all scheduled and stopped ones.
