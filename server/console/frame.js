@@ -5,7 +5,7 @@ import { currentToken, may } from "./base/access.js";
 import { element, redraw } from "./base/dom.js";
 import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
-import { lacksQuorum } from "./cluster/health.js";
+import { awaitsRecovery, lacksQuorum } from "./cluster/health.js";
 import { badge, button, heading, link, paragraph } from "./parts/parts.js";
 import { explain } from "./parts/refusal.js";
 import { askForToken } from "./parts/token.js";
@@ -82,7 +82,7 @@ function notices(known, { view }) {
   const { config, cluster, loaded, done } = known;
   const hold = cluster?.expiry_hold;
   // The cluster's page says more about a quorum.
-  const wrong = isCutOff(known) && view !== "cluster" ? noQuorum() : trouble(known);
+  const wrong = isCutOff(known) && view !== "cluster" ? noQuorum(known) : trouble(known);
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
     config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
@@ -92,9 +92,15 @@ function notices(known, { view }) {
   ];
 }
 
-const noQuorum = () => [
+/** @param {Known} known */
+const noQuorum = ({ cluster }) => [
   element("strong", {}, t("quorum.lost")),
-  paragraph(null, t("quorum.in_short"), " ", link(t("quorum.what_to_do"), "cluster")),
+  paragraph(
+    null,
+    t(cluster && awaitsRecovery(cluster) ? "quorum.recovering" : "quorum.in_short"),
+    " ",
+    link(t("quorum.what_to_do"), "cluster"),
+  ),
 ];
 
 /** @param {Known} known */

@@ -21,6 +21,13 @@ export const isAway = ({ state }) => AWAY.includes(state);
 /** @param {Cluster} cluster */
 export const lacksQuorum = ({ shards }) => shards.some(({ has_quorum }) => has_quorum === false);
 
+/**
+ * Whether the node has joined a recovery, but has not learned its result yet. It then still lists the
+ * abandoned nodes, which must not be started.
+ * @param {Cluster} cluster
+ */
+export const awaitsRecovery = ({ replacement, generation }) => Boolean(replacement) && !generation;
+
 /** @param {Cluster} cluster */
 export const groupsOf = ({ shards, meta }) => [...shards, meta];
 
@@ -97,7 +104,10 @@ const ids = (nodes) => nodes.map(({ id }) => id).join(", ");
  * nobody else: a node that hears none may itself be the one that is cut off.
  * @param {Cluster} cluster
  */
-function wayBack({ nodes, told_by, primary }) {
+function wayBack(cluster) {
+  if (awaitsRecovery(cluster)) return [subheading(t("quorum.what_to_do")), list([t("quorum.recovering")], "panel")];
+
+  const { nodes, told_by, primary } = cluster;
   const own = nodes.find(({ id }) => id === told_by);
   const voters = nodes.filter(({ voter }) => voter);
   const away = voters.filter(isAway);

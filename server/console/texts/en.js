@@ -390,7 +390,8 @@ export const en = {
   "sheet.zone": "Time zone of the file",
   "sheet.remembered_currency":
     "Prices that name no currency are read as {currency}, which you last saved in this browser.",
-  "sheet.default_currency": "Prices that name no currency are read as {currency}. For another currency, enter its code.",
+  "sheet.default_currency":
+    "Prices that name no currency are read as {currency}. For another currency, enter its code.",
   "sheet.sheet": "Sheet",
   "sheet.row": "Row",
   "sheet.outcome": "Status",
@@ -756,6 +757,7 @@ export const en = {
     "Split brain: node {node_id} {peer_address} is in another cluster with the same stock. Only one of them sells. Stop the other.",
   "quorum.lost": "No quorum is reachable from this node. Sales are unavailable without a quorum.",
   "quorum.in_short": "Restore the missing nodes. If a data centre is permanently lost, use qiang raft recover.",
+  "quorum.recovering": "A recovery has not finished. If none is running now, run qiang raft recover again.",
   "quorum.what_to_do": "How to fix this",
   "quorum.bring_back":
     "Restore node {nodes}, or the network connection. Sales then resume automatically, with no data loss.",

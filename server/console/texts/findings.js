@@ -25,6 +25,7 @@ const CHINESE = {
   "Repair the network between them": "修复两者之间的网络",
   "node {} ({}) is {}": "节点 {0}（{1}）：{2}",
   "Start it, wait until it has caught up, or remove it": "启动该节点、等它追上进度，或将它移除",
+  "A recovery has not finished on the responding node": "响应的节点尚未完成灾难恢复",
   "{} of {} ready": "{1} 个节点中 {0} 个就绪",
   "a Raft group has no quorum": "有一个 Raft 组失去了多数派",
   "the voters are not the planned ones": "投票节点与规划不一致",

@@ -732,6 +732,7 @@ export const zh = {
   "health.second_life": "节点 {node_id} {peer_address} 属于另一个库存相同的集群，只有一侧在售卖，请停掉另一侧。",
   "quorum.lost": "当前节点联系不上多数派。没有多数派就无法抢购。",
   "quorum.in_short": "请先恢复失联的节点；如果整个机房已无法恢复，需执行 qiang raft recover。",
+  "quorum.recovering": "灾难恢复尚未完成。如果当前没有正在执行的恢复，请再次执行 qiang raft recover。",
   "quorum.what_to_do": "处理办法",
   "quorum.bring_back": "恢复节点 {nodes} 或其网络。之后抢购自动继续，数据不会丢失。",
   "quorum.recover":

@@ -177,6 +177,11 @@ impl LineageState {
         self.knowledge.generation().filter(|generation| self.seen.is_current(generation))
     }
 
+    /// Whether a recovery has ended this node's generation, and it has yet to learn the next one.
+    pub fn awaits_generation(&self) -> bool {
+        self.knowledge.generation().is_some() && self.generation().is_none()
+    }
+
     fn contender(&self) -> Option<Contender<'_>> {
         Some(Contender {
             generation: self.generation()?,
@@ -404,16 +409,21 @@ impl LineageState {
         others.into_iter().filter_map(reverse).collect()
     }
 
-    /// `None` unless this generation is a replacement.
+    /// `None` unless this generation is a replacement. The one that a node awaits will be one.
     pub fn replacement(&self) -> Option<Replacement> {
-        self.generation().and(self.knowledge.replaced())?;
+        let is_awaited = self.awaits_generation() && self.seen.protocol >= protocol::REPLACEMENTS;
+        if !is_awaited {
+            self.generation().and(self.knowledge.replaced())?;
+        }
 
         // Only a recovery that abandons a majority starts a new history. Any other leaves too few
         // old nodes for a quorum.
         let identity = &self.seen.identity;
         let may_have_quorum = self.seen.is_restored() || identity.history() != identity.cluster_id;
-        let has_taken_over = self.knowledge.has_taken_over();
-        let is_decided = has_taken_over || self.knowledge.has_beaten_replaced();
+
+        // The take-over and the verdicts of the previous generation do not count for the next.
+        let has_taken_over = !is_awaited && self.knowledge.has_taken_over();
+        let is_decided = has_taken_over || (!is_awaited && self.knowledge.has_beaten_replaced());
         Some(Replacement {
             has_taken_over,
             old_side_can_win: may_have_quorum && !is_decided && !self.is_stopped(),

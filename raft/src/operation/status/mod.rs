@@ -20,7 +20,7 @@ use self::redundancy::CertificateSource;
 use self::self_check::ReloadSource;
 use self::sites::Confirmation;
 use crate::base::peer::Exclusion;
-use crate::operation::lineage::{Lineage, LineageState, LineageStatus};
+use crate::operation::lineage::{Lineage, LineageState, LineageStatus, Replacement};
 use crate::replication::clock::agreed_time::AgreedTime;
 use crate::replication::group::groups::Groups;
 
@@ -98,6 +98,11 @@ impl Reporter {
     /// This node's generation, and the others that it knows. `None` while it has none.
     pub fn generations(&self) -> Option<LineageStatus> {
         self.lineage.status()
+    }
+
+    /// Set if this node's generation replaces another, even before the node has learned its own.
+    pub fn replacement(&self) -> Option<Replacement> {
+        self.lineage.read(LineageState::replacement)
     }
 
     /// If another generation sells instead of this one: a message that names it.

@@ -9,6 +9,7 @@ use qiang_engine::sites::SiteMode;
 
 use super::Reporter;
 use crate::base::cluster::audit::Requester;
+use crate::operation::lineage::LineageState;
 use crate::operation::messages::SiteStatus;
 
 /// An order that is unpaid for this long after its deadline is overdue. Normal expiry is faster.
@@ -57,11 +58,27 @@ impl Reporter {
         (self.clock.now().ms_since(due_at) >= OVERDUE_AFTER_MS).then_some(due_at)
     }
 
+    /// Whether a recovery or a restore has left this node's data centre without the other one. The
+    /// sales log keeps the old mode until the new leader switches it. That mode must not be
+    /// reported, because an operator would be advised to start the abandoned data centre.
+    fn has_abandoned_other_dc(&self) -> bool {
+        // Until this node learns the new generation, its desired state is the old one too.
+        if self.lineage.read(LineageState::awaits_generation) {
+            return true;
+        }
+
+        // The members of the sales group prove nothing. Before the recovery is recorded, the
+        // reconciler may briefly add the abandoned nodes again.
+        let cluster = self.groups.meta_state.borrow().cluster.clone();
+        let has_one_dc = cluster.nodes.values().all(|member| member.info.dc == self.groups.info.dc);
+        cluster.revision > 0 && has_one_dc && cluster.primary_dc().is_none()
+    }
+
     /// This node's view of the data centres. `None` in a cluster without a primary.
     pub fn site_status(&self) -> Option<SiteStatus> {
         let groups = &self.groups;
         let mode = groups.shards.sites.mode();
-        if mode == SiteMode::Quorum {
+        if mode == SiteMode::Quorum || self.has_abandoned_other_dc() {
             return None;
         }
 

@@ -276,6 +276,12 @@ impl ClusterView {
         self.replacement.is_some_and(|replacement| replacement.old_side_can_win)
     }
 
+    /// Whether the responding node has joined a recovery, but has not learned its result yet. It
+    /// then still lists the abandoned nodes, which must not be started.
+    pub fn awaits_recovery(&self) -> bool {
+        self.replacement.is_some() && self.generation.is_none()
+    }
+
     /// In a cluster with a node in `witness_dc`: the sites whose loss would leave no quorum.
     pub fn indispensable_sites(&self, witness_dc: &str) -> Vec<&str> {
         let mut voters: BTreeMap<&str, usize> = BTreeMap::new();

@@ -215,7 +215,7 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     }
 
     let responds = |node: &NodeView| node.version.is_some() && !node.is_absent();
-    let remedy = if view.nodes.iter().any(is_in_recovery) {
+    let remedy = if view.awaits_recovery() || view.nodes.iter().any(is_in_recovery) {
         "A recovery has not finished: if none is running now, run `qiang raft recover` again"
     } else if view.nodes.iter().all(responds) {
         "All nodes respond, so check the speed of their disks and the network between them"

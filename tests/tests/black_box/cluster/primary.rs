@@ -129,11 +129,31 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
-    // The new leader ends the wait for both data centres with a log entry of its own.
-    wait_until(FAILS_OVER_WITHIN, "there is no primary", || {
-        let primary = cluster.node(3).get("/v1/cluster").expect(200)["primary"].take();
-        primary.is_null().then_some(()).ok_or(primary.to_string())
-    });
+    assert_eq!(cluster.node(3).get("/v1/cluster").expect(200)["primary"], Value::Null);
+}
+
+#[test]
+fn right_after_a_forced_recovery_no_node_advises_starting_the_abandoned_primary() {
+    let mut cluster = with_primary();
+    cluster.settle();
+    kill(&mut cluster, [1, 2]);
+
+    qiang(&cluster, 3, &["raft", "recover", "--dc=b", "--yes", "--force"]).ok();
+
+    // One survivor was a learner, so it may not have heard from the new leader yet.
+    for id in [3, 4] {
+        let readiness = cluster.node(id).get("/readyz").text;
+        assert!(!readiness.contains("other data centre"), "{readiness}");
+
+        let status = qiang(&cluster, id, &["status"]);
+        status.ok();
+        assert!(!status.stderr.contains("other data centre"), "{status}");
+        assert!(status.stderr.contains("can still win"), "{status}");
+
+        let check = qiang(&cluster, id, &["check"]);
+        assert!(!check.stdout.contains("other data centre"), "{check}");
+        assert!(check.stdout.contains("can still win"), "{check}");
+    }
 }
 
 #[test]

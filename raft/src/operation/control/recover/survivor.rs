@@ -293,6 +293,22 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_survivor_knows_that_the_old_side_can_win_before_it_has_the_new_generation() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = start_node(&dir, protocol::NEWEST).await;
+        let survivor = &node.inner.control.survivor;
+        assert_eq!(node.status().replacement(), None);
+
+        let incarnation = node.groups().store.identity().incarnation;
+        let fenced = survivor.fence(incarnation + 1, 7, Some("forced".to_owned())).await;
+        fenced.expect("the incarnation is new");
+
+        assert_eq!(node.status().generations(), None);
+        assert!(node.status().replacement().is_some_and(|it| it.old_side_can_win));
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_take_over_during_a_recovery_is_told_to_try_again() {
         let dir = tempfile::tempdir().expect("a directory");
         let node = start_node(&dir, protocol::NEWEST).await;

@@ -5,7 +5,7 @@ use qiang_api::reply::generation_view::{
     GenerationView, OtherGenerationView, ReplacementView, StandingView,
 };
 use qiang_api::reply::time::Time;
-use qiang_raft::{LineageStatus, OtherGeneration, Side, Standing};
+use qiang_raft::{LineageStatus, OtherGeneration, Replacement, Side, Standing};
 use qiang_storage::node_number;
 
 pub(super) fn generation_view(side: &Side) -> GenerationView {
@@ -36,11 +36,11 @@ pub(super) fn other_view(other: &OtherGeneration) -> OtherGenerationView {
     }
 }
 
-pub(super) fn replacement_view(status: &LineageStatus) -> Option<ReplacementView> {
-    status.replacement.map(|replacement| ReplacementView {
+pub(super) fn replacement_view(replacement: Replacement) -> ReplacementView {
+    ReplacementView {
         taken_over: replacement.has_taken_over,
         old_side_can_win: replacement.old_side_can_win,
-    })
+    }
 }
 
 pub(super) fn second_life(status: &LineageStatus) -> Option<SecondLifeView> {

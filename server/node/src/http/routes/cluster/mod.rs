@@ -121,6 +121,7 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
     };
 
     report.generations = node.status().generations();
+    report.replacement = node.status().replacement();
     report.clock_offsets_ms = node.clock_offsets_ms();
     report.memory_full = node.memory_full_by_node();
     report.expiry_hold = node.expiry_hold();

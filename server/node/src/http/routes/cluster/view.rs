@@ -18,7 +18,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
 use qiang_raft::{
     Cause, Cluster, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo, NodeReport, NotSelling,
-    SelfCheck,
+    Replacement, SelfCheck,
 };
 use qiang_storage::node_number;
 
@@ -56,6 +56,7 @@ pub(super) struct ClusterReport {
     told_by: u64,
     nodes: Nodes,
     pub(super) generations: Option<LineageStatus>,
+    pub(super) replacement: Option<Replacement>,
     /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     pub(super) clock_offsets_ms: BTreeMap<u64, i64>,
     /// Whether each node's memory is full, as far as `told_by` knows.
@@ -97,6 +98,7 @@ impl ClusterReport {
             told_by: node_number(told_by),
             nodes,
             generations: None,
+            replacement: None,
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             expiry_hold: None,
@@ -157,7 +159,7 @@ impl ClusterReport {
             second_life: generations.and_then(second_life),
             generation: generations.map(|lineage| generation_view(&lineage.own)),
             other_generations: others.map(other_view).collect(),
-            replacement: generations.and_then(replacement_view),
+            replacement: self.replacement.map(replacement_view),
         }
     }
 

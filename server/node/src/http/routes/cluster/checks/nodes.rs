@@ -60,7 +60,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
     }
 
     for node in &view.nodes {
-        check_node(node, &mut found);
+        check_node(view, node, &mut found);
     }
     for (from, to) in view.broken_links() {
         let detail = format!("node {to} does not respond to node {from}");
@@ -71,7 +71,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
     found.into_check("nodes", format!("{count} of {count} ready"))
 }
 
-fn check_node(node: &NodeView, found: &mut Findings) {
+fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
     let id = node.id;
     if node.disk_stalled == Some(true) {
         let remedy = "Repair or replace that disk, and restart no other node meanwhile";
@@ -90,6 +90,8 @@ fn check_node(node: &NodeView, found: &mut Findings) {
         let detail = format!("node {id} ({}) is {}", node.http_address, node.state);
         let remedy = if node.problem.is_some() {
             SEE_STATUS
+        } else if view.awaits_recovery() {
+            "A recovery has not finished on the responding node. Check again in a few seconds"
         } else {
             "Start it, wait until it has caught up, or remove it"
         };

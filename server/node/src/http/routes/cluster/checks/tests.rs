@@ -78,6 +78,17 @@ fn a_primary_passes_with_its_majority_unless_it_is_alone() {
 }
 
 #[test]
+fn a_node_that_awaits_the_result_of_a_recovery_does_not_advise_starting_the_lost_nodes() {
+    let mut cluster = healthy();
+    cluster["nodes"][3]["state"] = "unreachable".into();
+    let remedy = |cluster: &Value| problems(cluster.clone()).remove(0).remedy.unwrap();
+    assert!(remedy(&cluster).starts_with("Start it"));
+
+    cluster["replacement"] = json!({"taken_over": false, "old_side_can_win": true});
+    assert!(remedy(&cluster).starts_with("A recovery has not finished"));
+}
+
+#[test]
 fn a_witness_is_a_warning_unless_every_site_can_be_lost() {
     for (sites, indispensable) in [
         ("a b witness", &[][..]),
