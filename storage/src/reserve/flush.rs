@@ -9,6 +9,7 @@
 //! another program has half a second to take that space. The table file needs less than half of it.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crate::database::RocksDb;
 use crate::options::MEMTABLES_MAX;
@@ -19,6 +20,9 @@ const SMALL_FILES_BYTES: u64 = 8 << 20;
 
 /// The memtables are measured after each of this many parts of their limit has been written.
 const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
+
+/// An older measurement is repeated, because it may count a memtable that has been flushed since.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// What a batch may add to the memtables besides its entries.
 const BATCH_OVERHEAD_BYTES: u64 = 256;
@@ -44,13 +48,20 @@ pub(crate) struct FlushPlanner {
     memtable_bytes: u64,
     /// The size of all unflushed memtables at the last measurement.
     measured_bytes: u64,
+    measured_at: Instant,
     /// The bytes written since the last measurement.
     unmeasured_bytes: u64,
 }
 
 impl FlushPlanner {
     pub(crate) fn new(core: Arc<StoreCore>, memtable_bytes: u64) -> Self {
-        FlushPlanner { core, memtable_bytes, measured_bytes: 0, unmeasured_bytes: 0 }
+        FlushPlanner {
+            core,
+            memtable_bytes,
+            measured_bytes: 0,
+            measured_at: Instant::now(),
+            unmeasured_bytes: 0,
+        }
     }
 
     /// Call before writing a batch with `entry_bytes` of entries. If a flush is near and the disk
@@ -58,8 +69,11 @@ impl FlushPlanner {
     pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
         let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
 
-        if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE {
+        if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE
+            || self.measured_at.elapsed() > MEASUREMENT_AGE_MAX
+        {
             self.measured_bytes = database.unflushed_bytes();
+            self.measured_at = Instant::now();
             self.unmeasured_bytes = 0;
         }
         self.unmeasured_bytes += batch_bytes;

@@ -13,7 +13,7 @@ use crate::directory::{self, DataDirectory};
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::wal_check;
-use crate::reserve::flush::flush_bytes_max;
+use crate::reserve::flush::{flush_bytes, flush_bytes_max};
 use crate::snapshot;
 use crate::writer::WriterThread;
 use crate::{Identity, OpenError, Options, Reserve};
@@ -32,7 +32,7 @@ impl Store {
 
         let reserve = Reserve::new(dir);
         let memtable_bytes = options.memtable_bytes as u64;
-        let _claim = reserve.claim(flush_bytes_max(memtable_bytes));
+        let _claim = reserve.claim(open_bytes(&directory, options, &reserve)?);
         let database = RocksDb::open(&path, options, directory.is_new())?;
 
         // Warming only makes syncs faster, so it must not take the last space.
@@ -116,6 +116,27 @@ impl Store {
     ) -> Self {
         Self { inner: Arc::new(StoreHandle::new(core, queue, writer, options)) }
     }
+}
+
+/// The space to claim for opening the database, which flushes everything that its WAL holds.
+///
+/// Another program may take whatever the reserve releases. So if the disk is nearly full, this
+/// replays the WAL in memory to find the real need, instead of assuming the worst.
+fn open_bytes(
+    directory: &DataDirectory,
+    options: &Options,
+    reserve: &Reserve,
+) -> Result<u64, OpenError> {
+    let memtable_bytes = options.memtable_bytes as u64;
+    let bytes_max = flush_bytes_max(memtable_bytes);
+    let is_nearly_full = reserve.free_bytes().is_ok_and(|free_bytes| free_bytes < bytes_max);
+    if directory.is_new() || !is_nearly_full {
+        return Ok(bytes_max);
+    }
+
+    let unflushed_bytes =
+        RocksDb::open_read_only(&directory.database(), options)?.unflushed_bytes();
+    Ok(flush_bytes(memtable_bytes, unflushed_bytes.max(memtable_bytes)))
 }
 
 /// Refuses a directory that has lost data or contains another node's files.

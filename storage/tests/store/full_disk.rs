@@ -130,6 +130,27 @@ fn the_reserve_pays_for_a_restart_with_four_unflushed_memtables() {
 }
 
 #[test]
+fn a_restart_with_a_short_log_leaves_the_rest_of_the_reserve() {
+    let Some(disk) = SmallDisk::mount(128 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 8 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    append(&log(&store, 1), 0..100).unwrap();
+    store.reserve().resize(48 * MIB, 0).unwrap();
+    let reserved_bytes = store.reserve().bytes();
+    store.close();
+
+    fill(&disk, "other");
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+
+    // One table file, one WAL file and the small files.
+    let released_bytes = reserved_bytes - store.reserve().bytes();
+    assert!(released_bytes < 25 * MIB, "{released_bytes}");
+}
+
+#[test]
 fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     let Some(disk) = SmallDisk::mount(16 << 20) else {
         return;
