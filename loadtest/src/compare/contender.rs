@@ -125,6 +125,7 @@ impl Contender {
                 nodes.push(start_one(&mut servers, env, command, &secrets)?.0);
                 vec![nodes[0].address().clone()]
             }
+
             Contender::OneNode | Contender::OneNodeViaScript | Contender::OneNodeViaCommands => {
                 let (node, redis) = start_one(&mut servers, env, Command::new(qiang), &secrets)?;
                 nodes.push(node);
@@ -137,6 +138,7 @@ impl Contender {
                     _ => redis_at(redis),
                 }
             }
+
             Contender::ThreeNodes | Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
                 let count = if self == Contender::ThreeNodes { 3 } else { 4 };
                 let (addresses, pids) = start_demo(&mut servers, env, qiang, count, None, &[])?;
@@ -158,20 +160,24 @@ impl Contender {
                     }
                 }
             }
+
             Contender::TwoSites => {
                 nodes = start_in_two_sites(&mut servers, env, qiang, &secrets)?;
                 vec![nodes[0].address().clone()]
             }
+
             Contender::Redis(settings) => {
                 let ports = redis::start(&mut servers, settings, &secrets)?;
                 scripts_at = Some(ports.setup);
                 replicas.extend(ports.replicas.into_iter().flat_map(redis_at));
                 redis_at(ports.load)
             }
+
             Contender::Postgres(design) => {
                 let server = postgres.insert(Postgres::start(&mut servers, design)?);
                 vec![server.address.into()]
             }
+
             Contender::TigerBeetle { sessions } => {
                 let setup =
                     env.tigerbeetle.as_ref().expect("without TigerBeetle, its rows are skipped");
