@@ -272,10 +272,13 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
         "query.take_ids(\"",
         "query.take_number(\"",
         "query.take_flag(\"",
-        "take_parsed(&mut query, \"",
+        "take_parsed(&mutquery,\"",
+        "take_currency(&mutquery,\"",
     ];
     let mut known = BTreeSet::new();
     for text in sources() {
+        // rustfmt may break a call anywhere, so the patterns have no white space.
+        let text: String = text.split_whitespace().collect();
         if text.contains("query.take_period(") {
             known.extend(["from", "to"].map(str::to_owned));
         }
