@@ -94,10 +94,6 @@ impl SheetOptions {
         self.update || self.plan().is_some()
     }
 
-    fn default_currency(&self) -> &str {
-        self.default_currency.as_deref().unwrap_or(cell::money::CURRENCY_DEFAULT)
-    }
-
     fn id_from(&self) -> &[String] {
         if self.mapping.id_from.is_empty() { &self.saved.id_from } else { &self.mapping.id_from }
     }
@@ -159,6 +155,17 @@ pub struct Sheet {
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
+    match read_with(bytes, options) {
+        // A note or an unread column may name CNY. The file then names its currency, and the user's
+        // default does not apply.
+        Err(SheetError::MappingNeeded(_)) if options.default_currency.is_some() => {
+            read_with(bytes, &SheetOptions { default_currency: None, ..options.clone() })
+        }
+        result => result,
+    }
+}
+
+fn read_with(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let assignments = options
         .mapping
         .columns

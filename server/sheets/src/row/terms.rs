@@ -29,13 +29,22 @@ impl RowReader<'_> {
         }
 
         self.require(Field::Price, "the sale price (活动价)");
-        let mut amounts = cells.into_iter().flatten();
+        let amounts = || cells.into_iter().flatten();
         let currency = self
             .read(Field::Currency, |cell, _| money::currency(cell))
             .or_else(|| self.table.options.currency.clone())
-            .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)));
+            .or_else(|| amounts().find_map(|(cell, unit)| money::currency_in(cell, unit)));
         self.row.has_default_currency = currency.is_none();
-        let currency = currency.unwrap_or_else(|| self.table.options.default_currency().to_owned());
+
+        // A sign such as `$` stands for several currencies, and the user's default must not choose
+        // one.
+        let currency = currency.unwrap_or_else(|| {
+            let has_sign = amounts()
+                .any(|(cell, unit)| !unit.currencies.is_empty() || money::codes_in(cell).is_some());
+            let default =
+                if has_sign { None } else { self.table.options.default_currency.as_deref() };
+            default.unwrap_or(money::CURRENCY_DEFAULT).to_owned()
+        });
 
         for field in both {
             let mut cents =

@@ -163,13 +163,17 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
     let signs = "id,qty,price\na,5,9.90\nb,5,€9.90\nc,5,¥9.90\nd,5,$9.90\n";
     let column = "id,qty,price,currency\na,5,9.90,GBP\nb,5,9.90,\n";
     let heading = "id,qty,price (EUR)\na,5,9.90\n";
+    let dollar_heading = "id,qty,price ($)\na,5,9.90\n";
+    let note = "单位：元\nid,qty,price\na,5,9.90\n";
     let bare = "id,qty,price\na,5,990\n";
 
     for (sheet, query, expected) in [
-        (signs, "default_currency=USD", &["990 USD", "990 EUR", "990 CNY", "990 USD"][..]),
+        (signs, "default_currency=USD", &["990 USD", "990 EUR", "990 CNY", "unclear_currency"][..]),
         (signs, "update=true", &["990 CNY", "990 EUR", "990 CNY", "unclear_currency"]),
         (column, "default_currency=USD", &["990 GBP", "990 USD"]),
         (heading, "default_currency=USD", &["990 EUR"]),
+        (dollar_heading, "default_currency=HKD", &["unclear_currency"]),
+        (note, "default_currency=USD", &["990 CNY"]),
         (bare, "default_currency=JPY", &["990 JPY"]),
         (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
     ] {
