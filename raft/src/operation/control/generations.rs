@@ -121,7 +121,7 @@ impl Generations {
     /// A primary that waits for the other data centre has a quorum, but cannot sell. That time does
     /// not count, so that a recovery of the other data centre wins against it.
     fn quorum_at(&self) -> Option<Instant> {
-        if self.status.site_status().is_some_and(|sites| sites.awaits_other_dc()) {
+        if self.status.site_status_in_log().is_some_and(|sites| sites.awaits_other_dc()) {
             return None;
         }
 

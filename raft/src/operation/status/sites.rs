@@ -76,9 +76,16 @@ impl Reporter {
 
     /// This node's view of the data centres. `None` in a cluster without a primary.
     pub fn site_status(&self) -> Option<SiteStatus> {
+        let status = self.site_status_in_log()?;
+        if self.has_abandoned_other_dc() { None } else { Some(status) }
+    }
+
+    /// Like [`Reporter::site_status`], but with the mode that the sales log has, even if a recovery
+    /// is about to end it. Commits follow that mode.
+    pub(crate) fn site_status_in_log(&self) -> Option<SiteStatus> {
         let groups = &self.groups;
         let mode = groups.shards.sites.mode();
-        if mode == SiteMode::Quorum || self.has_abandoned_other_dc() {
+        if mode == SiteMode::Quorum {
             return None;
         }
 
