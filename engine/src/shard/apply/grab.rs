@@ -8,7 +8,7 @@ use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Moves the units of each item from remaining to held, and stores the order.
+    /// Stores the order. Unless it is waiting, moves the units of each item from remaining to held.
     pub(super) fn place(
         &mut self,
         granted: &GrantRecord,

@@ -195,8 +195,8 @@ impl Service {
         Ok(views)
     }
 
-    /// Returns up to about `wanted` promotions after `after`. Unless they are the last ones, it
-    /// also returns the id after which to continue.
+    /// Returns the next promotions after `after`, which may be fewer or more than `wanted`. Unless
+    /// they are the last ones, it also returns the id after which to continue.
     /// The caller must apply `search` too, because the shards of an older protocol do not.
     async fn list_chunk(
         &self,
@@ -206,8 +206,8 @@ impl Service {
         wanted: usize,
         deadline: Instant,
     ) -> Result<(Vec<PromotionView>, Option<PromotionId>), Refusal> {
-        // Ask each shard for about twice its average share of `wanted`. If the promotions are
-        // spread very unevenly, the caller needs more chunks.
+        // Ask each shard for twice its average share of `wanted`, and a few more. If the promotions
+        // are spread very unevenly, the caller needs more chunks.
         let per_shard = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
         let search = if self.node.protocol_version() >= PROMOTION_SEARCH { search } else { None };
 
