@@ -416,6 +416,7 @@ impl<'a> GroupStart<'a> {
 
         let log = store.log(group).map_err(io::Error::other)?;
         log.purge(self.cut.index, encode_log_id(&self.last)).map_err(io::Error::other)?;
+
         let index = self.cut.index + 1;
         let entry = Entry {
             log_id: LogId { leader_id: self.leader, index },

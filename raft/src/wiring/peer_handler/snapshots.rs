@@ -106,7 +106,7 @@ fn write_chunk(
 ) -> io::Result<()> {
     let lock = || transfers.lock().unwrap_or_else(PoisonError::into_inner);
 
-    // The first chunk starts a new transfer, which replaces an earlier one of the same sender.
+    // The first chunk starts a new transfer. It replaces the sender's earlier one for this group.
     if chunk.offset == 0 {
         std::fs::create_dir_all(dir)?;
         let path = dir.join(format!("{}-{}-{:x}.part", key.0, key.1, random_u64()));

@@ -78,8 +78,8 @@ pub(crate) enum PoolOrder {
 
 impl Service {
     /// Creates promotions and returns one result for each. Those that miss the deadline are
-    /// `unavailable`. It is safe to retry the whole import. `by` is the token's name for the audit
-    /// trail.
+    /// `unavailable`, or have an unknown outcome if they were sent. It is safe to retry the whole
+    /// import. `by` is the token's name for the audit trail.
     pub async fn import(
         &self,
         offers: &[Offer],
@@ -105,7 +105,7 @@ impl Service {
         outcomes.into_iter().map(imported).collect()
     }
 
-    /// Returns what [`Service::import`] would return, without changing anything.
+    /// Predicts the results of [`Service::import`], with `Valid` for `Created`. Changes nothing.
     pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
         let pools: Vec<&PromotionId> = offers
             .iter()

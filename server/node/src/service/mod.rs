@@ -1,5 +1,5 @@
 //! The operations of a node, independent of any protocol. Commands are routed to their shard, and
-//! every call ends by its deadline.
+//! every command ends by its deadline.
 
 mod all_sales;
 pub(crate) mod audit;
@@ -137,8 +137,8 @@ impl DeclaredChannels for Service {
 }
 
 impl Service {
-    /// Creates the service of a running node. Every call returns within `request_timeout`, with an
-    /// error if it has not completed.
+    /// Creates the service of a running node. Each command gets at most `request_timeout`. A call
+    /// with several steps, or a long poll, may take longer.
     pub fn new(node: Node, request_timeout: Duration) -> Self {
         node.status().set_request_timeout(request_timeout);
         let config = newest_config(&node);
@@ -373,7 +373,7 @@ impl Service {
         self.node.status().is_draining()
     }
 
-    /// How long a call may take.
+    /// How long a command may take.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.shared.request_timeout
     }
@@ -382,7 +382,8 @@ impl Service {
         Instant::now() + self.shared.request_timeout
     }
 
-    /// Executes a command on a shard's leader. After the deadline, the outcome is unknown.
+    /// Executes a command on a shard's leader. At the deadline, it fails with `OutcomeUnknown` if
+    /// it may have taken effect, and otherwise with `Unavailable`.
     pub(crate) async fn execute(
         &self,
         shard: ShardId,
