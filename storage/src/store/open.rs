@@ -134,9 +134,10 @@ fn open_bytes(
         return Ok(bytes_max);
     }
 
-    let unflushed_bytes =
-        RocksDb::open_read_only(&directory.database(), options)?.unflushed_bytes();
-    Ok(flush_bytes(memtable_bytes, unflushed_bytes.max(memtable_bytes)))
+    // RocksDB stops measuring a memtable once it is full, so the replay gets one that holds all.
+    let replay_options = Options { memtable_bytes: bytes_max as usize, ..options.clone() };
+    let replayed = RocksDb::open_read_only(&directory.database(), &replay_options)?;
+    Ok(flush_bytes(memtable_bytes, replayed.unflushed_bytes().max(memtable_bytes)))
 }
 
 /// Refuses a directory that has lost data or contains another node's files.
