@@ -55,9 +55,16 @@ impl<'a> Applied<'a> {
             Some((sale, price["original_cents"].as_u64().unwrap_or(sale)))
         });
 
+        // A note about the currency describes the prices that name none, so it must agree with the
+        // user's default even if other rows have the note's currency.
+        let currencies = match table.options.default_currency.as_deref() {
+            Some(default) if rows.iter().any(|row| row.has_default_currency) => [default].into(),
+            _ => prices.filter_map(|price| price["currency"].as_str()).collect(),
+        };
+
         Applied {
             table,
-            currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
+            currencies,
             percentages: amounts
                 .clone()
                 .map(|(sale, original)| sale * 100 / original.max(1))

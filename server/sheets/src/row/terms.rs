@@ -36,14 +36,17 @@ impl RowReader<'_> {
             .or_else(|| amounts().find_map(|(cell, unit)| money::currency_in(cell, unit)));
         self.row.has_default_currency = currency.is_none();
 
-        // A sign such as `$` stands for several currencies, and the user's default must not choose
-        // one.
+        // The user's default neither overrules a heading, nor chooses what `$` stands for.
         let currency = currency.unwrap_or_else(|| {
-            let has_sign = amounts()
-                .any(|(cell, unit)| !unit.currencies.is_empty() || money::codes_in(cell).is_some());
-            let default =
-                if has_sign { None } else { self.table.options.default_currency.as_deref() };
-            default.unwrap_or(money::CURRENCY_DEFAULT).to_owned()
+            let has_sign = amounts().any(|(cell, _)| money::codes_in(cell).is_some());
+            let has_heading = both
+                .into_iter()
+                .filter_map(|field| self.table.column(field))
+                .any(|column| !column.meaning.unit.currencies.is_empty());
+            match &self.table.options.default_currency {
+                Some(default) if !has_sign && !has_heading => default.clone(),
+                _ => money::CURRENCY_DEFAULT.to_owned(),
+            }
         });
 
         for field in both {

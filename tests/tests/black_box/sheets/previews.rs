@@ -165,6 +165,8 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
     let heading = "id,qty,price (EUR)\na,5,9.90\n";
     let dollar_heading = "id,qty,price ($)\na,5,9.90\n";
     let note = "单位：元\nid,qty,price\na,5,9.90\n";
+    let note_and_sign = "Prices in CNY\nid,qty,price\na,5,¥9\nb,5,99\n";
+    let other_heading = "id,qty,price,original price (元)\na,5,9,\n";
     let bare = "id,qty,price\na,5,990\n";
 
     for (sheet, query, expected) in [
@@ -174,6 +176,9 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
         (heading, "default_currency=USD", &["990 EUR"]),
         (dollar_heading, "default_currency=HKD", &["unclear_currency"]),
         (note, "default_currency=USD", &["990 CNY"]),
+        (note, "default_currency=JPY", &["990 CNY"]),
+        (note_and_sign, "default_currency=USD", &["900 CNY", "9900 CNY"]),
+        (other_heading, "default_currency=USD", &["900 CNY"]),
         (bare, "default_currency=JPY", &["990 JPY"]),
         (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
     ] {
