@@ -21,7 +21,7 @@ const SMALL_FILES_BYTES: u64 = 8 << 20;
 /// The memtables are measured after each of this many parts of their limit has been written.
 const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
 
-/// An older measurement is repeated, because it may count a memtable that has been flushed since.
+/// An older measurement must not cause a claim. It may count a memtable that is flushed by now.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// What a batch may add to the memtables besides its entries.
@@ -69,8 +69,14 @@ impl FlushPlanner {
     pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
         let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
 
+        // RocksDB starts no flush before all memtables together have seven eighths of the limit.
+        let near_flush_bytes = self.memtable_bytes / 4 * 3;
+
+        let may_be_too_high = self.measured_bytes + self.unmeasured_bytes + batch_bytes
+            >= near_flush_bytes
+            && self.measured_at.elapsed() > MEASUREMENT_AGE_MAX;
         if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE
-            || self.measured_at.elapsed() > MEASUREMENT_AGE_MAX
+            || may_be_too_high
         {
             self.measured_bytes = database.unflushed_bytes();
             self.measured_at = Instant::now();
@@ -78,9 +84,8 @@ impl FlushPlanner {
         }
         self.unmeasured_bytes += batch_bytes;
 
-        // RocksDB starts no flush before all memtables together have seven eighths of the limit.
         let expected = self.measured_bytes + self.unmeasured_bytes;
-        if expected < self.memtable_bytes / 4 * 3 {
+        if expected < near_flush_bytes {
             return;
         }
 
