@@ -57,7 +57,7 @@ impl QuietWait {
         Err(interrupted())
     }
 
-    /// The result, or `None` if the wait goes on. Both times count from the start of the wait.
+    /// The result, or `None` to keep waiting. Both times count from the start of the wait.
     fn result(self, last_event: Duration, now: Duration) -> Option<WaitResult> {
         let is_quiet = now >= last_event + self.quiet_period;
         if !is_quiet && now < self.timeout {
