@@ -9,6 +9,7 @@
 //! another program has half a second to take that space. The table file needs less than half of it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::database::RocksDb;
@@ -78,9 +79,7 @@ impl FlushPlanner {
         if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE
             || may_be_too_high
         {
-            self.measured_bytes = database.unflushed_bytes();
-            self.measured_at = Instant::now();
-            self.unmeasured_bytes = 0;
+            self.record_measurement(database.unflushed_bytes());
         }
         self.unmeasured_bytes += batch_bytes;
 
@@ -97,8 +96,15 @@ impl FlushPlanner {
                 tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
             }
 
-            self.measured_bytes = 0;
+            self.record_measurement(0);
             self.unmeasured_bytes = batch_bytes;
         }
+    }
+
+    fn record_measurement(&mut self, bytes: u64) {
+        self.measured_bytes = bytes;
+        self.measured_at = Instant::now();
+        self.unmeasured_bytes = 0;
+        self.core.unflushed_bytes.store(bytes, Ordering::Relaxed);
     }
 }

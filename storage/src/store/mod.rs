@@ -15,7 +15,6 @@ use std::sync::{Arc, PoisonError};
 
 use crossbeam::channel::TrySendError;
 
-use crate::database::RocksDb;
 use crate::log::reader;
 use crate::log::state::GroupState;
 use crate::operation::{TestCallback, WriteOperation};
@@ -150,7 +149,7 @@ impl Store {
     /// it. A small store is far from its next flush, and needs less.
     pub fn log_needed_bytes(&self, state_bytes: u64) -> u64 {
         let memtable_bytes = self.inner.memtable_bytes;
-        let unflushed_bytes = self.inner.core.database.rocks().map_or(0, RocksDb::unflushed_bytes);
+        let unflushed_bytes = self.inner.core.unflushed_bytes.load(Ordering::Relaxed);
 
         let by_size = flush_bytes(memtable_bytes, 3 * (state_bytes + unflushed_bytes));
         by_size.min(flush_bytes_max(memtable_bytes))

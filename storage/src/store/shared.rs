@@ -27,6 +27,9 @@ pub(crate) struct StoreCore {
     /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
     pub(crate) asleep: AtomicBool,
     pub(crate) reserve: Reserve,
+    /// The size of all unflushed memtables when the writer last measured them. Asking RocksDB
+    /// costs too much for the disk budget's frequent readings.
+    pub(crate) unflushed_bytes: AtomicU64,
     /// The sync watermark file. `None` in a store opened offline.
     pub(super) watermark: Option<SyncWatermark>,
     pub(crate) directory: DataDirectory,
@@ -65,6 +68,7 @@ impl StoreCore {
             dirty_committed: AtomicU64::new(0),
             asleep: AtomicBool::new(false),
             reserve: Reserve::new(directory.root()),
+            unflushed_bytes: AtomicU64::new(0),
             watermark,
             directory,
         }
