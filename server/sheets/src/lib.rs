@@ -41,6 +41,7 @@ pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
 pub use row::is_pool_of_slots;
 
+use cell::money;
 use cell::time::DateOrder;
 use error::{Result, check_count};
 use file::{FileBounds, Grid, Opened};
@@ -157,9 +158,10 @@ pub struct Sheet {
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     match read_with(bytes, options) {
         // A note or an unread column may name CNY. The file then names its currency, and the user's
-        // default does not apply.
+        // default does not apply. One that names a third currency stops this reading too.
         Err(SheetError::MappingNeeded(_)) if options.default_currency.is_some() => {
-            read_with(bytes, &SheetOptions { default_currency: None, ..options.clone() })
+            let default_currency = Some(money::CURRENCY_DEFAULT.to_owned());
+            read_with(bytes, &SheetOptions { default_currency, ..options.clone() })
         }
         result => result,
     }

@@ -57,6 +57,9 @@ pub struct Row {
     /// The price uses the default currency, because neither the file nor the user states one.
     #[serde(skip)]
     pub has_default_currency: bool,
+    /// The user's default currency, if the price has taken it.
+    #[serde(skip)]
+    pub chosen_default: Option<String>,
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,

@@ -28,7 +28,7 @@ const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW
                      NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
 
 /// The number of decimals of a currency, as in ISO 4217.
-fn decimals(currency: &str) -> u32 {
+pub(crate) fn decimals(currency: &str) -> u32 {
     let without = "BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF";
     match currency {
         "BHD" | "IQD" | "JOD" | "KWD" | "LYD" | "OMR" | "TND" => 3,
@@ -54,7 +54,7 @@ pub(super) fn codes_of(sign: &str) -> Option<&'static str> {
 }
 
 /// The default among `codes`, if there is one.
-fn default_code(codes: &str) -> Option<String> {
+pub(crate) fn default_code(codes: &str) -> Option<String> {
     let first = codes.split('|').next()?;
     (!first.is_empty()).then(|| first.to_owned())
 }

@@ -14,7 +14,7 @@ use qiang_api::fields::{Field, Measure};
 use super::meaning::PUNCTUATION;
 use super::{Heading, Table};
 use crate::cell::unit::{OTHER_UNITS, Unit, without_introduction};
-use crate::cell::{is_one_of, mentions, normalized, time};
+use crate::cell::{is_one_of, mentions, money, normalized, time};
 use crate::preview::Row;
 
 /// Words that separate a unit from the rest of its sentence.
@@ -41,6 +41,8 @@ const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|sec
 pub(super) struct Applied<'a> {
     table: &'a Table<'a>,
     currencies: HashSet<&'a str>,
+    /// The user's default currency, if a price has taken it.
+    chosen_default: Option<&'a str>,
     /// The sale prices as whole percentages of the original prices.
     percentages: HashSet<u64>,
     /// The differences between the two prices, in minor units.
@@ -55,16 +57,10 @@ impl<'a> Applied<'a> {
             Some((sale, price["original_cents"].as_u64().unwrap_or(sale)))
         });
 
-        // A note about the currency describes the prices that name none, so it must agree with the
-        // user's default even if other rows have the note's currency.
-        let currencies = match table.options.default_currency.as_deref() {
-            Some(default) if rows.iter().any(|row| row.has_default_currency) => [default].into(),
-            _ => prices.filter_map(|price| price["currency"].as_str()).collect(),
-        };
-
         Applied {
             table,
-            currencies,
+            currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
+            chosen_default: rows.iter().find_map(|row| row.chosen_default.as_deref()),
             percentages: amounts
                 .clone()
                 .map(|(sale, original)| sale * 100 / original.max(1))
@@ -136,12 +132,22 @@ impl<'a> Applied<'a> {
         let factors: Vec<Option<u64>> =
             price.into_iter().chain(quantity).map(|unit| unit.factor).collect();
 
-        let is_absent =
-            |codes: &&str| !self.currencies.iter().any(|currency| is_one_of(currency, codes));
         is_one_of(phrase, OTHER_UNITS)
             || factor.is_some() && !factors.is_empty() && !factors.contains(&factor)
             || price.is_some_and(|unit| money.is_minor && !unit.is_minor)
-            || is_money && !self.currencies.is_empty() && money.currencies.iter().any(is_absent)
+            || is_money && money.currencies.iter().any(|codes| self.lacks_currency(codes))
+    }
+
+    /// Whether the prices contradict a note whose sign or name stands for one of `codes`.
+    fn lacks_currency(&self, codes: &str) -> bool {
+        // The note describes the prices that name no currency, whatever the other rows have. The
+        // user's default does not choose what an ambiguous sign stands for.
+        if let Some(default) = self.chosen_default {
+            return money::default_code(codes).as_deref() != Some(default);
+        }
+
+        !self.currencies.is_empty()
+            && !self.currencies.iter().any(|currency| is_one_of(currency, codes))
     }
 
     /// Whether some times are read in the default zone, although a note states a different zone.
@@ -173,7 +179,12 @@ impl<'a> Applied<'a> {
                 .any(|near| near >= 0.0 && self.percentages.contains(&(near.round() as u64)))
         };
 
-        let is_saving = self.savings.contains(&(paid[0].round() as u64));
+        // A stated saving is in major units. Most currencies have 100 minor units to each.
+        let minor_units =
+            |currency: &&str| figure * f64::from(10_u32.pow(money::decimals(currency)));
+        let mut stated_savings = self.currencies.iter().map(minor_units).chain([paid[0]]);
+        let is_saving =
+            stated_savings.any(|saving| self.savings.contains(&(saving.round() as u64)));
         let is_reduced = self.savings.iter().any(|saving| *saving > 0);
         let is_applied = is_reduced && (is_saving || percentages.any(is_near));
         !self.savings.is_empty() && !is_applied

@@ -44,7 +44,10 @@ impl RowReader<'_> {
                 .filter_map(|field| self.table.column(field))
                 .any(|column| !column.meaning.unit.currencies.is_empty());
             match &self.table.options.default_currency {
-                Some(default) if !has_sign && !has_heading => default.clone(),
+                Some(default) if !has_sign && !has_heading => {
+                    self.row.chosen_default = Some(default.clone());
+                    default.clone()
+                }
                 _ => money::CURRENCY_DEFAULT.to_owned(),
             }
         });

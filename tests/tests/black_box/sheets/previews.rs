@@ -168,6 +168,10 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
     let note_and_sign = "Prices in CNY\nid,qty,price\na,5,¥9\nb,5,99\n";
     let other_heading = "id,qty,price,original price (元)\na,5,9,\n";
     let bare = "id,qty,price\na,5,990\n";
+    let saving = "200 off\nid,qty,price,original price\na,5,1300,1500\n";
+    let other_note = "Prices in EUR\nid,qty,price\na,5,€9\nb,5,99\n";
+    let note_and_heading = "Prices in USD\nid,qty,price,original price ($)\na,5,9,\n";
+    let dollar_note = "Prices in $\nid,qty,price\na,5,9\n";
 
     for (sheet, query, expected) in [
         (signs, "default_currency=USD", &["990 USD", "990 EUR", "990 CNY", "unclear_currency"][..]),
@@ -177,12 +181,21 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
         (dollar_heading, "default_currency=HKD", &["unclear_currency"]),
         (note, "default_currency=USD", &["990 CNY"]),
         (note, "default_currency=JPY", &["990 CNY"]),
+        (note, "default_currency=HKD", &["990 CNY"]),
+        (saving, "default_currency=JPY", &["1300 JPY"]),
+        (other_note, "default_currency=EUR", &["900 EUR", "9900 EUR"]),
+        (other_note, "default_currency=CNY", &["900 EUR", "9900 CNY"]),
         (note_and_sign, "default_currency=USD", &["900 CNY", "9900 CNY"]),
         (other_heading, "default_currency=USD", &["900 CNY"]),
         (bare, "default_currency=JPY", &["990 JPY"]),
         (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
     ] {
         assert_eq!(previewed_prices(&node, sheet, query), expected, "{query}: {sheet}");
+    }
+
+    for sheet in [other_note, note_and_heading, dollar_note] {
+        let path = "/v1/sheets/preview?default_currency=USD";
+        node.post_text(path, sheet).refused(400, "mapping_needed");
     }
 
     let invalid = node.post_text("/v1/sheets/preview?default_currency=coins", bare);
