@@ -450,3 +450,12 @@ fn background_threads_have_a_lower_priority_and_leave_their_caller_unchanged() {
     assert_eq!(*survey.1.lock().unwrap(), [lowered; 4]);
     assert_eq!(niceness(), before);
 }
+
+#[test]
+fn background_work_runs_on_the_thread_that_the_load_test_looks_for() {
+    let threads = ShardThreads::start(1).unwrap();
+
+    let name = threads.at_low_priority(1, |_| std::thread::current().name().map(str::to_owned));
+
+    assert_eq!(name.unwrap().as_deref(), Some("background"));
+}
