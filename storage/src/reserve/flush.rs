@@ -23,7 +23,11 @@ const SMALL_FILES_BYTES: u64 = 8 << 20;
 const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
 
 /// An older measurement must not cause a claim. It may count a memtable that is flushed by now.
-const MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(100);
+const CLAIM_MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(100);
+
+/// Any write repeats an older measurement, so that the disk budget forgets a flushed memtable. An
+/// idle node still writes to test its disk.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// What a batch may add to the memtables besides its entries.
 const BATCH_OVERHEAD_BYTES: u64 = 256;
@@ -73,11 +77,11 @@ impl FlushPlanner {
         // RocksDB starts no flush before all memtables together have seven eighths of the limit.
         let near_flush_bytes = self.memtable_bytes / 4 * 3;
 
-        let may_be_too_high = self.measured_bytes + self.unmeasured_bytes + batch_bytes
-            >= near_flush_bytes
-            && self.measured_at.elapsed() > MEASUREMENT_AGE_MAX;
+        let may_claim =
+            self.measured_bytes + self.unmeasured_bytes + batch_bytes >= near_flush_bytes;
+        let age_max = if may_claim { CLAIM_MEASUREMENT_AGE_MAX } else { MEASUREMENT_AGE_MAX };
         if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE
-            || may_be_too_high
+            || self.measured_at.elapsed() > age_max
         {
             self.record_measurement(database.unflushed_bytes());
         }
@@ -106,5 +110,29 @@ impl FlushPlanner {
         self.measured_at = Instant::now();
         self.unmeasured_bytes = 0;
         self.core.unflushed_bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Identity, Options, Store};
+
+    #[test]
+    fn a_small_write_makes_the_disk_budget_forget_a_flushed_memtable() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { wal_warm_bytes: 0, ..Options::default() };
+        let store = Store::open(dir.path(), &Identity::new("sale", 1, 1), &options).unwrap();
+        let core = &store.inner.core;
+        let memtable_bytes = options.memtable_bytes as u64;
+        let empty_need = store.log_needed_bytes(0);
+
+        let mut planner = FlushPlanner::new(core.clone(), memtable_bytes);
+        planner.record_measurement(memtable_bytes / 2);
+        assert!(store.log_needed_bytes(0) > empty_need + memtable_bytes);
+
+        planner.measured_at -= 2 * MEASUREMENT_AGE_MAX;
+        planner.before_write(core.database.rocks().unwrap(), 0);
+        assert!(store.log_needed_bytes(0) < empty_need + memtable_bytes / 4);
     }
 }
