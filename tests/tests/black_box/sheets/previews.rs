@@ -171,6 +171,7 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
     let saving = "200 off\nid,qty,price,original price\na,5,1300,1500\n";
     let other_note = "Prices in EUR\nid,qty,price\na,5,€9\nb,5,99\n";
     let note_and_heading = "Prices in USD\nid,qty,price,original price ($)\na,5,9,\n";
+    let empty_original = "id,qty,price,original price (EUR)\na,5,9,12\nb,5,9,\n";
     let dollar_note = "Prices in $\nid,qty,price\na,5,9\n";
 
     for (sheet, query, expected) in [
@@ -187,13 +188,16 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
         (other_note, "default_currency=CNY", &["900 EUR", "9900 CNY"]),
         (note_and_sign, "default_currency=USD", &["900 CNY", "9900 CNY"]),
         (other_heading, "default_currency=USD", &["900 CNY"]),
+        (note_and_heading, "default_currency=USD", &["900 USD"]),
+        (empty_original, "default_currency=USD", &["900 EUR", "900 EUR"]),
+        (empty_original, "update=true", &["900 EUR", "900 EUR"]),
         (bare, "default_currency=JPY", &["990 JPY"]),
         (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
     ] {
         assert_eq!(previewed_prices(&node, sheet, query), expected, "{query}: {sheet}");
     }
 
-    for sheet in [other_note, note_and_heading, dollar_note] {
+    for sheet in [other_note, dollar_note] {
         let path = "/v1/sheets/preview?default_currency=USD";
         node.post_text(path, sheet).refused(400, "mapping_needed");
     }
