@@ -66,7 +66,7 @@ pub(crate) async fn serve(
 
     let scanner = events::run_scanner(context.clone());
     // The scanner gets its own thread, because scanning many promotions takes milliseconds.
-    spawn_blocking(move || Handle::current().block_on(scanner));
+    let scanning = spawn_blocking(move || Handle::current().block_on(scanner));
 
     let mut check_idle = interval(context.connections.check_interval());
     check_idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,6 +104,9 @@ pub(crate) async fn serve(
         phase.send_replace(Phase::Closing);
     }
 
+    // The scanner must end before the runtime, or its next timer would panic. If it has panicked
+    // for another reason, that is already in the log.
+    let _ = scanning.await;
     Ok(())
 }
 
