@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from ._base import Json, decode
 from ._codes import Code
+from ._encoding import encode_items
 from ._errors import ApiError, OutcomeUnknownError, invalid_request
 from ._results import Line, OrderUpdated, Refusal, Settlement
 from ._types import Item, Order
@@ -28,6 +29,16 @@ def next_revision() -> int:
 
 def to_lines(items: Lines) -> list[Line]:
     return [Line(*item) for item in items.items()] if isinstance(items, Mapping) else list(items)
+
+
+def to_paid_lines(items: Lines) -> list[Line]:
+    """Only a grab checks SKUs, and an older node would reject a payment that names them."""
+    return [Line(line.promotion_id, line.quantity, line.total_cents, line.currency) for line in to_lines(items)]
+
+
+def grab_items(items: Lines) -> list[Json] | list[Line]:
+    # A mapping needs no `Line`s, which are slow to build and to encode.
+    return encode_items(items) if isinstance(items, Mapping) else list(items)
 
 
 def settlement_of(json: Json, request_id: str | None) -> Settlement:

@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar, Unpack
 
 from ._base import Json, Model
 from ._batcher import Batcher
-from ._checkout import Lines, Payment, next_revision, settlement_of, summed, to_lines
+from ._checkout import Lines, Payment, grab_items, next_revision, settlement_of, summed, to_lines, to_paid_lines
 from ._encoding import encode, encode_items, query, segment, without_none
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
@@ -21,7 +21,7 @@ from ._nodes import Nodes
 from ._order_queues import OrderQueues
 from ._reads import LEADER_READS_MAX, PAGE_READS_MAX, Reads
 from ._reply import Call, Reply, Trace
-from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Settlement, Waiting
+from ._results import Attempt, FeedPosition, Granted, Line, OrderUpdated, Refusal, Settlement, Waiting
 from ._retry import Effect, Retrier
 from ._sales_pages import SalesPages
 from ._sales_view import AsyncSalesView, BaseSalesView
@@ -140,7 +140,7 @@ class AsyncClient:
 
         `keys` are those that paid, such as `{"card": fingerprint}`.
         """
-        paid = summed(to_lines(items))
+        paid = summed(to_paid_lines(items))
         json = encode({"settle": without_none(order_id=order_id, items=list(paid.values()), keys=keys or None)})
 
         async def until_final(call: Call) -> Settlement:
@@ -166,15 +166,16 @@ class AsyncClient:
         pin: str,
         ip: str,
         channel: str,
-        items: Mapping[str, int],
+        items: Lines,
         keys: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> Granted | Refusal:
-        """Reserves stock. `items` maps promotion ids to quantities. A refusal such as `sold_out` is a result.
+        """Reserves stock. A refusal such as `sold_out` is a result.
 
+        `items` has `Line`s without totals, or maps promotion ids to quantities.
         `keys` identifies the buyer for limits per key, such as `{"card": fingerprint}`.
         """
-        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": encode_items(items)}
+        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": grab_items(items)}
         return _decided(await self._grab(grab, keys, timeout))
 
     async def grab_or_wait(
@@ -184,12 +185,12 @@ class AsyncClient:
         pin: str,
         ip: str,
         channel: str,
-        items: Mapping[str, int],
+        items: Lines,
         keys: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> Granted | Waiting | Refusal:
         """Like `grab` for one promotion, but joins its waiting list if too few units are free, or enters its draw."""
-        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": encode_items(items)}
+        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": grab_items(items)}
         return await self._grab(grab | {"wait": True}, keys, timeout)
 
     async def _grab(
@@ -225,7 +226,8 @@ class AsyncClient:
             raise
         finally:
             if abandoned and self._cancel_abandoned and "replace" not in grab:
-                task = asyncio.create_task(self._cancel_grab(order_id, [line["promotion_id"] for line in lines]))
+                promotion_ids = [one.promotion_id if isinstance(one, Line) else one["promotion_id"] for one in lines]
+                task = asyncio.create_task(self._cancel_grab(order_id, promotion_ids))
                 self._cancels.add(task)
                 task.add_done_callback(self._cancels.discard)
             else:
@@ -235,7 +237,8 @@ class AsyncClient:
         self, order_id: str, *, items: Lines | None = None, timeout: float | None = None
     ) -> OrderUpdated | Refusal:
         """Marks an order, or only these items, as paid. Unlike `settle`, it leaves a refused order as it is."""
-        json = encode({"confirm": without_none(order_id=order_id, items=None if items is None else to_lines(items))})
+        paid = None if items is None else to_paid_lines(items)
+        json = encode({"confirm": without_none(order_id=order_id, items=paid)})
         return _result(await self._on_order(order_id, timeout, lambda call: self._batched("confirm", json, call)))
 
     async def cancel(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import ClassVar, Literal, Self
@@ -53,12 +53,23 @@ class Granted:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A sale line of a cart or of a payment. `total_cents` is the price of all its units, and needs `currency`."""
+    """A sale line of a cart or of a payment. `total_cents` is the price of all its units, and needs `currency`.
+
+    `sku_ids` are the SKUs that the line sells. A reserve or a grab is refused with `sku_mismatch` unless the promotion
+    has each of them. None skips that check, and an empty list is an error. `settle` and `confirm` do not send them.
+    """
 
     promotion_id: str
     quantity: int
     total_cents: int | None = None
     currency: str | None = None
+    sku_ids: Sequence[str] | None = field(default=None, kw_only=True)
+
+    def __post_init__(self) -> None:
+        # A tuple keeps the line hashable. A string is one SKU, not a sequence of characters.
+        if self.sku_ids is not None:
+            sku_ids = (self.sku_ids,) if isinstance(self.sku_ids, str) else tuple(self.sku_ids)
+            object.__setattr__(self, "sku_ids", sku_ids)
 
 
 @dataclass(frozen=True, slots=True)
