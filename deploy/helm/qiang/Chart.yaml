@@ -1,6 +1,6 @@
 apiVersion: v2
 name: qiang
-description: A flash-sale engine that never oversells and never loses a grab
+description: A flash-sale engine that reserves limited stock for a rush of buyers
 type: application
 # Both equal the version in Cargo.toml. `deploy/check lint` compares them.
 version: 0.7.1

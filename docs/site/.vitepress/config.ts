@@ -21,7 +21,7 @@ const COPIED_FILES: [string, string][] = [
 
 export default defineConfig({
   title: "qiang 抢",
-  description: "A flash-sale engine that never oversells or loses an order",
+  description: "A flash-sale engine that reserves limited stock for a rush of buyers",
   base: BASE,
   srcDir: ROOT,
   srcExclude: ["**/target/**"],
