@@ -19,6 +19,7 @@ import cases_mock
 import cases_outage
 import cases_production
 import cases_runtime
+import cases_skus
 import cases_storefront
 import cases_view
 import failover
@@ -43,6 +44,7 @@ CASES: dict[str, Case] = {
         ("mock", cases_mock),
         ("production", cases_production),
         ("runtime", cases_runtime),
+        ("skus", cases_skus),
         ("storefront", cases_storefront),
     )
     for name, case in vars(module).items()
@@ -67,6 +69,8 @@ ONLY_FOR: dict[Case, str] = {
     cases_view.test_a_view_logs_the_first_sku_that_is_not_a_string: (
         "java_blocking java_async python_blocking python_async typescript"
     ),
+    # Only these clients let a program pass the lines of a cart to a change.
+    cases_skus.test_a_change_of_an_order_sends_no_skus_and_takes_none_unchecked: "go typescript",
     # The results of the others are immutable.
     cases_storefront.test_each_caller_of_a_shared_read_gets_its_own_copy: "go typescript",
 }

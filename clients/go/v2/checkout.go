@@ -52,7 +52,7 @@ func (c *Client) Settle(ctx context.Context, orderID string, items []Units) (Set
 
 // SettleWithKeys is like Settle, and names the keys that paid, such as the fingerprint of a card.
 func (c *Client) SettleWithKeys(ctx context.Context, orderID string, items []Units, keys map[string]string) (settlement Settlement, _ error) {
-	paid, err := summed(items)
+	paid, err := summed(withoutSkus(items))
 	if err != nil {
 		return settlement, err
 	}
@@ -200,6 +200,16 @@ func summed(lines []Units) (sums []Units, _ error) {
 		*sum = line.resized(sum.Quantity+line.Quantity, orZero(sum.TotalCents)+orZero(line.TotalCents))
 	}
 	return sums, nil
+}
+
+// withoutSkus returns a copy for a request that is not a grab. Only a grab checks SKUs, and an older
+// node would reject a payment that names them.
+func withoutSkus(lines []Units) []Units {
+	lines = slices.Clone(lines)
+	for i := range lines {
+		lines[i].SkuIDs = nil
+	}
+	return lines
 }
 
 func indexOf(lines []Units, promotionID string) int {

@@ -44,6 +44,14 @@ func encodeGrabFast(grab grabRequest) ([]byte, bool) {
 			add(`,"currency":"`, item.Currency)
 			out = append(out, '"')
 		}
+		if len(item.SkuIDs) > 0 {
+			before := `,"sku_ids":["`
+			for _, skuID := range item.SkuIDs {
+				add(before, skuID)
+				before = `","`
+			}
+			out = append(out, `"]`...)
+		}
 		separator = `},{"promotion_id":"`
 	}
 	out = append(out, "}]"...)

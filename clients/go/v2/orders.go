@@ -88,6 +88,13 @@ func (c *Client) sendGrab(ctx context.Context, deadline, newUntil time.Time, bod
 }
 
 func encodeGrab(grab grabRequest) ([]byte, error) {
+	// An empty list is not sent, so the server would grant the item without checking its SKU.
+	for _, item := range grab.Items {
+		if item.SkuIDs != nil && len(item.SkuIDs) == 0 {
+			return nil, invalidRequest("sku_ids must not be empty")
+		}
+	}
+
 	if body, ok := encodeGrabFast(grab); ok {
 		return body, nil
 	}
@@ -170,7 +177,7 @@ func (c *Client) ConfirmItems(ctx context.Context, orderID string, items []Units
 		return OrderResult{}, invalidRequest("items must not be empty")
 	}
 	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
-		return c.closeOrder(ctx, deadline, "confirm", closingRequest{OrderID: orderID, Items: items})
+		return c.closeOrder(ctx, deadline, "confirm", closingRequest{OrderID: orderID, Items: withoutSkus(items)})
 	}))
 }
 
@@ -196,8 +203,13 @@ func (c *Client) GetOrder(ctx context.Context, orderID string) (order Order, err
 }
 
 // ChangeOrder releases or takes units, moves the payment deadline or transfers the order.
-// It is not retried after an unknown outcome.
+// It is not retried after an unknown outcome. It checks no SKUs, so Take must not name any.
 func (c *Client) ChangeOrder(ctx context.Context, orderID string, change OrderChange) (OrderResult, error) {
+	if slices.ContainsFunc(change.Take, func(line Units) bool { return line.SkuIDs != nil }) {
+		return OrderResult{}, invalidRequest("take must not have sku_ids, because only a grab checks them")
+	}
+	change.Items = withoutSkus(change.Items)
+
 	body, err := encode(change)
 	if err != nil {
 		return OrderResult{}, err

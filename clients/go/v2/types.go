@@ -48,6 +48,10 @@ type Units struct {
 
 	// The ISO 4217 code of `total_cents`.
 	Currency string `json:"currency,omitempty"`
+
+	// The SKUs of the item's units. A grab is refused with `sku_mismatch` unless the promotion has each of them. A
+	// settle or a confirm ignores them.
+	SkuIDs []string `json:"sku_ids,omitempty"`
 }
 
 // Optional fields are not sent while they have their zero value.
@@ -163,7 +167,8 @@ type PromotionChange struct {
 
 	Terms
 
-	// Units to add. A negative value removes units, at most as many as remain.
+	// Units to add. A negative value removes units, at most as many as remain. If nothing else changes, that also
+	// works on an ended promotion, which stays ended.
 	AddQuantity int64 `json:"add_quantity,omitempty"`
 
 	// The expected current `version`. If the promotion has a different version, nothing is changed.
@@ -385,6 +390,9 @@ type Problem struct {
 	// With `unavailable`: present if the cluster is healthy, but supports this request only after all its nodes
 	// are upgraded.
 	RequiredProtocol int64 `json:"required_protocol"`
+
+	// With `sku_mismatch`: the SKU that the promotion does not have.
+	SkuID string `json:"sku_id"`
 }
 
 // Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -859,6 +867,7 @@ const (
 	CodePriceChanged          = "price_changed"
 	CodeStaleRevision         = "stale_revision"
 	CodeNotHeld               = "not_held"
+	CodeSkuMismatch           = "sku_mismatch"
 )
 
 var changeTypes = []string{

@@ -106,7 +106,8 @@ async def execute(command: dict[str, Any]) -> Any:
         worker = [sys.executable, str(Path(__file__).with_name(args["program"])), args["url"]]
         done = await in_thread(subprocess.run, worker, capture_output=True, text=True, timeout=50)
         return {"status": done.returncode, "output": done.stdout + done.stderr}
-    if op in ("reserve", "settle", "confirm") and "items" in args:
+    names_skus = op.startswith("grab") and any("sku_ids" in item for item in args["items"])
+    if names_skus or (op in ("reserve", "settle", "confirm") and "items" in args):
         args["items"] = [qiang.Line(**item) for item in args["items"]]
     elif op != "merge_promotion":
         args = {name: CONVERSIONS[name](v) if name in CONVERSIONS and v is not None else v for name, v in args.items()}

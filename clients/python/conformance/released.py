@@ -6,6 +6,7 @@ import qiang
 
 # The positional parameters of each class. Those after the bar have a default.
 RELEASED = {
+    "Line": "promotion_id quantity | total_cents currency",
     "AddedUnits": "quantity price_cents currency at",
     "Item": "promotion_id quantity price_cents currency | added",
     "Order": ("order_id state pin ip channel items granted_at pay_by closed_at reason | position draw_entry served"),
@@ -41,6 +42,9 @@ for name, expected in RELEASED.items():
 # Frozen values without a list can be set members.
 hash(qiang.Item.from_json({"promotion_id": "P", "quantity": 1, "pools": ["hall"]}))
 hash((qiang.WaitingList(1), qiang.Limits(1, 2), qiang.Rate(1000, 5), qiang.Price(2, 1, "CNY")))
+# A line is one too, whatever holds its SKUs. A string is one SKU.
+lines = {qiang.Line("P", 1, sku_ids=sku_ids) for sku_ids in (["watch"], ("watch",), "watch")}
+assert [line.sku_ids for line in lines] == [("watch",)]
 
 # A value that was read equals one that was built from the released fields.
 item = {"promotion_id": "P", "quantity": 1, "refunded_cents": 0, "pools": ["hall"]}

@@ -112,6 +112,11 @@ export function summed(lines: readonly Units[]): Map<string, Units> {
   return sums;
 }
 
+/** Only a grab checks SKUs, and an older node would reject another request that names them. */
+export function withoutSkus(lines: readonly Units[]): Units[] {
+  return lines.map(({ sku_ids: _, ...line }) => line);
+}
+
 function itemOf(order: Order, line: Units): Item | undefined {
   return order.items.find((item) => item.promotion_id === line.promotion_id);
 }

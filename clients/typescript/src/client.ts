@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type * as api from "./api.js";
 import { Batcher, encode } from "./batcher.js";
 import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
-import { nextRevision, Payment, settlementOf, summed } from "./checkout.js";
+import { nextRevision, Payment, settlementOf, summed, withoutSkus } from "./checkout.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { newHttp } from "./http.js";
@@ -188,7 +188,7 @@ export class Client {
     items: readonly api.Units[],
     options?: api.CallOptions,
   ): Promise<api.OrderResult> {
-    const json = encode({ confirm: { order_id: orderId, items } });
+    const json = encode({ confirm: { order_id: orderId, items: withoutSkus(items) } });
     return orderResult(await this.#onOrder(orderId, options, (call) => this.#batched("confirm", json, call)));
   }
 
@@ -211,10 +211,18 @@ export class Client {
     return bodyOf(await this.#onOrder(orderId, options, (call) => this.#execute(request, call)));
   }
 
-  /** Releases or takes units, moves the deadline or transfers the order. Not retried after an unknown outcome. */
+  /**
+   * Releases or takes units, moves the deadline or transfers the order. Not retried after an unknown outcome. It checks
+   * no SKUs, so `take` must not name any.
+   */
   async changeOrder(orderId: string, change: api.OrderChange, options?: api.CallOptions): Promise<api.OrderResult> {
+    if (change.take?.some((line: api.Units) => line.sku_ids !== undefined)) {
+      throw invalidRequest("take must not have sku_ids, because only a grab checks them");
+    }
+
     const path = `/v1/orders/${segment(orderId)}`;
-    const request: Request = { method: "PATCH", path, body: encode(change), once: true };
+    const body = encode({ ...change, items: change.items && withoutSkus(change.items) });
+    const request: Request = { method: "PATCH", path, body, once: true };
     return orderResult(await this.#onOrder(orderId, options, (call) => this.#execute(request, call)));
   }
 

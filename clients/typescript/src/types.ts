@@ -93,6 +93,7 @@ export type ErrorCode = Open<
   | "price_changed"
   | "stale_revision"
   | "not_held"
+  | "sku_mismatch"
 >;
 
 /** The order id is the idempotency key: a retry with the same id and content returns the original result. */
@@ -129,6 +130,11 @@ export interface Units {
   total_cents?: number;
   /** The ISO 4217 code of `total_cents`. */
   currency?: string;
+  /**
+   * The SKUs of the item's units. A grab is refused with `sku_mismatch` unless the promotion has each of them.
+   * A settle or a confirm ignores them.
+   */
+  sku_ids?: readonly string[];
 }
 
 export interface Cancel {
@@ -212,7 +218,10 @@ export interface NewPromotion extends PromotionTerms {
  * `price`.
  */
 export interface PromotionChange extends PromotionTerms {
-  /** Units to add. A negative value removes units, at most as many as remain. */
+  /**
+   * Units to add. A negative value removes units, at most as many as remain. If nothing else changes, that also
+   * works on an ended promotion, which stays ended.
+   */
   add_quantity?: number;
   /** The expected current `version`. If the promotion has a different version, nothing is changed. */
   expected_version?: number;
@@ -385,6 +394,8 @@ export interface Problem {
    * are upgraded.
    */
   required_protocol?: number;
+  /** With `sku_mismatch`: the SKU that the promotion does not have. */
+  sku_id?: string;
 }
 
 /** Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */

@@ -74,6 +74,7 @@ class Code(StrEnum):
     PRICE_CHANGED = "price_changed"
     STALE_REVISION = "stale_revision"
     NOT_HELD = "not_held"
+    SKU_MISMATCH = "sku_mismatch"
 
 
 CHANGE_TYPES = {

@@ -175,6 +175,8 @@ class Problem(ProblemBase):
     #: With `unavailable`: present if the cluster is healthy, but supports this request only after all its nodes
     #: are upgraded.
     required_protocol: int | None = dataclasses.field(default=None, compare=False)
+    #: With `sku_mismatch`: the SKU that the promotion does not have.
+    sku_id: str | None = dataclasses.field(default=None, compare=False)
 
 
 # Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.

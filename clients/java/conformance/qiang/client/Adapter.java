@@ -357,10 +357,15 @@ final class Adapter {
 
         private Grab grab() {
             Grab grab = Grab.order(args.string("order_id")).pin(args.string("pin")).ip(args.string("ip"));
-            if (command.string("op").equals("reserve")) {
-                grab.lines(lines());
-            } else {
-                lines().forEach(line -> grab.item(line.promotionId(), line.quantity()));
+            for (JsonObject item : args.objects("items", json -> json)) {
+                Line line = Line.of(item);
+                if (item.has("sku_ids")) {
+                    grab.line(line, item.strings("sku_ids"));
+                } else if (command.string("op").equals("reserve")) {
+                    grab.lines(List.of(line));
+                } else {
+                    grab.item(line.promotionId(), line.quantity());
+                }
             }
             ifSet("revision", name -> grab.revision(args.number(name)));
             forEachKey(grab::key);

@@ -26,6 +26,7 @@ final class Released {
         check(Grant.class, "orderId replayed payBy items");
         check(Grant.Item.class, "promotionId quantity remaining priceCents currency");
         check(Limits.class, "perOrder perPin perIp unpaidPerPin ipv6Prefix perKey periodMs unpaidCountsCancels");
+        check(Line.class, "promotionId quantity totalCents currency");
         check(
                 Order.class,
                 "orderId state pin ip channel items grantedAt payBy closedAt reason position drawEntry served");
@@ -39,6 +40,7 @@ final class Released {
                         + "createdAt waitingList draw pools available waiting");
         check(Rate.class, "windowMs attempts perPin perIp");
         check(Refusal.class, "problem");
+        check(Settlement.class, "order sold unsold");
         check(Waiting.class, "orderId position replayed");
         check(WaitingList.class, "max");
         Stream.of(Details.class.getClasses()).forEach(Released::checkGetters);

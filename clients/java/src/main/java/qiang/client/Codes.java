@@ -71,6 +71,7 @@ public final class Codes {
     public static final String PRICE_CHANGED = "price_changed";
     public static final String STALE_REVISION = "stale_revision";
     public static final String NOT_HELD = "not_held";
+    public static final String SKU_MISMATCH = "sku_mismatch";
 
     private Codes() {}
 }

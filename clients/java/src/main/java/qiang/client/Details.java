@@ -768,6 +768,15 @@ public final class Details {
             return currency();
         }
 
+        /** With <code>sku_mismatch</code>: the SKU that the promotion does not have. */
+        public String skuId() {
+            return json.string("sku_id");
+        }
+
+        public String getSkuId() {
+            return skuId();
+        }
+
         /**
          * With <code>unavailable</code>: present if the cluster is healthy, but supports this request only
          * after all its nodes are upgraded.

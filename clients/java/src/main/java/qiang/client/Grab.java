@@ -56,7 +56,18 @@ public final class Grab {
         return this;
     }
 
-    /** Adds the lines of a cart. Only {@link QiangClient#reserve} accepts lines with totals. */
+    /**
+     * Adds a line of a cart, with the SKUs that it sells. The grab is refused with {@code sku_mismatch} unless the
+     * promotion has each of them. An empty list is an error. Only {@link QiangClient#reserve} accepts a total.
+     */
+    public Grab line(Line line, Collection<String> skuIds) {
+        Map<String, Object> item = new LinkedHashMap<>(line.toJson());
+        item.put("sku_ids", List.copyOf(skuIds));
+        items.add(item);
+        return this;
+    }
+
+    /** Adds lines whose SKUs are not checked. Only {@link QiangClient#reserve} accepts lines with totals. */
     public Grab lines(Collection<Line> lines) {
         lines.forEach(line -> items.add(line.toJson()));
         return this;

@@ -4,7 +4,7 @@ import java.util.Map;
 import java.util.Objects;
 
 /**
- * A sale line of a cart or of a payment.
+ * A sale line of a cart or of a payment. {@link Grab#line} adds its SKUs to a reservation.
  *
  * @param totalCents the price of all its units, in minor units; null if qiang need not check it
  * @param currency null if the total is
