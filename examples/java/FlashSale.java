@@ -1,7 +1,6 @@
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -53,12 +52,6 @@ public final class FlashSale {
         /** Stores the granted sale lines by SKU, in place of the earlier ones. Returns false if the order is final. */
         boolean recordGrant(String orderId, Map<String, Line> cart);
 
-        /** Lowers the stored units of each SKU and promotion to those of the cart. */
-        void limitGrant(String orderId, Map<String, Line> cart);
-
-        /** The units of this SKU and promotion in the last grant, or in the order's entry on a waiting list. */
-        long grantedUnits(String orderId, String sku, String promotionId);
-
         /** Whether the warehouse has the cart's units, including those that this order has deducted. Takes no lock. */
         boolean hasStock(String orderId);
 
@@ -68,8 +61,14 @@ public final class FlashSale {
          */
         Deduction deductStock(String orderId, Instant until);
 
-        /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
-        void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons);
+        /** What the buyer was charged for these units of a sale that has no price, after coupons and tax. */
+        long chargedCents(String orderId, String promotionId, long quantity);
+
+        /** What the buyer paid for this amount at the sale's prices, after coupons and tax. */
+        long afterCouponsAndTax(String orderId, String promotionId, long totalCents);
+
+        /** Stores the sold units, and records the refund. It ignores any result after the first. */
+        void recordResult(String orderId, Settlement settlement, long refundCents, Map<String, String> unsoldReasons);
     }
 
     /** What {@link Orders#deductStock} has done. */
@@ -135,7 +134,7 @@ public final class FlashSale {
         if (orders.isFinal(orderId)) {
             return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
         }
-        Checkout checkout = checkSales(orderId, cart).orElseGet(() -> reserve(orderId, pin, ip, cart));
+        Checkout checkout = reserve(orderId, pin, ip, cart);
         if (checkout.refusal() == null && !orders.recordGrant(orderId, cart)) {
             return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
         }
@@ -143,19 +142,16 @@ public final class FlashSale {
     }
 
     private Checkout reserve(String orderId, String pin, String ip, Map<String, Line> cart) {
-        // If the response is lost, the SKUs that this cart drops must not get the units of those that it adds.
-        orders.limitGrant(orderId, cart);
-        List<Line> saleLines = List.copyOf(cart.values());
-        if (saleLines.isEmpty()) {
+        if (cart.isEmpty()) {
             // This releases the units of an earlier checkout. Ordinary goods do not wait for it.
-            quick.async().reserve(grab(orderId, pin, ip, saleLines));
+            quick.async().reserve(grab(orderId, pin, ip, cart));
             Instant deadline = Instant.now().plus(TIME_TO_PAY_ORDINARY);
             return Checkout.granted(deadline, deadline.plus(SETTLE_MARGIN));
         }
 
         Detailed<GrabResult> reply;
         try {
-            reply = quick.reserveWithDetails(grab(orderId, pin, ip, saleLines));
+            reply = quick.reserveWithDetails(grab(orderId, pin, ip, cart));
         } catch (ApiException error) {
             if ("items".equals(error.problem().field())) {
                 return Checkout.refused("cart_too_large", cart.keySet());
@@ -165,58 +161,13 @@ public final class FlashSale {
         if (reply.result() instanceof Grant grant) {
             return deadlines(grant, reply.order() != null);
         }
-
-        Set<String> held = heldAfter(reply.problem(), orderId, pin, ip, saleLines);
-        Set<String> kept = new HashSet<>(cart.keySet());
-        kept.removeIf(sku -> !held.contains(cart.get(sku).promotionId()));
-        return Checkout.refused(reply.problem().code(), kept);
+        return Checkout.refused(reply.problem().code(), keptAfter(reply.problem(), orderId, pin, ip, cart));
     }
 
-    private static Grab grab(String orderId, String pin, String ip, List<Line> saleLines) {
-        return Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId).lines(saleLines);
-    }
-
-    /** Refuses a line whose sale has ended or has lost its SKU, unless the order still holds its units. */
-    private Optional<Checkout> checkSales(String orderId, Map<String, Line> cart) {
-        Map<String, Line> left = new HashMap<>(cart);
-        left.entrySet().removeIf(line -> view.sales(line.getKey()).stream()
-                .anyMatch(sale -> sale.promotionId().equals(line.getValue().promotionId())));
-        Map<String, Long> held = left.isEmpty() ? Map.of() : heldUnits(orderId, left);
-        if (left.keySet().stream().allMatch(sku -> left.get(sku).quantity() <= held.get(sku))) {
-            return Optional.empty();
-        }
-        if (view.stale()) {
-            return Optional.of(Checkout.refused("unavailable", cart.keySet()));
-        }
-
-        Set<String> kept = new HashSet<>(cart.keySet());
-        boolean isRepriced = kept.removeIf(sku -> left.containsKey(sku) && held.get(sku) == 0);
-        return Optional.of(Checkout.refused(isRepriced ? Codes.PRICE_CHANGED : "only_held_units", kept));
-    }
-
-    /** How many units of each line the order still holds, by SKU. */
-    private Map<String, Long> heldUnits(String orderId, Map<String, Line> lines) {
-        Map<String, Long> held = new HashMap<>();
-        try {
-            Order order = quick.getOrder(orderId);
-            if (order.state().equals("held")) {
-                order.items().forEach(item -> held.put(item.promotionId(), item.quantity()));
-            }
-        } catch (ApiException error) {
-            if (!error.code().equals(Codes.ORDER_NOT_FOUND)) {
-                throw error;
-            }
-        }
-
-        // qiang counts by promotion. Only the shop knows which SKUs those units are.
-        Map<String, Long> units = new HashMap<>();
-        lines.forEach((sku, line) -> {
-            String sale = line.promotionId();
-            long most = Math.min(orders.grantedUnits(orderId, sku, sale), held.getOrDefault(sale, 0L));
-            units.put(sku, Math.min(line.quantity(), most));
-            held.merge(sale, -units.get(sku), Long::sum);
-        });
-        return units;
+    private static Grab grab(String orderId, String pin, String ip, Map<String, Line> cart) {
+        Grab grab = Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId);
+        cart.forEach((sku, line) -> grab.line(line, List.of(sku)));
+        return grab;
     }
 
     /** The checkout of a shop that counts the real stock of its sale goods. */
@@ -249,21 +200,27 @@ public final class FlashSale {
         }
     }
 
-    /** The promotions that the order holds after a refusal. It gives up a line whose price has changed. */
-    private Set<String> heldAfter(Details.Problem refusal, String orderId, String pin, String ip, List<Line> lines) {
+    /** The SKUs that keep their promotion and price after a refusal. It gives up a line whose price has changed. */
+    private Set<String> keptAfter(
+            Details.Problem refusal, String orderId, String pin, String ip, Map<String, Line> cart) {
         Details.Order order = refusal.order();
         Set<String> held = order != null && order.state().equals("held")
                 ? order.items().stream().map(Details.Item::promotionId).collect(Collectors.toSet())
                 : Set.of();
-        if (!refusal.code().equals(Codes.PRICE_CHANGED) || !held.contains(refusal.promotionId())) {
-            return held;
+        Map<String, Line> rest = new HashMap<>(cart);
+
+        if (refusal.code().equals(Codes.PRICE_CHANGED) && held.contains(refusal.promotionId())) {
+            rest.values().removeIf(line -> line.promotionId().equals(refusal.promotionId()));
+            Details.Problem next = quick.reserveWithDetails(grab(orderId, pin, ip, rest)).problem();
+            return next == null ? rest.keySet() : keptAfter(next, orderId, pin, ip, rest);
         }
 
-        List<Line> rest = lines.stream().filter(it -> !it.promotionId().equals(refusal.promotionId())).toList();
-        Details.Problem next = quick.reserveWithDetails(grab(orderId, pin, ip, rest)).problem();
-        return next == null
-                ? rest.stream().map(Line::promotionId).collect(Collectors.toSet())
-                : heldAfter(next, orderId, pin, ip, rest);
+        if (refusal.code().equals(Codes.SKU_MISMATCH)) {
+            // Even a held line loses its promotion. Otherwise qiang would refuse this cart at every checkout.
+            rest.remove(refusal.skuId());
+        }
+        rest.values().removeIf(line -> !held.contains(line.promotionId()));
+        return rest.keySet();
     }
 
     private Checkout deadlines(Grant grant, boolean isRepeated) {
@@ -295,7 +252,15 @@ public final class FlashSale {
      */
     public void settle(String orderId, List<Line> paid, String card) {
         Detailed<Settlement> settled = qiang.settleWithDetails(orderId, paid, Map.of("card", card));
-        orders.recordResult(orderId, settled.result(), settled.unsoldReasons());
+        long refundCents = settled.result().unsold().stream().mapToLong(line -> paidCents(orderId, line)).sum();
+        orders.recordResult(orderId, settled.result(), refundCents, settled.unsoldReasons());
+    }
+
+    /** What the buyer paid for an unsold line. A line without units is an overpayment, and is refunded too. */
+    private long paidCents(String orderId, Line line) {
+        return line.totalCents() == null
+                ? orders.chargedCents(orderId, line.promotionId(), line.quantity())
+                : orders.afterCouponsAndTax(orderId, line.promotionId(), line.totalCents());
     }
 
     /** The job of a refund. Run it again until it no longer throws. */

@@ -10,7 +10,6 @@ import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import qiang.client.Cancel;
-import qiang.client.Grab;
 import qiang.client.Line;
 import qiang.client.OutcomeUnknownException;
 import qiang.client.PromotionPatch;
@@ -25,11 +24,11 @@ public final class Purchases implements FlashSale.Orders {
 
     private final Set<String> extended = new HashSet<>();
     private final Map<String, Instant> deductedUntil = new HashMap<>();
-    private final Map<String, Map<String, Line>> granted = new HashMap<>();
     private final Set<String> paid = new HashSet<>();
     private final Set<String> renumbered = new HashSet<>();
     private final Map<String, Settlement> results = new HashMap<>();
     private final Map<String, Map<String, String>> reasons = new HashMap<>();
+    private final Map<String, Long> refunds = new HashMap<>();
     private final QiangClient qiang;
     private final FlashSale shop;
     private final FlashSale shopWithSupport;
@@ -48,13 +47,14 @@ public final class Purchases implements FlashSale.Orders {
             Purchases purchases = new Purchases(admin, checkout);
             purchases.showsPrices();
             purchases.buysAndReturns();
+            purchases.refundsWhatWasPaid();
             purchases.refuses();
             purchases.leavesMissingUnitsOnSale();
             purchases.leavesAPaidOrderAlone();
             purchases.keepsTheDeadlineWithoutSupport();
             purchases.movesTheDeadlineOnce();
             purchases.releasesARepricedLine();
-            purchases.sellsOnlyTheHeldUnitsOfARemovedSku();
+            purchases.takesARemovedSkuOutOfItsSale();
         }
     }
 
@@ -64,9 +64,7 @@ public final class Purchases implements FlashSale.Orders {
         is(new FlashSale.Offer(null, 349, false, true), shop.offer("kettle", 349, false));
         becomes(new FlashSale.Offer("sneakers", 899, false, true), () -> shop.offer("sneakers", 899, true));
         is(new FlashSale.Offer(null, 899, false, false), shop.offer("boots", 899, true));
-        for (FlashSale each : List.of(shop, shopWithSupport)) {
-            becomes("mixed", () -> each.offer("watch", 899, true).promotionId());
-        }
+        becomes("mixed", () -> shop.offer("watch", 899, true).promotionId());
     }
 
     private void buysAndReturns() {
@@ -91,6 +89,25 @@ public final class Purchases implements FlashSale.Orders {
             is(1L, qiang.getPromotion("kettle").confirmed());
         }
         shopWithSupport.resell("purged", "kettle", 0);
+    }
+
+    /** Every buyer has a coupon of 10 %, and goods without a sale price cost 810 after it. */
+    private void refundsWhatWasPaid() {
+        is(0L, refunds.get("ann"));
+
+        Map<Line, Long> unsold = Map.of(kettles(2, 399), 718L, new Line("sneakers", 2), 1620L);
+        unsold.forEach((line, cents) -> {
+            String buyer = "cancelled-" + line.promotionId();
+            is(null, checkOut(buyer, List.of(line)).refusal());
+            qiang.cancel(buyer, Cancel.because(Cancel.Reason.USER));
+            shop.settle(buyer, List.of(line), buyer);
+            is(cents, refunds.get(buyer));
+        });
+
+        is(null, checkOut("overpaid", List.of(kettles(1, 399))).refusal());
+        shop.settle("overpaid", List.of(kettles(1, 499)), "overpaid");
+        is(List.of(new Line("kettle", 0, 100L, "CNY")), results.get("overpaid").unsold());
+        is(90L, refunds.get("overpaid"));
     }
 
     private void refuses() {
@@ -155,35 +172,25 @@ public final class Purchases implements FlashSale.Orders {
         is(null, checkOut("eve", List.of(kettles(2, 450), sneakers)).refusal());
     }
 
-    private void sellsOnlyTheHeldUnitsOfARemovedSku() throws InterruptedException {
+    private void takesARemovedSkuOutOfItsSale() {
         Line one = new Line("mixed", 1);
-        Line two = new Line("mixed", 2);
-        is(null, checkOut(shop, "holder", Map.of("watch", one, "cable", one)).refusal());
-        is(null, checkOut(shop, "released", Map.of("watch", one)).refusal());
-        is(null, checkOut(shop, "swapper", Map.of("cable", two)).refusal());
-        qiang.grabOrWait(Grab.order("served").pin("served").ip("203.0.113.9").channel("web").item("mixed", 1));
-        granted.put("served", Map.of("watch", one));
-        is("waiting", qiang.getOrder("served").state());
-
+        Map<String, Line> both = Map.of("watch", one, "cable", one);
+        is(null, checkOut(shop, "holder", both).refusal());
+        is(null, checkOut(shop, "payer", Map.of("watch", one)).refusal());
+        is(null, checkOut(shop, "swapper", Map.of("cable", one)).refusal());
         qiang.mergePromotion("mixed", new PromotionPatch().set("sku_ids", List.of("cable")));
-        qiang.cancel("released", Cancel.because(Cancel.Reason.USER));
-        // The view has seen the change once it has this later one.
-        qiang.mergePromotion("kettle", new PromotionPatch().set("price.promotion_cents", 460));
-        becomes(460L, () -> shop.offer("kettle", 499, false).priceCents());
 
-        FlashSale.Checkout grown = checkOut(shop, "holder", Map.of("watch", two));
-        is(FlashSale.Checkout.refused("only_held_units", Set.of("watch")), grown);
-        for (String buyer : List.of("released", "swapper", "new")) {
-            is(FlashSale.Checkout.refused("price_changed", Set.of()), checkOut(shop, buyer, Map.of("watch", one)));
-        }
-        for (String buyer : List.of("holder", "served")) {
-            is(null, checkOut(shop, buyer, Map.of("watch", one)).refusal());
+        // The held watch loses its promotion, so that the next checkout succeeds.
+        is(FlashSale.Checkout.refused("sku_mismatch", Set.of("cable")), checkOut(shop, "holder", both));
+        is(null, checkOut(shop, "holder", Map.of("cable", one)).refusal());
+        is(1L, qiang.getOrder("holder").items().get(0).quantity());
+
+        for (String buyer : List.of("swapper", "new")) {
+            is(FlashSale.Checkout.refused("sku_mismatch", Set.of()), checkOut(shop, buyer, Map.of("watch", one)));
         }
 
-        // A checkout forgets the watches before it calls qiang, so also if it gets no grant.
-        granted.put("swapper", Map.of("watch", two));
-        is("sold_out", checkOut(shop, "swapper", Map.of("cable", new Line("mixed", 9))).refusal());
-        is("price_changed", checkOut(shop, "swapper", Map.of("watch", two)).refusal());
+        shop.settle("payer", List.of(one), "payer");
+        is(List.of(one), results.get("payer").sold());
     }
 
     private static Line kettles(long quantity, long cents) {
@@ -204,10 +211,7 @@ public final class Purchases implements FlashSale.Orders {
         Instant end = Instant.now().plus(WITHIN);
         while (true) {
             try {
-                FlashSale.Checkout checkout = shop.checkOutWithStock(buyer, buyer, "203.0.113.9", cart);
-                if (!"unavailable".equals(checkout.refusal()) || Instant.now().isAfter(end)) {
-                    return checkout;
-                }
+                return shop.checkOutWithStock(buyer, buyer, "203.0.113.9", cart);
             } catch (OutcomeUnknownException | UnavailableException error) {
                 if (Instant.now().isAfter(end)) {
                     throw error;
@@ -243,24 +247,7 @@ public final class Purchases implements FlashSale.Orders {
 
     @Override
     public boolean recordGrant(String orderId, Map<String, Line> cart) {
-        granted.put(orderId, cart);
         return !orderId.equals("paid-during-reserve");
-    }
-
-    @Override
-    public void limitGrant(String orderId, Map<String, Line> cart) {
-        Map<String, Line> limited = new HashMap<>();
-        cart.forEach((sku, line) -> {
-            long units = Math.min(line.quantity(), grantedUnits(orderId, sku, line.promotionId()));
-            limited.put(sku, new Line(line.promotionId(), units));
-        });
-        granted.put(orderId, limited);
-    }
-
-    @Override
-    public long grantedUnits(String orderId, String sku, String promotionId) {
-        Line line = granted.getOrDefault(orderId, Map.of()).get(sku);
-        return line != null && line.promotionId().equals(promotionId) ? line.quantity() : 0;
     }
 
     @Override
@@ -287,7 +274,19 @@ public final class Purchases implements FlashSale.Orders {
     }
 
     @Override
-    public void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons) {
+    public long chargedCents(String orderId, String promotionId, long quantity) {
+        return 810 * quantity;
+    }
+
+    @Override
+    public long afterCouponsAndTax(String orderId, String promotionId, long totalCents) {
+        return totalCents * 9 / 10;
+    }
+
+    @Override
+    public void recordResult(
+            String orderId, Settlement settlement, long refundCents, Map<String, String> unsoldReasons) {
+        refunds.putIfAbsent(orderId, refundCents);
         results.putIfAbsent(orderId, settlement);
         reasons.putIfAbsent(orderId, unsoldReasons);
     }
