@@ -18,6 +18,10 @@ class Buyer(ABC):
     FEED: ClassVar[str]
     # Whether the shop learns of a payment by a notice, which can be late.
     GETS_NOTICES: ClassVar[bool]
+    # Whether the browser names each line's sale, so that a buyer can name another one.
+    NAMES_SALES: ClassVar[bool] = False
+    # The statements that create the coupon QUARTER, which takes 25 % off. Empty if the shop has no coupons.
+    CREATE_COUPON: ClassVar[tuple[str, ...]] = ()
     # Each paid order's buyer, id, money after refunds, and whether that is paid on delivery.
     ORDERS: ClassVar[str]
     # Each settled line's buyer, SKU, promotion, units to ship and unit price.
@@ -91,12 +95,25 @@ class Buyer(ABC):
     async def sign_in(self) -> None:
         """The guest signs in to an account with another name."""
 
+    async def sign_out(self) -> None:
+        """She shops on as a guest, with the email address of her account."""
+        raise NotImplementedError
+
+    async def name_sale(self, sku: str, sale: str, cents: int) -> None:
+        """She edits what her browser submits for this line. Only a shop with `NAMES_SALES` has this."""
+        raise NotImplementedError
+
+    async def use_coupon(self) -> None:
+        """Only a shop with `CREATE_COUPON` has this."""
+        raise NotImplementedError
+
 
 class ShopBuyer(Buyer):
     """Keeps the cart as static/shop.js does."""
 
     FEED = "SELECT cursor FROM feed"
     GETS_NOTICES = True
+    NAMES_SALES = True
     ORDERS = "SELECT buyer, order_id, total_cents - refunded_cents, card = order_id FROM orders WHERE payment != 'none'"
     LINES = """SELECT buyer, sku, promotion_id, kept, price_cents FROM orders JOIN lines USING (order_id)
         WHERE state = 'confirmed'"""
@@ -113,6 +130,7 @@ class ShopBuyer(Buyer):
     def __init__(self, name: str, url: str) -> None:
         super().__init__(name, url)
         self._key = 1
+        self._guest_email = ""
         self._cart: dict[str, dict[str, Any]] = {}
 
     async def _product(self, sku: str) -> dict[str, Any]:
@@ -146,7 +164,8 @@ class ShopBuyer(Buyer):
 
     async def check_out(self) -> str | None:
         lines = [line for line in self._cart.values() if line["quantity"]]
-        async with self.http.put(f"/api/orders/{self._key}", json=lines) as response:
+        guest = {"email": self._guest_email}
+        async with self.http.put(f"/api/orders/{self._key}", params=guest, json=lines) as response:
             reply = await response.json()
         refusal = None if response.ok else str(reply["code"])
         self.deadline = None if refusal else datetime.fromisoformat(reply["pay_by"])
@@ -184,6 +203,13 @@ class ShopBuyer(Buyer):
     async def sign_in(self) -> None:
         await self.http.post(f"/api/sign-in/account{self.name}", raise_for_status=True)
 
+    async def sign_out(self) -> None:
+        self.http.cookie_jar.clear(lambda cookie: cookie.key == "account")
+        self._guest_email = f"Account{self.name}@example.com"
+
+    async def name_sale(self, sku: str, sale: str, cents: int) -> None:
+        self._cart[sku] |= {"promotion_id": sale, "price_cents": cents}
+
 
 class OscarBuyer(Buyer):
     """A guest who fills in Oscar's forms."""
@@ -192,7 +218,7 @@ class OscarBuyer(Buyer):
     GETS_NOTICES = False
     # An address such as b1+account@example.com belongs to the buyer b1.
     _ORDERS = """WITH o AS (
-        SELECT o.*, rtrim(coalesce(email, guest_email), '+account@example.com') AS buyer
+        SELECT o.*, rtrim(lower(coalesce(email, guest_email)), '+account@example.com') AS buyer
         FROM order_order o LEFT JOIN auth_user u ON u.id = user_id)"""
     ORDERS = f"""{_ORDERS} SELECT buyer, number, round(100 * (amount_debited + amount_allocated - amount_refunded)),
             amount_allocated > 0
@@ -211,10 +237,26 @@ class OscarBuyer(Buyer):
         WHERE message LIKE '%qiang%'"""
     JOBS = "SELECT order_id FROM store_saleorder WHERE pending"
     REFUND_COMMIT = "UPDATE ON payment_source"
+    CREATE_COUPON = (
+        """REPLACE INTO offer_range (id, name, slug, description, is_public, includes_all_products, date_created)
+            VALUES (1, 'All', 'all', '', FALSE, TRUE, datetime())""",
+        "REPLACE INTO offer_condition (id, range_id, type, value) VALUES (1, 1, 'Count', 1)",
+        "REPLACE INTO offer_benefit (id, range_id, type, value) VALUES (1, 1, 'Percentage', 25)",
+        """REPLACE INTO offer_conditionaloffer (id, name, slug, description, offer_type, exclusive, status,
+                condition_id, benefit_id, priority, total_discount, num_applications, num_orders, redirect_url,
+                date_created)
+            VALUES (1, 'Quarter', 'quarter', '', 'Voucher', TRUE, 'Open', 1, 1, 0, 0, 0, 0, '', datetime())""",
+        """REPLACE INTO voucher_voucher (id, name, code, usage, start_datetime, end_datetime, num_basket_additions,
+                num_orders, total_discount, date_created)
+            VALUES (1, 'Quarter', 'QUARTER', 'Multi-use', datetime('now', '-1 day'), datetime('now', '+1 day'), 0, 0, 0,
+                datetime())""",
+        "REPLACE INTO voucher_voucher_offers (id, voucher_id, conditionaloffer_id) VALUES (1, 1, 1)",
+    )
 
     def __init__(self, name: str, url: str) -> None:
         super().__init__(name, url)
         self._cart: dict[str, int] = {}
+        self._guest_email = f"{name}@example.com"
         # The number of the last order, and the order and the position of each product that she has paid.
         self._number = ""
         self._paid: dict[str, tuple[str, int]] = {}
@@ -254,7 +296,7 @@ class OscarBuyer(Buyer):
             await self._post("/basket/", form | {f"form-{n}-quantity": it for n, it in enumerate(self._cart.values())})
             self._cart = {sku: quantity for sku, quantity in self._cart.items() if quantity}
         if is_new:
-            await self._post("/checkout/", {"username": f"{self.name}@example.com", "options": "anonymous"})
+            await self._post("/checkout/", {"username": self._guest_email, "options": "anonymous"})
 
     async def see_new_prices(self) -> None:
         await self._get("/basket/")
@@ -265,6 +307,8 @@ class OscarBuyer(Buyer):
         self.deadline = datetime.fromisoformat(f"{shown[1]}Z") if shown else None
         if re.search(r"no longer available to buy \((no stock|a maximum)", page):
             return "out_of_stock"
+        if "Please either sign in" in page:
+            return "sign_in_required"
         # Oscar has taken nothing into the basket, or finds a line of it unavailable.
         if "You need to add some items" in page or "no longer available to buy" in page:
             return "not_on_sale"
@@ -308,6 +352,13 @@ class OscarBuyer(Buyer):
     async def sign_in(self) -> None:
         form = {"email": f"{self.name}+account@example.com", "password1": "a-long-one", "password2": "a-long-one"}
         assert "Logout" in await self._post("/accounts/register/", form)
+
+    async def sign_out(self) -> None:
+        await self._get("/accounts/logout/")
+        self._guest_email = f"{self.name}+Account@example.com"
+
+    async def use_coupon(self) -> None:
+        await self._post("/basket/vouchers/add/", {"code": "QUARTER"})
 
     async def _cancel_in_dashboard(self, number: str, position: int | None) -> None:
         staff, path = OscarBuyer("staff", self.url), f"/dashboard/orders/{number}/"

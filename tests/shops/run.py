@@ -19,7 +19,9 @@ from qiang import AsyncClient
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from network import Network
 from scenarios import (
+    NEED_COUPONS,
     NEED_FEED,
+    NEED_NAMED_SALES,
     NEED_NOTICES,
     QUICK_SCENARIOS,
     RETENTION_MS,
@@ -39,6 +41,7 @@ SCENARIOS_PER_KILL = 6
 def chosen(scenarios: Iterable[Scenario], arguments: argparse.Namespace) -> list[Scenario]:
     buyer = BUYERS[arguments.shop]
     impossible = (set() if buyer.FEED else NEED_FEED) | (set() if buyer.GETS_NOTICES else NEED_NOTICES)
+    impossible |= (set() if buyer.NAMES_SALES else NEED_NAMED_SALES) | (set() if buyer.CREATE_COUPON else NEED_COUPONS)
     return [it for it in scenarios if it not in impossible and arguments.only in it.__name__]
 
 

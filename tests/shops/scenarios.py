@@ -26,6 +26,10 @@ SCENARIOS: list[Scenario] = []
 NEED_FEED: set[Scenario] = set()
 # A shop that charges within the buyer's request skips these.
 NEED_NOTICES: set[Scenario] = set()
+# A shop that keeps each line's sale on its server skips these.
+NEED_NAMED_SALES: set[Scenario] = set()
+# A shop without coupons skips these.
+NEED_COUPONS: set[Scenario] = set()
 
 
 def scenario(function: Scenario) -> Scenario:
@@ -40,6 +44,16 @@ def needs_feed(function: Scenario) -> Scenario:
 
 def needs_notices(function: Scenario) -> Scenario:
     NEED_NOTICES.add(function)
+    return function
+
+
+def needs_named_sales(function: Scenario) -> Scenario:
+    NEED_NAMED_SALES.add(function)
+    return function
+
+
+def needs_coupons(function: Scenario) -> Scenario:
+    NEED_COUPONS.add(function)
     return function
 
 
@@ -380,6 +394,33 @@ async def a_guest_signs_in_while_she_holds_the_last_unit(s: Stage) -> None:
 
 
 @scenario
+async def a_customer_signs_out_and_keeps_her_limit(s: Stage) -> None:
+    await s.sale("mug", 9, limits=Limits(per_pin=1))
+    await (ann := s.buyer()).choose(mug=1)
+    await ann.sign_in()
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+    await ann.sign_out()
+    ann.take_new_cart()
+    await ann.choose(mug=1)
+    # By default, Oscar lets no guest use the address of an account.
+    assert await s.checks_out(ann) == ("sign_in_required" if isinstance(ann, OscarBuyer) else "pin_limit")
+
+
+@scenario
+async def a_guest_opens_an_account_and_keeps_her_limit(s: Stage) -> None:
+    await s.sale("mug", 9, limits=Limits(per_pin=1))
+    # As a guest, she gives the address that her account will have.
+    await (ann := s.buyer()).sign_out()
+    await s.pays(await s.reserves(ann, mug=1), SALE, mug=1)
+
+    await ann.sign_in()
+    ann.take_new_cart()
+    await ann.choose(mug=1)
+    assert await s.checks_out(ann) == "pin_limit"
+
+
+@scenario
 async def the_limit_counts_the_card_that_pays(s: Stage) -> None:
     await s.sale("mug", 9, limits=Limits(per_key={"card": 1}))
     for units in (1, 0, 0):
@@ -458,12 +499,20 @@ async def remove_watch(s: Stage, sale: str) -> None:
 
 
 @scenario
-async def a_removed_sku_keeps_its_price_only_for_the_held_units(s: Stage) -> None:
+async def a_removed_sku_loses_its_price_even_if_it_is_held(s: Stage) -> None:
     sale, ann = await mistaken_sale(s), await s.reserves(smartwatch=1)
     await remove_watch(s, sale)
-    await ann.choose(smartwatch=3)
-    assert await s.checks_out(ann) == "only_held_units"
-    await s.pays(await s.reserves(ann, smartwatch=1, cable=2), 3 * SALE, smartwatch=1, cable=2)
+    assert await s.checks_out(ann) == "sku_mismatch"
+    await s.pays(await s.reserves(ann), WATCH, smartwatch=1)
+
+
+@scenario
+async def a_removed_sku_leaves_the_held_price_to_the_other_sku_of_its_sale(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), await s.reserves(cable=2, smartwatch=1)
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
+    await remove_watch(s, sale)
+    assert await s.checks_out(ann) == "sku_mismatch"
+    await s.pays(await s.reserves(ann), 2 * SALE + WATCH, cable=2, smartwatch=1)
 
 
 @scenario
@@ -473,7 +522,7 @@ async def a_removed_sku_loses_its_price_in_a_cart_that_holds_nothing(s: Stage) -
     await (new := s.buyer()).choose(smartwatch=1)
     await remove_watch(s, sale)
     for buyer in (expired, new):
-        assert await s.checks_out(buyer) == "price_changed"
+        assert await s.checks_out(buyer) == "sku_mismatch"
         await s.pays(await s.reserves(buyer), WATCH, smartwatch=1)
 
 
@@ -482,8 +531,8 @@ async def a_removed_sku_does_not_get_the_held_units_of_another_sku(s: Stage) -> 
     sale, ann = await mistaken_sale(s), await s.reserves(cable=2, smartwatch=1)
     await remove_watch(s, sale)
     await ann.choose(cable=0, smartwatch=3)
-    assert await s.checks_out(ann) == "only_held_units"
-    await s.pays(await s.reserves(ann, smartwatch=1), SALE, smartwatch=1)
+    assert await s.checks_out(ann) == "sku_mismatch"
+    await s.pays(await s.reserves(ann), 3 * WATCH, smartwatch=3)
 
 
 @scenario
@@ -498,7 +547,7 @@ async def a_removed_sku_does_not_get_the_units_of_a_grant_whose_response_was_los
     s.network.loses_responses = False
     await s.shows("cable", SALE)
     await ann.choose(cable=0, smartwatch=3)
-    assert await s.checks_out(ann) == "price_changed"
+    assert await s.checks_out(ann) == "sku_mismatch"
     await s.pays(await s.reserves(ann, smartwatch=1), WATCH, smartwatch=1)
 
 
@@ -510,8 +559,8 @@ async def a_removed_sku_is_swapped_in_while_the_payment_page_is_open(s: Stage) -
     await remove_watch(s, sale)
     await ann.choose(cable=0, smartwatch=3)
     if isinstance(ann, OscarBuyer):
-        # Oscar would place the order from the edited basket, in which qiang sees the same line.
-        assert await ann.pay() == "price_changed"
+        # Oscar would place the order from the edited basket, whose line has the same sale and the same total.
+        assert await ann.pay() == "sku_mismatch"
         await ann.choose(cable=3, smartwatch=0)
         await s.reserves(ann)
     await s.pays(ann, 3 * SALE, cable=3)
@@ -522,7 +571,7 @@ async def a_removed_sku_is_not_reserved_again_by_a_payment_page_that_has_ended(s
     sale, ann = await mistaken_sale(s, payment_timeout_ms=1_000), await s.reserves(smartwatch=1)
     await s.holds(sale, 0)
     await remove_watch(s, sale)
-    assert await ann.pay() == "price_changed"
+    assert await ann.pay() == "sku_mismatch"
     await s.gets(ann, 0)
 
 
@@ -532,6 +581,29 @@ async def a_removed_sku_is_settled_if_its_payment_has_started(s: Stage) -> None:
     await s.expire(sale)
     await remove_watch(s, sale)
     await s.pays(ann, SALE, smartwatch=1)
+
+
+@scenario
+@needs_named_sales
+async def a_buyer_names_the_sale_of_a_cheaper_product(s: Stage) -> None:
+    cables, holder = await s.sale("cable", 9), await s.reserves(cable=1)
+    # The holder swaps her cable for a watch, so her order keeps its units and its total.
+    await holder.choose(cable=0)
+    for buyer in (s.buyer(), holder):
+        await buyer.choose(smartwatch=1)
+        await buyer.name_sale("smartwatch", cables, SALE)
+        assert await s.checks_out(buyer) == "sku_mismatch"
+        await s.pays(await s.reserves(buyer), WATCH, smartwatch=1)
+
+
+@scenario
+@needs_named_sales
+async def a_buyer_names_a_sale_that_does_not_exist(s: Stage) -> None:
+    await (ann := s.buyer()).choose(smartwatch=1)
+    for sale in ("unknown", "", " ", "x" * 200):
+        await ann.name_sale("smartwatch", sale, SALE)
+        assert await s.checks_out(ann) == ("promotion_not_found" if sale == "unknown" else "invalid_cart"), sale
+    await s.pays(await s.reserves(ann), WATCH, smartwatch=1)
 
 
 @scenario
@@ -546,17 +618,97 @@ async def an_ended_sale_keeps_its_holder_and_its_late_payer(s: Stage) -> None:
 
 
 @scenario
-async def a_stale_view_asks_the_buyer_to_retry_and_keeps_her_price(s: Stage) -> None:
+async def a_cart_keeps_its_sale_before_the_view_has_loaded(s: Stage) -> None:
     sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
     await s.expire(sale)
-    # The new process knows of no sale, so it cannot tell whether staff have removed the mug.
+    # The new process knows of no sale, and needs none to check out.
     s.network.loses_polls = True
     await s.kill_shop()
     await s.start_shop()
-    assert await ann.check_out() == "unavailable"
+    await s.reserves(ann)
     s.network.loses_polls = False
+    await s.pays(ann, SALE, mug=1)
+
+
+@scenario
+async def ordinary_goods_sell_before_the_view_has_loaded(s: Stage) -> None:
+    await s.sale("mug", 9)
+    s.network.cut()
+    await s.kill_shop()
+    await s.start_shop()
+
+    # The new process knows of no sale, so the mug has its usual price too.
+    ann = await s.reserves(mug=1, cable=1)
+    assert await ann.pay() is None
+    await s.gets(ann, MUG + CABLE, mug=1, cable=1)
+
+    s.network.is_down = False
     await s.shows("mug", SALE)
-    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+async def hold_instead(s: Stage, sale: str, units: int, cents: int | None = None) -> None:
+    """Stands in for a later checkout of the sale's only order, which the open payment page does not know of.
+
+    With `cents`, the sale gets that price first.
+    """
+    order = await s.qiang.get_order(await s.order_id(sale))
+    if cents:
+        await s.qiang.merge_promotion(sale, price={"promotion_cents": cents})
+
+    # Held units keep their price, so the order releases them first.
+    for items in ({}, {sale: units}):
+        grant = await s.qiang.reserve(
+            order_id=order.order_id, pin=str(order.pin), ip=str(order.ip), channel="web", items=items
+        )
+        assert grant.granted, grant
+
+
+@scenario
+async def an_unsold_line_is_refunded_with_its_total(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=3, cable=1)
+    # The unsold line has one unit, but its total is 1,400.
+    await hold_instead(s, sale, 2, cents=800)
+    await s.pays(ann, 1_600 + CABLE, mug=2, cable=1)
+    await ann.get_refund("mug")
+    await s.gets(ann, CABLE, cable=1)
+
+
+@scenario
+async def an_unsold_line_without_a_total_is_refunded_at_the_charged_price(s: Stage) -> None:
+    sale = await s.sale("sneakers", 9, is_shown=False, price=None)
+    await s.shows_buy_button("sneakers")
+    ann = await s.reserves(sneakers=3)
+    await hold_instead(s, sale, 1)
+    await s.pays(ann, SNEAKERS, sneakers=1)
+
+
+@scenario
+async def an_unsold_line_without_units_is_refunded_as_an_overpayment(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=2)
+    await hold_instead(s, sale, 2, cents=800)
+    async with s.dies_after_the_next_refund():
+        assert await ann.pay() is None
+    await s.gets(ann, 1_600, mug=2)
+    # The return refunds only the rest.
+    await ann.get_refund("mug")
+    await s.gets(ann, 0)
+
+
+@scenario
+@needs_coupons
+async def an_unsold_line_is_refunded_less_its_coupon(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), s.buyer()
+    for statement in ann.CREATE_COUPON:
+        s.query(statement)
+    await ann.choose(mug=3)
+    await ann.use_coupon()
+    await s.reserves(ann)
+
+    # She pays three quarters of 3,000, and gets back three quarters of the unsold 1,400.
+    await hold_instead(s, sale, 2, cents=800)
+    await s.pays(ann, 1_200, mug=2)
+    await ann.get_refund("mug")
+    await s.gets(ann, 0)
 
 
 async def gets_no_sneakers(s: Stage, buyer: Buyer) -> None:
@@ -972,7 +1124,7 @@ SHOP_TOKEN_SCENARIOS: list[Scenario] = [
     a_buyer_whose_payment_page_has_ended_keeps_her_pay_by,
     the_stock_is_taken_between_the_check_and_the_deduction,
     the_cart_is_edited,
-    a_removed_sku_keeps_its_price_only_for_the_held_units,
+    a_removed_sku_loses_its_price_even_if_it_is_held,
 ]
 
 QUICK_SCENARIOS: list[Scenario] = [
@@ -982,6 +1134,7 @@ QUICK_SCENARIOS: list[Scenario] = [
     a_late_payment_finds_its_units,
     one_of_two_sales_is_called_off,
     a_removed_sku_does_not_get_the_held_units_of_another_sku,
+    an_unsold_line_is_refunded_with_its_total,
     sales_for_the_app_and_in_other_currencies_are_skipped,
     a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
     the_catalogue_has_fallen_below_the_price_of_the_sale,

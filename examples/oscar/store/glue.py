@@ -7,6 +7,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
 from django.conf import settings
@@ -26,7 +27,7 @@ from shop.address import buyer_address
 
 from . import stock
 from .models import SaleOrder
-from .payment import CardPaymentView, keep_only
+from .payment import CardPaymentView, keep_only, lower_price, refund_overpayment
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
 # The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
@@ -50,10 +51,10 @@ def cart_of(basket: Any) -> Any:
 
 
 def sale_lines(quotes: dict[str, Any], lines: Any) -> list[Line]:
-    found = [(line.quantity, *quotes[line.product.upc]) for line in lines if line.product.upc in quotes]
+    found = [(it.product.upc, it.quantity, *quotes[it.product.upc]) for it in lines if it.product.upc in quotes]
     return [
-        Line(sale, units, units * cents, CURRENCY) if has_price else Line(sale, units)
-        for units, sale, cents, has_price in found
+        Line(sale, units, units * cents, CURRENCY, sku_ids=[sku]) if has_price else Line(sale, units, sku_ids=[sku])
+        for sku, units, sale, cents, has_price in found
     ]
 
 
@@ -128,60 +129,12 @@ def set_deadline(cart: Any, grant: Granted) -> datetime:
     return pay_by
 
 
-def held_units(number: str, cart: Any, lines: dict[str, list[Any]]) -> dict[str, int]:
-    """How many units of each line the order still holds, by SKU. The lines have the form of `Cart.granted`."""
-    try:
-        order = qiang.get_order(number, timeout=2)
-        held = Counter({it.promotion_id: it.quantity for it in order.items if order.state == "held"})
-    except ApiError as error:
-        if error.code != "order_not_found":
-            raise
-        held = Counter()
-
-    granted = Counter({(sku, sale): quantity for sku, (sale, quantity) in cart.granted.items()})
-    units = {}
-    for sku, (sale, quantity) in lines.items():
-        units[sku] = min(quantity, granted[sku, sale], held[sale])
-        held[sale] -= units[sku]
-    return units
-
-
-def check_sales(number: str, cart: Any, lines: dict[str, list[Any]]) -> str | None:
-    """Refuses a line whose sale has ended or has lost its SKU, unless the order still holds its units."""
-    left = {sku: line for sku, line in lines.items() if all(it.promotion_id != line[0] for it in sales.sales(sku))}
-    held = held_units(number, cart, left) if left else {}
-    if all(quantity <= held[sku] for sku, (_, quantity) in left.items()):
-        return None
-    if sales.stale:
-        return "unavailable"
-
-    repriced = {sku for sku in left if not held[sku]}
-    cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if sku not in repriced}
-    cart.save(update_fields=["quotes"])
-    return "price_changed" if repriced else "only_held_units"
-
-
-def limit_grant(cart: Any, lines: dict[str, list[Any]]) -> None:
-    """Forgets the granted units that the basket drops. After a lost response, qiang may hold other SKUs instead."""
-    cart.granted = {
-        sku: [sale, min(quantity, lines[sku][1])]
-        for sku, (sale, quantity) in cart.granted.items()
-        if sku in lines and lines[sku][0] == sale
-    }
-    cart.save(update_fields=["granted"])
-
-
 class PreviewView(CardPaymentView):
     def generate_order_number(self, basket: Any) -> str:
         return str(100_000 + cart_of(basket).pk)
 
     def items(self) -> list[Line]:
         return sale_lines(cart_of(self.request.basket).quotes, self.request.basket.all_lines())
-
-    def items_by_sku(self) -> dict[str, list[Any]]:
-        """The sale lines in the form of `Cart.granted`."""
-        quotes, lines = cart_of(self.request.basket).quotes, self.request.basket.all_lines()
-        return {it.product.upc: [quotes[it.product.upc][0], it.quantity] for it in lines if it.product.upc in quotes}
 
     def get(self, request: Any, *args: Any, **kwargs: Any) -> Any:
         if refusal := self.reserve_or_redirect():
@@ -193,7 +146,7 @@ class PreviewView(CardPaymentView):
 
     def handle_place_order_submission(self, request: Any) -> Any:
         cart, items = cart_of(request.basket), self.items()
-        if cart.reserved != repr(items) or (items and cart.granted != self.items_by_sku()):
+        if cart.reserved != repr(items):
             # A refusal or another tab has changed the goods or the prices that this page shows.
             return redirect("checkout:preview")
         is_late = items and cart.deadline <= timezone.now()
@@ -243,33 +196,34 @@ class PreviewView(CardPaymentView):
         basket, meta = self.request.basket, self.request.META
         ip = buyer_address(meta["REMOTE_ADDR"], meta.get("HTTP_X_FORWARDED_FOR", ""), settings.PROXIES)
         cart, number = cart_of(basket), self.generate_order_number(basket)
+        # Accounts and guests both get their pin from their email address, so signing out gives nobody a second limit.
         email = getattr(self.request.user, "email", "") or self.checkout_session.get_guest_email()
         cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
         cart.save(update_fields=["pin", "reserved"])
-        limit_grant(cart, self.items_by_sku())
         connection.close()
+
         order = {"order_id": number, "pin": cart.pin, "ip": ip, "channel": "web", "keys": {"card": number}}
         if not self.items():
             # Ordinary goods do not wait for qiang. With this revision, a delay cannot undo a later checkout.
             background.submit(qiang.reserve, **order, items=[], revision=time.time_ns() // 1000, timeout=2)
             stock.give_back(cart)
             return None
-        if refusal := check_sales(number, cart, self.items_by_sku()):
-            return refusal
+
         result = qiang.reserve(**order, items=items, timeout=2)
         if result.granted:
             # A call with fewer items only gives up a line, after a refusal.
             if items != self.items():
                 return None
-            cart.granted = self.items_by_sku()
-            cart.save(update_fields=["granted"])
             return self.deduct(until=set_deadline(cart, result) - STOCK_LEAD)
+
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.
             held.remove(result.promotion_id)
             self.reserve([item for item in items if item.promotion_id in held])
-        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held}
+
+        # After `sku_mismatch`, that SKU loses its sale even if it is held, or the basket would be stuck.
+        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held and sku != result.sku_id}
         cart.save(update_fields=["quotes"])
         if result.code in ("order_returned", "order_confirmed", "order_mismatch"):
             basket.carts.all().delete()
@@ -306,17 +260,37 @@ def run_jobs() -> None:
         SaleOrder.objects.filter(pk=sale.pk).update(pending=F("pending") - sale.pending)
 
 
-def settle_and_resell(sale: SaleOrder, order: Any) -> None:
+def settle(sale: SaleOrder, order: Any) -> None:
+    """Stores the first result. qiang gets the totals before vouchers."""
     lines = order.lines.filter(upc__in=sale.quotes)
-    if sale.sold is None:
-        result = qiang.settle(order.number, sale_lines(sale.quotes, lines), keys={"card": order.sources.get().label})
+    result = qiang.settle(order.number, sale_lines(sale.quotes, lines), keys={"card": order.sources.get().label})
+
+    with transaction.atomic():
+        # The total of an unsold line can exceed the charged price of its units, and the line may have no units. That
+        # excess is what the buyer has paid too much for the sold units.
+        for sold in result.sold:
+            own = [line for line in lines.all() if sale.quotes[line.upc][0] == sold.promotion_id]
+            unit_cents = [sale.quotes[line.upc][1] for line in own for _ in range(line.quantity)]
+            charged_cents = sum(unit_cents[: sold.quantity])
+            if sold.total_cents is not None and sold.total_cents < charged_cents:
+                sale.overpaid_cents += sum(lower_price(line, Fraction(sold.total_cents, charged_cents)) for line in own)
+
         sale.sold = {it.promotion_id: it.quantity for it in result.sold}
-        sale.save(update_fields=["sold"])
+        sale.save(update_fields=["sold", "overpaid_cents"])
+
+
+def settle_and_resell(sale: SaleOrder, order: Any) -> None:
+    if sale.sold is None:
+        settle(sale, order)
+
+    if sale.overpaid_cents:
+        refund_overpayment(order, sale.overpaid_cents)
     sold, kept = Counter(sale.sold), Counter[str]()
-    for line in lines:
+    for line in order.lines.filter(upc__in=sale.quotes):
         promotion = sale.quotes[line.upc][0]
         kept[promotion] += keep_only(line, sold[promotion] - kept[promotion])
     Order.objects.filter(pk=order.pk, status="Unsettled").update(status="Paid")
+
     if returned := sold - kept:
         paid = Counter({it.promotion_id: it.quantity for it in qiang.get_order(order.number).items})
         if fewer := {promotion: kept[promotion] for promotion in returned if kept[promotion] < paid[promotion]}:

@@ -1,5 +1,7 @@
 """Payments by card or on delivery, and refunds. An Oscar shop has such a module with or without qiang."""
 
+from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
 from django.conf import settings
@@ -14,6 +16,11 @@ from shop.provider import DeclinedError, Provider
 
 provider = Provider(settings.PAYMENTS_FILE)
 ON_DELIVERY = "Cash on delivery"
+PRICE_FIELDS = [
+    f"{price}_{tax}"
+    for price in ("unit_price", "line_price", "line_price_before_discounts")
+    for tax in ("incl_tax", "excl_tax")
+]
 
 
 class CardPaymentView(PaymentDetailsView):
@@ -33,25 +40,59 @@ class CardPaymentView(PaymentDetailsView):
         self.add_payment_source(source)
 
 
+def kept_units(line: Any) -> int:
+    refunded, _ = PaymentEventType.objects.get_or_create(name="Refunded")
+    return int(line.quantity - line.payment_event_quantity(refunded))
+
+
+def refund(order: Any, event_name: str, cents_by_key: dict[str, int]) -> Any:
+    """Refunds each amount under its idempotency key, and returns the order's payment event."""
+    source = order.sources.get()
+    # Without a charge, the refund only lowers what the courier collects.
+    if source.source_type.name != ON_DELIVERY:
+        for key, cents in cents_by_key.items():
+            provider.refund(order.number, cents, idempotency_key=f"{order.number}/{key}")
+
+    amount = Decimal(sum(cents_by_key.values())) / 100
+    source.refund(amount)
+    event_type, _ = PaymentEventType.objects.get_or_create(name=event_name)
+    return order.payment_events.create(event_type=event_type, amount=amount)
+
+
 def keep_only(line: Any, units: int) -> int:
     """Refunds a line's units beyond this number, and restores their stock. Returns the units that the buyer keeps."""
-    order, price = line.order, line.unit_price_incl_tax
     with transaction.atomic():
-        refunded, _ = PaymentEventType.objects.get_or_create(name="Refunded")
-        kept: int = line.quantity - line.payment_event_quantity(refunded)
+        kept = kept_units(line)
         if kept > units:
-            source = order.sources.get()
-            # Without a charge, the refund only lowers what the courier collects.
-            charged = range(0) if source.source_type.name == ON_DELIVERY else range(units, kept)
+            line.refresh_from_db(fields=["num_allocated", *PRICE_FIELDS])
+            # This is what the buyer has paid, after vouchers and with tax. The units' shares add up to it exactly.
+            paid_cents = int(line.line_price_incl_tax * 100)
             # Each unit has its own idempotency key, so it is refunded once, even if this transaction is lost.
-            for unit in charged:
-                provider.refund(order.number, int(price * 100), idempotency_key=f"{order.number}/{line.pk}/{unit}")
-            event = order.payment_events.create(event_type=refunded, amount=(kept - units) * price)
+            shares = {f"{line.pk}/{unit}": (paid_cents + unit) // line.quantity for unit in range(units, kept)}
+
+            event = refund(line.order, "Refunded", shares)
             event.line_quantities.create(line=line, quantity=kept - units)
-            source.refund(event.amount)
-            line.refresh_from_db(fields=["num_allocated"])
             line.cancel_allocation(kept - units)
     return min(kept, units)
+
+
+def lower_price(line: Any, factor: Fraction) -> int:
+    """Corrects an overpaid line, so that a return does not refund the excess again. Returns that excess in cents."""
+    if not kept_units(line):
+        return 0
+
+    paid = line.line_price_incl_tax
+    for field in PRICE_FIELDS:
+        setattr(line, field, Decimal(round(int(getattr(line, field) * 100) * factor)) / 100)
+    line.save(update_fields=PRICE_FIELDS)
+    return int((paid - line.line_price_incl_tax) * 100)
+
+
+def refund_overpayment(order: Any, cents: int) -> None:
+    """A repeated call refunds nothing."""
+    with transaction.atomic():
+        if not order.payment_events.filter(event_type__name="Overpayment refunded").exists():
+            refund(order, "Overpayment refunded", {"overpayment": cents})
 
 
 def refund_cancelled_line(instance: Any, **kwargs: Any) -> None:

@@ -1,6 +1,6 @@
 """The cart that a browser submits. Each line has the price that the buyer saw, and the shop never charges another.
 
-Invariant: the browser is not trusted. A usual price is checked here, and a sale price by qiang.
+Invariant: the browser is not trusted. A usual price is checked here. qiang checks a sale's price and its SKUs.
 """
 
 from collections import Counter
@@ -42,7 +42,7 @@ def parse_line(line: object) -> Line:
             "price_cents": int(cents),
             "promotion_id": str() | None as sale,
         }:
-            if sku in PRODUCTS and 1 <= quantity <= QUANTITY_MAX and 0 <= cents <= PRICE_CENTS_MAX:
+            if sku in PRODUCTS and 1 <= quantity <= QUANTITY_MAX and 0 <= cents <= PRICE_CENTS_MAX and sale != "":
                 return Line(sku, quantity, cents, sale)
     raise ValueError(f"not a line of a cart: {line}")
 
@@ -57,26 +57,21 @@ def checked(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> Lin
     has_usual_price = line.price_cents == product.usual_cents
     if line.promotion_id is None:
         return line if has_usual_price and not lacks_sale(line) else None
-    # A buyer keeps held units after their sale has left the view. The checkout asks qiang how many those are.
+
+    # An ended sale has left the view, but the order may still hold its units. For any other sale that the view lacks,
+    # qiang gets the total, and so refuses a wrong price.
     has_price = {it.promotion_id: it.has_sale_price for it in reserved if it.sku == line.sku}
     has_price |= {it.promotion_id: it.price is not None for it in offers_of(product, view)}
-    if line.promotion_id not in has_price:
-        return None
-    if not has_price[line.promotion_id]:
+    if not has_price.get(line.promotion_id, True):
         return replace(line, has_sale_price=False) if has_usual_price else None
     return line if product.is_sale_only or line.price_cents <= product.usual_cents else None
 
 
-def has_left_sale(line: Line, view: qiang.AsyncSalesView) -> bool:
-    """Whether the line's sale has ended, or staff have removed the SKU from it."""
-    return bool(line.promotion_id) and all(it.promotion_id != line.promotion_id for it in view.sales(line.sku))
-
-
 def sale_lines(cart: list[Line]) -> list[qiang.Line]:
     return [
-        qiang.Line(line.promotion_id, line.quantity, line.quantity * line.price_cents, CURRENCY)
+        qiang.Line(line.promotion_id, line.quantity, line.quantity * line.price_cents, CURRENCY, sku_ids=[line.sku])
         if line.has_sale_price
-        else qiang.Line(line.promotion_id, line.quantity)
+        else qiang.Line(line.promotion_id, line.quantity, sku_ids=[line.sku])
         for line in cart
         if line.promotion_id
     ]

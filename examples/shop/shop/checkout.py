@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 import qiang
 from qiang import ApiError, AsyncClient, AsyncSalesView, Granted, QiangError, Refusal
 
-from .cart import Line, has_left_sale, lacks_sale, sale_lines, sale_units
+from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
 
@@ -59,65 +59,34 @@ class Checkout:
                 return CartRefusal(code)
             if not self.db.has_stock(order_id, cart):
                 return CartRefusal("out_of_stock", sale_units(cart))
-            if refusal := await self.check_sales(order_id, cart):
-                return refusal
-            # If the response is lost, the SKUs that this cart drops must not get the units of those that it adds.
-            self.db.limit_grant(order_id, cart)
+
             if items := sale_lines(cart):
                 try:
                     result, held = await self.reserve(order_id, ip, items)
                 except ApiError as error:
-                    if error.problem.field != "items":
-                        raise
-                    return CartRefusal("cart_too_large", sale_units(cart))
+                    if error.problem.field == "items":
+                        return CartRefusal("cart_too_large", sale_units(cart))
+                    if str(error.problem.field).endswith("promotion_id"):
+                        return CartRefusal("invalid_cart")
+                    raise
                 if not result.granted:
                     if result.code == "order_returned":
                         # The cart needs this order's real stock under its next number.
                         self.db.cancel(order_id)
-                    return CartRefusal(result.code, held)
+                    # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
+                    return CartRefusal(result.code, held, repriced=[result.sku_id] if result.sku_id else [])
                 deadline, pay_by = await self.deadlines(result)
             else:
                 self._releases.add(task := asyncio.create_task(self.release(order_id, ip)))
                 task.add_done_callback(self._releases.discard)
                 deadline = datetime.now(UTC) + TIME_TO_PAY_ORDINARY
                 pay_by = deadline + SETTLE_MARGIN
+
             code = self.db.save_cart(order_id, buyer, cart, deadline, stock_until=pay_by - STOCK_LEAD)
             if code == "stock_taken" and items:
                 # Another buyer has taken the stock since the check. The page gives the cart a new order number.
                 await self.cancel(order_id, "stock")
             return CartRefusal(code) if code else None
-
-    async def check_sales(self, order_id: str, cart: list[Line]) -> CartRefusal | None:
-        """Refuses a line that has left its sale, unless the order still holds its units. qiang checks no SKUs."""
-        lines = [line for line in cart if has_left_sale(line, self.view)]
-        held = await self.held_units(order_id, lines) if lines else {}
-        if all(line.quantity <= held[line.sku] for line in lines):
-            return None
-        if self.view.stale:
-            return CartRefusal("unavailable")
-
-        repriced = [line.sku for line in lines if not held[line.sku]]
-        kept = sale_units(cart + self.db.cart(order_id))
-        return CartRefusal("price_changed" if repriced else "only_held_units", kept, repriced)
-
-    async def held_units(self, order_id: str, lines: list[Line]) -> dict[str, int]:
-        """How many units of each line the order still holds, by SKU."""
-        try:
-            order = await self.qiang.get_order(order_id, timeout=RESERVE_TIMEOUT_S)
-            held = Counter({item.promotion_id: item.quantity for item in order.items if order.state == "held"})
-        except ApiError as error:
-            if error.code != "order_not_found":
-                raise
-            held = Counter()
-
-        # qiang counts by promotion. Only the last granted cart tells which SKUs those units are.
-        granted = self.db.granted_units(order_id)
-        units = {}
-        for line in lines:
-            sale = str(line.promotion_id)
-            units[line.sku] = min(line.quantity, granted[line.sku, sale], held[sale])
-            held[sale] -= units[line.sku]
-        return units
 
     async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
         """Also returns the promotions that the order now holds."""
@@ -182,12 +151,11 @@ class Checkout:
         return None
 
     async def settle(self, order_id: str) -> None:
-        sold, reasons = Counter[str](), dict[str, str]()
         if paid := self.db.paid_lines(order_id):
             result = await self.qiang.settle(order_id, paid, keys={"card": self.db.card(order_id)})
-            sold.update({line.promotion_id: line.quantity for line in result.sold})
-            reasons.update(result.unsold_reasons)
-        self.db.record_result(order_id, sold, reasons)
+            self.db.record_result(order_id, result.sold, result.unsold_reasons)
+        else:
+            self.db.record_result(order_id, sold=[], reasons={})
 
     async def paid_units(self, order_id: str) -> Counter[str] | None:
         """None if qiang has no record of the payment, for example because it has purged the order."""

@@ -6,7 +6,7 @@ Invariant: each public method is one transaction. A unit leaves a paid order onl
 import logging
 import sqlite3
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Literal, TypedDict, cast
 
@@ -40,16 +40,15 @@ CREATE TABLE IF NOT EXISTS lines (
     order_id TEXT NOT NULL,
     sku TEXT NOT NULL,
     quantity INTEGER NOT NULL,
+    -- The charged price of a unit, less any refunded overpayment.
     price_cents INTEGER NOT NULL,
     promotion_id TEXT,
     has_sale_price INTEGER NOT NULL,
-    -- The granted units that no later checkout has dropped, so that qiang may still hold them for this SKU.
-    granted INTEGER NOT NULL,
     -- The provider's reference of the payment. Null if the buyer pays on delivery.
     charge TEXT,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
     kept INTEGER NOT NULL DEFAULT 0,
-    -- Why not all paid units are sold: qiang's reason, 'unknown' or 'out_of_stock'. Null if they are.
+    -- Why the payment was not sold in full: qiang's reason, 'unknown' or 'out_of_stock'. Null if it was.
     unsold_reason TEXT
 );
 CREATE INDEX IF NOT EXISTS lines_by_order ON lines (order_id);
@@ -134,18 +133,6 @@ class Database:
         own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
         return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
 
-    def granted_units(self, order_id: str) -> Counter[tuple[str, str | None]]:
-        """By SKU and promotion."""
-        return Counter({(line["sku"], line["promotion_id"]): line["granted"] for line in self._lines(order_id)})
-
-    def limit_grant(self, order_id: str, cart: list[Line]) -> None:
-        """Forgets the granted units that the cart drops."""
-        wanted = Counter({(line.sku, line.promotion_id): line.quantity for line in cart})
-        with self._sql:
-            for line in self._lines(order_id):
-                units = min(line["granted"], wanted[line["sku"], line["promotion_id"]])
-                self._sql.execute("UPDATE lines SET granted = ? WHERE rowid = ?", (units, line["rowid"]))
-
     def save_cart(
         self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime
     ) -> str | None:
@@ -217,14 +204,19 @@ class Database:
         order = self.order(order_id)
         return bool(order and order["payment"] != "none" and order["state"] != "held")
 
-    def record_result(self, order_id: str, sold: Counter[str], reasons: dict[str, str]) -> None:
-        """A repeated settle may lack the reasons."""
+    def record_result(self, order_id: str, sold: Sequence[qiang.Line], reasons: Mapping[str, str]) -> None:
+        """Refunds all of the payment that is not sold. A repeated settle may lack the reasons."""
         with self._sql:
             gone = [line for line in self._lines(order_id) if not line["kept"]]
             for line in gone:
-                self._owe(line, line["quantity"])
-            self._set_sold(order_id, sold)
-            self._keep_only(order_id, sold)
+                self._owe(line, line["quantity"] * line["price_cents"])
+
+            units = Counter({line.promotion_id: line.quantity for line in sold})
+            self._set_sold(order_id, units)
+            self._keep_only(order_id, units)
+            for sold_line in sold:
+                self._refund_overpayment(order_id, sold_line)
+
             for line in self._lines(order_id):
                 if line["kept"] < line["quantity"]:
                     is_gone = any(it["rowid"] == line["rowid"] for it in gone)
@@ -375,11 +367,29 @@ class Database:
         self._update_state(order_id)
 
     def _refund_beyond(self, line: sqlite3.Row, kept: int) -> None:
-        self._owe(line, line["kept"] - kept)
+        self._owe(line, (line["kept"] - kept) * line["price_cents"])
         self._allocate(line, kept)
 
-    def _owe(self, line: sqlite3.Row, units: int) -> None:
-        if cents := units * line["price_cents"]:
+    def _refund_overpayment(self, order_id: str, sold: qiang.Line) -> None:
+        """The total of an unsold line can exceed the charged price of its units, and the line may have no units.
+
+        That excess is what the buyer has paid too much for the sold units.
+        """
+        lines = [line for line in self._lines(order_id) if line["promotion_id"] == sold.promotion_id and line["kept"]]
+        charged_cents = sum(line["kept"] * line["price_cents"] for line in lines)
+        if sold.total_cents is None or charged_cents <= sold.total_cents:
+            return
+        self._owe(lines[0], charged_cents - sold.total_cents)
+
+        # The units get the lower price, so that a return does not refund the excess again.
+        for line in lines:
+            self._sql.execute(
+                "UPDATE lines SET price_cents = ?, unsold_reason = 'payment_too_high' WHERE rowid = ?",
+                (line["price_cents"] * sold.total_cents // charged_cents, line["rowid"]),
+            )
+
+    def _owe(self, line: sqlite3.Row, cents: int) -> None:
+        if cents:
             refund = (line["order_id"], line["charge"], cents)
             self._sql.execute("INSERT INTO refunds (order_id, charge, cents) VALUES (?, ?, ?)", refund)
 
@@ -402,7 +412,7 @@ class Database:
 
     def _add_line(self, order_id: str, line: Line, charge: str | None) -> None:
         row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price)
-        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, ?, 0, NULL)", (*row, line.quantity, charge))
+        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0, NULL)", (*row, charge))
         self._allocate(self._lines(order_id)[-1], line.quantity)
 
     def _stock(self, sku: str) -> int:

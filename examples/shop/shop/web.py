@@ -4,6 +4,7 @@ Invariant: an order id starts with its buyer's id, so a buyer cannot reach anoth
 """
 
 import dataclasses
+import hmac
 import logging
 import re
 import secrets
@@ -25,6 +26,8 @@ STATIC = Path(__file__).parent.parent / "static"
 
 # The form of a buyer id, and of the key that the page chooses for each order.
 ID = "[0-9a-z]{1,32}"
+# A real shop keeps this key secret, and never changes it.
+PIN_KEY = b"only for this example"
 
 log = logging.getLogger("shop")
 
@@ -63,7 +66,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 
     @routes.post(f"/api/sign-in/{{account:{ID}}}")
     async def sign_in_to_account(request: web.Request) -> web.Response:
-        """Stands in for a login. The guest keeps her cart and her orders."""
+        """Stands in for a login as ACCOUNT@example.com. The guest keeps her cart and her orders."""
         response = web.json_response({})
         response.set_cookie("account", request.match_info["account"], httponly=True, samesite="Strict")
         return response
@@ -94,10 +97,9 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
         if outdated := [line for line, offered in lines.items() if not offered]:
             kept, repriced = sale_units(submitted + reserved), [line.sku for line in outdated]
             code = "not_on_sale" if any(map(lacks_sale, outdated)) else "price_changed"
-            return refusal_response(CartRefusal("unavailable" if view.stale else code, kept, repriced))
+            return refusal_response(CartRefusal(code, kept, repriced))
         cart = [line for line in lines.values() if line]
-        account = request.cookies.get("account", "")
-        db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
+        db.open_cart(order_id, pin_of(request))
         refusal = await checkout.check_out(order_id, buyer, ip_of(request), cart)
         return refusal_response(refusal) if refusal else order_response(order_id)
 
@@ -158,9 +160,6 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 
 
 def refusal_response(refusal: CartRefusal) -> web.Response:
-    if refusal.code == "unavailable":
-        # The buyer retries, and her cart keeps its prices.
-        return web.json_response({"code": refusal.code}, status=503)
     body = {"code": refusal.code, "kept": sorted(refusal.kept), "repriced": sorted(refusal.repriced)}
     return web.json_response(body, status=409)
 
@@ -193,6 +192,19 @@ def buyer_of(request: web.Request) -> str:
     if not re.fullmatch(ID, buyer):
         raise web.HTTPUnauthorized(text='{"code":"signed_out"}', content_type="application/json")
     return buyer
+
+
+def pin_of(request: web.Request) -> str:
+    """Accounts and guests both get their pin from their email address, so signing out gives nobody a second limit.
+
+    A guest's address is the parameter `email`. The page has no address form, so the shop makes one up otherwise.
+    """
+    account = request.cookies.get("account", "")
+    if re.fullmatch(ID, account):
+        email = f"{account}@example.com"
+    else:
+        email = request.query.get("email") or f"{buyer_of(request)}@example.com"
+    return hmac.new(PIN_KEY, email.lower().encode(), "sha256").hexdigest()
 
 
 def order_id_of(request: web.Request) -> str:

@@ -47,7 +47,8 @@ const REFUSALS = {
   out_of_stock: "Some of these goods are out of stock.",
   stock_taken: "Another buyer has just taken some of these goods.",
   price_changed: "A price has changed. Please check your cart.",
-  only_held_units: "A sale in your cart is over. Only the units that you have reserved keep its price.",
+  sku_mismatch: "A product in your cart is no longer part of its sale. Please check its price.",
+  ended: "A sale in your cart is over. Only the units that you have reserved keep its price.",
   not_on_sale: "Some of these goods are sold only in their sale, which is not open.",
   cart_too_large: "Your cart has too many different sale goods. Please remove some.",
   not_started: "The sale has not started yet.",
@@ -67,6 +68,7 @@ const UNSOLD = {
   pin_limit: "You have reached the limit per buyer.",
   sold_out: "Your payment arrived after your reservation had expired, and the sale has sold out.",
   out_of_stock: "Your payment arrived after your reservation had expired, and the goods are out of stock.",
+  payment_too_high: "The price was lower than what you paid.",
   payment_too_late: "Your payment arrived too late.",
   order_cancelled: "Your reservation was cancelled before your payment arrived.",
 };
