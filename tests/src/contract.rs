@@ -73,6 +73,7 @@ fn validate_response(method: &str, path: &str, response: &Response) -> Result<()
         // The console's static files are not part of the API.
         return Ok(());
     }
+
     let Some(operation) = operation(method, path) else {
         let refused = matches!(response.status, 404 | 405);
         return refused.then_some(()).ok_or("no such operation".to_owned());
@@ -81,11 +82,13 @@ fn validate_response(method: &str, path: &str, response: &Response) -> Result<()
     if response.status == 204 && documented.is_object() {
         return Ok(());
     }
+
     let media = response.header("content-type").unwrap_or_default();
     let media = media.split(';').next().unwrap_or_default();
     let Some(content) = documented["content"].get(media) else {
         return Err(format!("no {} with {media:?}", response.status));
     };
+
     let schema = &content["schema"];
     let parsed =
         |text: &str| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
@@ -201,6 +204,7 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
                 "openapi.json uses the keyword {other:?}, which this validator does not support"
             ),
         };
+
         if !is_valid {
             return Err(format!(" is {value}, and not {keyword} {rule}"));
         }
@@ -295,17 +299,20 @@ mod tests {
         let wrong = |method, path, response: &Response| {
             validate_response(method, path, response).unwrap_err()
         };
+
         let get = |text| validate_response("GET", "/v1/cluster/moves", &response(200, json, text));
         assert_eq!(get(r#"{"revision":1,"moves":[]}"#), Ok(()));
         assert!(get(r#"{"revision":1}"#).unwrap_err().contains("moves"));
         assert!(get(r#"{"revision":"1","moves":[]}"#).unwrap_err().starts_with(".revision"));
         assert!(get(r#"{"revision":1,"moves":[],"odd":1}"#).unwrap_err().contains("odd"));
+
         assert!(wrong("GET", "/v1/cluster/moves", &response(201, json, "{}")).contains("201"));
         assert!(
             wrong("GET", "/v1/cluster/moves", &response(200, "text/plain", ""))
                 .contains("text/plain")
         );
         assert!(wrong("GET", "/nowhere", &response(200, json, "{}")).contains("no such operation"));
+
         assert_eq!(validate_response("POST", "/v1/grabs", &refusal("sold_out")), Ok(()));
         assert!(
             wrong("POST", "/v1/grabs", &refusal("promotion_exists")).contains("promotion_exists")

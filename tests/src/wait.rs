@@ -80,6 +80,7 @@ fn poll<T>(
 pub fn total_stall_time() -> Duration {
     static MS: AtomicU64 = AtomicU64::new(0);
     static WATCH: Once = Once::new();
+
     WATCH.call_once(|| {
         std::thread::spawn(|| {
             let mut file = tempfile::tempfile().expect("a temporary file");
@@ -90,6 +91,7 @@ pub fn total_stall_time() -> Duration {
                     let written = file.write_all(b".").and_then(|()| file.sync_data());
                     written.expect("a byte on the disk");
                 }
+
                 let late = began.elapsed().saturating_sub(4 * POLL);
                 let late_ms = u64::try_from(late.as_millis()).unwrap_or(0);
                 MS.fetch_add(late_ms, Ordering::Relaxed);
@@ -100,6 +102,7 @@ pub fn total_stall_time() -> Duration {
             }
         });
     });
+
     Duration::from_millis(MS.load(Ordering::Relaxed))
 }
 

@@ -169,19 +169,23 @@ impl Audit {
         };
         let held =
             SubOrderRef { items: flow.items(), pin: text("pin"), ip: text("ip"), state: "held" };
+
         for (promotion, units) in &held.items {
             assert_eq!(shard_of(promotion), shard, "on a wrong shard: {}", flow.json);
             let totals = self.promotion(promotion);
             totals.granted += units;
+
             let of_pin = totals.by_pin.entry(held.pin.clone()).or_default();
             *of_pin += units;
             let over_pin = totals.per_pin.is_some_and(|limit| *of_pin > limit);
             let of_ip = totals.by_ip.entry(held.ip.clone()).or_default();
             *of_ip += units;
             let over_ip = totals.per_ip.is_some_and(|limit| *of_ip > limit);
+
             assert!(!over_pin && !over_ip, "over a limit: {} {totals:?}", flow.json);
             assert!(totals.remaining() >= 0, "oversold: {} {totals:?}", flow.json);
         }
+
         let before = self.orders.insert((shard, order), held);
         assert!(before.is_none(), "granted twice: {} after {before:?}", flow.json);
     }
@@ -233,12 +237,14 @@ impl Audit {
         let mut held = self.live(shard, flow);
         let back = SubOrderRef { items: flow.items(), ..held.clone() };
         self.release(&back);
+
         for (promotion, units) in &back.items {
             let item = held.items.iter_mut().find(|(id, _)| id == promotion);
             let (_, left) = item.expect("a released item is part of the order");
             *left -= units;
             assert!(*left >= 0, "released more units than the order had: {}", flow.json);
         }
+
         if let Some(pin) = flow.json["pin"].as_str() {
             for (promotion, units) in &held.items {
                 let totals = self.promotion(promotion);
@@ -250,6 +256,7 @@ impl Audit {
             }
             pin.clone_into(&mut held.pin);
         }
+
         self.orders.insert((shard, order_of(flow)), held);
     }
 

@@ -142,16 +142,19 @@ fn mask_time(word: &str) -> String {
             .zip(SHAPE)
             .all(|(byte, shape)| if *shape == b'0' { byte.is_ascii_digit() } else { byte == shape })
     };
+
     let last = bytes.len().saturating_sub(SHAPE.len());
     let Some(start) = (0..=last).find(|at| at + SHAPE.len() <= bytes.len() && fits(*at)) else {
         return word.to_owned();
     };
+
     let after = &word[start + SHAPE.len()..];
     let rest = after.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
     let after_offset = || rest.strip_prefix(['+', '-'])?.get("00:00".len()..);
     let Some(rest) = rest.strip_prefix('Z').or_else(after_offset) else {
         return word.to_owned();
     };
+
     format!("{}TIME{}", &word[..start], mask_time(rest))
 }
 

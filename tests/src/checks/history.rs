@@ -343,6 +343,7 @@ fn grab_outcome(response: Result<Response, ureq::Error>) -> GrabOutcome {
         500.. => return GrabOutcome::Unknown,
         _ => {}
     }
+
     let body = response.json();
     match (response.status, body["code"].as_str()) {
         (200, _) => {

@@ -90,6 +90,7 @@ pub fn check(quantities: &BTreeMap<String, u64>, calls: &[Call], steps_max: u64)
         });
         let own: Vec<Call> =
             calls.iter().filter(|call| call.promotion == *promotion).cloned().collect();
+
         let name = |explanation| format!("promotion {promotion}: {explanation}");
         match check_promotion(quantity, &own, steps_max) {
             Verdict::Linearizable => {}

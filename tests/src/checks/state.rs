@@ -95,11 +95,13 @@ impl SalesState {
                 "created_at": change["at"], "revenue": [], "revenue_incomplete": false,
             })
         });
+
         if change.get("payment_timeout_ms").is_some() {
             for name in TERMS {
                 promotion[name] = change[name].clone();
             }
         }
+
         let is_open = matches!(text(&promotion["state"]), "active" | "stopped");
         match kind {
             "promotion.closed" => promotion["state"] = change["reason"].clone(),
@@ -109,6 +111,7 @@ impl SalesState {
             }
             _ => {}
         }
+
         let added = change["add_quantity"].as_i64().unwrap_or(0);
         self.count(id, &[("version", 1), ("added", added), ("remaining", added)]);
     }
@@ -150,6 +153,7 @@ impl SalesState {
             }
             items.push(item);
         }
+
         let order = json!({
             "order_id": change["order_id"], "state": "held", "pin": change["pin"], "ip": change["ip"],
             "channel": change["channel"], "items": items, "granted_at": change["at"],
@@ -162,6 +166,7 @@ impl SalesState {
         let from = text(&order["state"]).to_owned();
         let mut refunds = order["refunds"].as_array().cloned().unwrap_or_default();
         let items = order["items"].as_array_mut().expect("items");
+
         for item in items.iter_mut() {
             let (id, mut units) = (item["promotion_id"].clone(), number(&item["quantity"]));
             if kind == "order.confirmed" {
@@ -169,6 +174,7 @@ impl SalesState {
                 self.add_revenue(item, "paid_cents", units);
                 continue;
             }
+
             if kind == "order.changed" {
                 let changed = list(&change["items"]).iter().find(|of| of["promotion_id"] == id);
                 units = changed.map_or(0, |changed| number(&changed["released"]));
@@ -177,18 +183,21 @@ impl SalesState {
             if from == "confirmed" && self.add_revenue(item, "refunded_cents", units) {
                 add_refund(item, units, &mut refunds);
             }
+
             // A returned order still lists the units that went back on sale.
             if kind == "order.changed" || change["restocked"] == false {
                 item["quantity"] = json!(number(&item["quantity"]) - units);
             }
         }
         items.retain(|item| item["quantity"] != 0);
+
         if !refunds.is_empty() {
             order["refunds"] = json!(refunds);
         }
         if kind == "order.confirmed" {
             order["confirmed_at"] = change["at"].clone();
         }
+
         if kind == "order.changed" {
             for name in ["pin", "pay_by"].into_iter().filter(|name| !change[name].is_null()) {
                 order[name] = change[name].clone();
@@ -215,12 +224,14 @@ impl SalesState {
             fields.retain(|name, _| expected.get(name).is_some());
             assert_eq!(shown, *expected, "promotion {id}");
         }
+
         let mut orders = listed(client, "orders", "order_id");
         for (id, expected) in &self.orders {
             let shown = orders.remove(id).unwrap_or_else(|| client.order(id).view());
             assert_eq!(shown, *expected, "order {id}");
         }
         assert!(orders.is_empty(), "unexpected orders: {:?}", orders.keys());
+
         for GrantedGrab { request, response } in grabs {
             let Some(order) = self.orders.get(text(&request["order_id"])) else {
                 continue;
@@ -247,12 +258,14 @@ impl SalesState {
                 *used.entry(key).or_default() += number(&item["quantity"]);
             }
         }
+
         for (at, ((id, pin), units)) in used.into_iter().enumerate() {
             let promotion = &self.promotions[id];
             let limit = promotion["limits"]["per_pin"].as_i64();
             let Some(limit) = limit.filter(|_| promotion["state"] == "active") else {
                 continue;
             };
+
             let left = (limit - units).max(0).unsigned_abs();
             let (order, ip) = (format!("limit-{at}"), format!("10.9.{}.{}", at / 250, at % 250));
             let grab = |units| client.grab(&order, pin).ip(&ip).of(id, units);
@@ -261,6 +274,7 @@ impl SalesState {
                 grab(left).granted();
             }
         }
+
         for order in self.orders.values().filter(|order| order["reason"] == "expired") {
             let id = text(&order["items"][0]["promotion_id"]);
             if self.promotions[id]["limits"]["unpaid_per_pin"] == 1 {

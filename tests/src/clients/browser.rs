@@ -57,12 +57,14 @@ impl Browser {
             skip("Chromium is too slow under libfaketime");
             return None;
         }
+
         let guard = BROWSER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let is_installed = |program: &&str| succeeds(program, &["--version"]);
         let Some(program) = PROGRAMS.into_iter().find(is_installed) else {
             skip_missing(PROGRAMS[0]);
             return None;
         };
+
         let home = tempfile::tempdir().expect("a temporary directory");
         let downloads = json!({"behavior": "allow", "downloadPath": home.path().join("downloads")});
         let mut process = Command::new("sh")
@@ -74,6 +76,7 @@ impl Browser {
             .stderr(File::create(home.path().join("log")).expect("a file for its log"))
             .spawn()
             .expect("a shell");
+
         let output = BufReader::new(process.stdout.take().expect("it was piped"));
         let (sender, messages) = mpsc::channel();
         std::thread::spawn(move || {
@@ -81,6 +84,7 @@ impl Browser {
                 |bytes: std::io::Result<Vec<u8>>| serde_json::from_slice(&bytes.ok()?).ok();
             output.split(0).map_while(parsed).try_for_each(|message| sender.send(message))
         });
+
         let mut browser =
             Self { process, messages, calls: Cell::new(0), session: None, home, _guard: guard };
         browser.call("Browser.setDownloadBehavior", &downloads);

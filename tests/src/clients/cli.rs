@@ -72,6 +72,7 @@ fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration)
         .stderr(err.try_clone().expect("a second handle"))
         .spawn()
         .unwrap_or_else(|error| panic!("starting {shown}: {error}"));
+
     let deadline = Instant::now() + within;
     let mut status = None;
     wait_until_by(deadline + Duration::from_secs(5), "the command ends", || {
@@ -82,6 +83,7 @@ fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration)
         }
         status.map(|_| ()).ok_or_else(|| shown.clone())
     });
+
     let code = status.and_then(|status| status.code());
     let run = Run { command: shown, code, stdout: slurp(&mut out), stderr: slurp(&mut err) };
     assert!(Instant::now() <= deadline, "did not end within {within:?}: {run}");

@@ -81,9 +81,11 @@ impl Response {
         let Some(request) = &self.resend else {
             return Cow::Borrowed(self);
         };
+
         let client = &request.client;
         client.assert_disturbed(self);
         eprintln!("retrying after a temporary error: {self}");
+
         let response = wait_until(ELECTED_WITHIN, "a definite response", || {
             let Resend { method, path, .. } = &**request;
             let body = request.body.clone();
@@ -93,6 +95,7 @@ impl Response {
                 Err(error) => Err(error.to_string()),
             }
         });
+
         if let Ok(status) = client.cluster_status() {
             client.disturbances.on_working(&status);
         }

@@ -50,12 +50,14 @@ impl Flow {
     fn parse(line: &str) -> Self {
         let json: Value = serde_json::from_str(line)
             .unwrap_or_else(|error| panic!("a flow is not JSON ({error}): {line}"));
+
         let cursor = match &json["cursor"] {
             Value::Number(number) => number.as_u64(),
             Value::String(text) => text.parse().ok(),
             _ => None,
         };
         let cursor = cursor.unwrap_or_else(|| panic!("a flow without a cursor: {line}"));
+
         let kind = match json["type"].as_str() {
             Some("promotion_created") => FlowKind::Created,
             Some("promotion_changed") => FlowKind::Changed,

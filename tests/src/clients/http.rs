@@ -171,6 +171,7 @@ impl Client {
             }
             None => self.exchange(method, path, media, body.as_deref())?,
         };
+
         if self.expects_elections && can_resend(method, path, response.status) {
             response.resend = Some(Box::new(Resend {
                 client: self.clone(),
@@ -199,10 +200,12 @@ impl Client {
             "{method} {path} {}",
             shortened(&String::from_utf8_lossy(body.unwrap_or_default()))
         );
+
         let mut raw = match body {
             Some(body) => self.agent.run(builder.header("content-type", media).body(body)?)?,
             None => self.agent.run(builder.body(())?)?,
         };
+
         let headers = raw
             .headers()
             .iter()
@@ -213,6 +216,7 @@ impl Client {
         let text = raw.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?;
         let response =
             Response { status: raw.status().as_u16(), headers, text, request, resend: None };
+
         contract::check(method, path, &response);
         Ok(response)
     }

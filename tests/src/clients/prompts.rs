@@ -42,6 +42,7 @@ impl Node {
             .spawn();
         let mut terminal = Terminal(script.expect("`script` starts"));
         let mut keyboard = terminal.0.stdin.take().expect("a pipe");
+
         let mut answers = 0;
         loop {
             let (status, shown) = wait_until(STEP_WITHIN, "the command asks or ends", || {
@@ -54,11 +55,13 @@ impl Node {
                     Err(shown)
                 }
             });
+
             if let Some(status) = status {
                 assert_no_panic(&command, &shown);
                 assert!(answers > 0, "{command} asked nothing: {shown}");
                 return Run { command, code: status.code(), stdout: shown, stderr: String::new() };
             }
+
             proxy.close_connections();
             keyboard.write_all(b"y\n").expect("the terminal is open");
             answers += 1;

@@ -106,11 +106,13 @@ impl RawConnection {
             if let Some(response) = self.take_response() {
                 return RawRead::Response(response);
             }
+
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return RawRead::Silent(self.seen());
             }
             self.stream.set_read_timeout(Some(left)).expect("a positive timeout");
+
             let mut chunk = [0; 16 * 1024];
             let read = match &mut self.tls {
                 Some(tls) => Stream::new(tls, &mut self.stream).read(&mut chunk),

@@ -81,10 +81,12 @@ impl RedisClient {
             }
             read => read.expect("a reply before the timeout"),
         };
+
         let line = line.strip_suffix("\r\n").expect("a whole line");
         let (kind, rest) = line.split_at(1);
         let mut parts = |count: usize| -> Vec<String> { (0..count).map(|_| self.read()).collect() };
         let count = || rest.parse().unwrap_or_else(|_| panic!("a length: {line}"));
+
         match kind {
             "+" | ":" => rest.to_owned(),
             "-" => line.to_owned(),

@@ -71,6 +71,7 @@ impl TcpProxy {
         let address = listener.local_addr().expect("it is bound");
         let state = Mutex::default();
         let shared = Arc::new(Shared { target, host, state });
+
         let listening = Arc::clone(&shared);
         let listener = std::thread::spawn(move || {
             for near in listener.incoming() {
@@ -83,6 +84,7 @@ impl TcpProxy {
                 }
             }
         });
+
         Self {
             address,
             shared,
@@ -165,18 +167,21 @@ impl Shared {
         for end in &ends {
             end.set_nodelay(true).expect("a TCP option");
         }
+
         let connection = Arc::new(Connection { ends, has_lost_bytes: AtomicBool::new(is_cut) });
         let mut state = self.state();
         if is_cut && !state.cut {
             // The cut ended in the meantime, so `heal` will not close this connection.
             return connection.close();
         }
+
         // Forget finished connections, which no copy thread references any more.
         state.connections.retain(|connection| {
             Arc::strong_count(connection) > 1 || connection.has_lost_bytes.load(Ordering::Relaxed)
         });
         state.connections.push(Arc::clone(&connection));
         drop(state);
+
         if !is_cut {
             for from in [0, 1] {
                 let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
@@ -192,11 +197,13 @@ impl Shared {
         loop {
             let read = from.read(&mut chunk);
             let is_lost = self.must_drop(connection);
+
             let rate = self.state().bytes_per_second;
             if let (Ok(count), Some(rate)) = (&read, rate) {
                 let seconds = *count as f64 / f64::from(rate);
                 std::thread::sleep(Duration::from_secs_f64(seconds));
             }
+
             match read {
                 Ok(1..) if is_lost => {}
                 // During a cut, the close is not forwarded either.

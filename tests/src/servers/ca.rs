@@ -27,6 +27,7 @@ impl TestCa {
     pub fn for_host(host: &str, until_year: i32) -> Self {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let key = || KeyPair::generate().expect("a key");
+
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         // OpenSSL treats a certificate as self-signed if its issuer has the same name, so the CA
@@ -34,10 +35,12 @@ impl TestCa {
         let name = &mut params.distinguished_name;
         name.push(DnType::CommonName, "qiang test CA");
         let authority = CertifiedIssuer::self_signed(params, key()).expect("an authority");
+
         let own = key();
         let mut params = CertificateParams::new([host.to_owned()]).expect("a host");
         params.not_after = date_time_ymd(until_year, 1, 1);
         let certificate = params.signed_by(&own, &authority).expect("a certificate");
+
         let write = |name: &str, text: String| {
             fs::write(home.path().join(name), text).expect("a file in the test's directory");
         };

@@ -272,10 +272,12 @@ fn assert_replayed(node: &Node, sales: &[&Sale]) {
         None => json!({"grab": sale.body}),
     };
     let batch = json!({"requests": sales.iter().map(request).collect::<Vec<_>>()});
+
     wait_until(SETTLES_WITHIN, "every request has a definite result", || {
         let response = node.post("/v1/batch", &batch).expect(200);
         let results = response["results"].as_array().expect("results");
         assert_eq!(results.len(), sales.len());
+
         let mut state = Ok(());
         for (sale, result) in sales.iter().zip(results) {
             if matches!(result["status"].as_u64(), Some(503 | 504)) {

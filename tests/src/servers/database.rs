@@ -140,6 +140,7 @@ fn template(kind: DatabaseKind) -> File {
     let home = TempDir::with_prefix("qiang-database-").expect("a temporary directory");
     chown_to_server(home.path());
     let data = home.path().join("data");
+
     let (program, flags) = match kind {
         DatabaseKind::MySql => (find_mysql("mysqld"), "--initialize-insecure"),
         DatabaseKind::MariaDb => {
@@ -157,6 +158,7 @@ fn template(kind: DatabaseKind) -> File {
         _ => install.args(mysql_flags(kind, &data, home.path())),
     };
     run(install.args(flags.split(' ')).current_dir(home.path())).ok();
+
     let archive = home.path().join("data.tar");
     let mut tar = Command::new("tar");
     run(tar.arg("-cf").arg(&archive).arg("-C").arg(data).arg(".")).ok();
@@ -197,6 +199,7 @@ impl Database {
             skip_missing(package);
             return None;
         }
+
         chown_to_server(home.path());
         let authority = TestCa::new();
         for name in ["node.pem", "node.key"] {
@@ -206,6 +209,7 @@ impl Database {
                 .expect("the test's own file is writable");
             chown_to_server(&to);
         }
+
         let mut database = Database {
             kind,
             home,
@@ -217,6 +221,7 @@ impl Database {
         };
         database.install();
         database.launch();
+
         let setup = match kind {
             DatabaseKind::MariaDb | DatabaseKind::MySql => format!(
                 "CREATE DATABASE shop; CREATE USER shop IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON shop.* TO shop"
@@ -264,6 +269,7 @@ impl Database {
         let (port, data, socket) = (self.port.to_string(), &self.data, self.socket());
         let file = |name| self.home.path().join(name).display().to_string();
         let (certificate, key) = (file("node.pem"), file("node.key"));
+
         let mut server = match self.kind {
             DatabaseKind::MariaDb | DatabaseKind::MySql => {
                 let program = match self.kind {
@@ -292,10 +298,12 @@ impl Database {
                 server
             }
         };
+
         server.args(&self.flags).stdout(log.try_clone().expect("a second handle")).stderr(log);
         // Use a new process group, so that `kill` also reaches the server's children.
         server.process_group(0);
         self.child = Some(server.spawn().expect("the server starts"));
+
         wait_until(START_WITHIN, "the database accepts queries", || {
             // PostgreSQL refuses to start while a child of the killed server is still running.
             let child = self.child.as_mut().expect("it was started");
@@ -354,6 +362,7 @@ impl Database {
             skip_missing("pgbouncer");
             return None;
         };
+
         let (users, settings) = (self.home.path().join("users"), self.home.path().join("ini"));
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         // Consecutive transactions get different sessions, and every session is reset.
@@ -367,6 +376,7 @@ impl Database {
         );
         fs::write(&settings, text).expect("the test's own folder is writable");
         fs::write(&users, format!("\"shop\" \"{PASSWORD}\"\n")).expect("it is writable");
+
         let child = unprivileged(&program).arg("--quiet").arg(settings).spawn();
         let pooler = Pooler { address, child: child.expect("pgbouncer starts") };
         wait_until(START_WITHIN, "pgbouncer accepts connections", || {
@@ -427,6 +437,7 @@ impl Database {
                 client
             }
         };
+
         let response = run(&mut client).if_ok()?;
         let row = |line: &str| line.split('\t').map(str::to_owned).collect();
         Ok(response.stdout.lines().map(row).collect())

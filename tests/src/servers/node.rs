@@ -155,6 +155,7 @@ impl NodeBuilder {
     pub fn prepare(self) -> Node {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let data_dir = self.data_dir.unwrap_or_else(|| home.path().join("data"));
+
         let (http, peer) = (free_port(), free_port());
         let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
         let ingress = self.host.clone().map(|host| TcpProxy::start_into(host, listen_address));
@@ -162,6 +163,7 @@ impl NodeBuilder {
             .behind_proxy
             .then(|| TcpProxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, peer))));
         let client_address = ingress.as_ref().map_or(listen_address, TcpProxy::address);
+
         Node {
             id: self.id,
             passes_node_id: self.passes_node_id,
@@ -430,6 +432,7 @@ impl Node {
             // The default preallocates 64 MiB at each start, which would dominate a short test.
             .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .envs(self.environment.iter().map(|(name, value)| (name, value)));
+
         if self.passes_node_id {
             command.args(["--node-id", &self.id.to_string()]);
         }
@@ -441,6 +444,7 @@ impl Node {
             None if bootstrap => drop(command.arg("--bootstrap")),
             None => {}
         }
+
         command
     }
 

@@ -140,6 +140,7 @@ impl Gap {
             responses.extend(sale.settlement.as_ref().map(|settled| (settled.at, sale)));
         }
         responses.sort_by_key(|(at, _)| *at);
+
         let mut longest = Gap {
             length: Duration::ZERO,
             from: responses.first().map_or_else(Instant::now, |(at, _)| *at),
@@ -277,10 +278,12 @@ impl Buyer {
                 Ok(response) => response.to_string(),
                 Err(error) => error.to_string(),
             };
+
             if Instant::now() >= until {
                 self.failed.push(format!("{path} {body}: {why}"));
                 return Ok(None);
             }
+
             self.next += 1;
             self.client = None;
             // Back off briefly before the retry.

@@ -67,6 +67,7 @@ impl Payment {
         let mut sold_units = Vec::new();
         let deviations = std::iter::once(first_line).chain(std::iter::repeat(Deviation::None));
         let items = grant["items"].as_array().expect("items");
+
         for (item, deviation) in items.iter().zip(deviations) {
             let held = item["quantity"].as_u64().expect("a quantity");
             let price = item["price_cents"].as_u64();
@@ -76,6 +77,7 @@ impl Payment {
                 Deviation::OneCentShort if price.is_some() => (held, 0, 1),
                 Deviation::OneCentShort | Deviation::None => (held, held, 0),
             };
+
             let line = |units: u64, cents_short: u64| {
                 (units > 0).then(|| {
                     let mut line = json!({"promotion_id": item["promotion_id"], "quantity": units});
@@ -86,11 +88,13 @@ impl Payment {
                     line
                 })
             };
+
             paid.extend(line(paid_units, cents_short));
             sold.extend(line(units, 0));
             unsold.extend(line(paid_units - units, cents_short));
             sold_units.push((text(&item["promotion_id"]), units));
         }
+
         Self { order_id: text(&grant["order_id"]), sold_units, paid, sold, unsold }
     }
 

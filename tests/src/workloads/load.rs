@@ -133,6 +133,7 @@ fn grab_until_stopped(
         if shared.stop.load(Ordering::Relaxed) {
             return;
         }
+
         let mut items = vec![json!({"promotion_id": random.pick(promotions), "quantity": 1})];
         if random.below(3) == 0 {
             items.push(json!({"promotion_id": random.pick(promotions), "quantity": 1}));
@@ -142,6 +143,7 @@ fn grab_until_stopped(
             "ip": format!("10.1.{}.{}", random.below(8), random.below(250)), "channel": "app", "items": items,
         });
         maybe_reserve(&mut body, random);
+
         match client.try_post("/v1/grabs", &body) {
             Ok(response) if response.status == 200 => {
                 let grant = response.json();
@@ -151,6 +153,7 @@ fn grab_until_stopped(
                     unsettled: Payment::after(&body, &grant, random),
                     body,
                 };
+
                 shared.count.fetch_add(1, Ordering::Relaxed);
                 order.settle(client);
                 if order.settlement.is_some() {

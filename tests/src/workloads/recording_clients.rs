@@ -109,6 +109,7 @@ impl RecordingClient {
         let node = Client::new(&self.address).batched();
         let has_orders = !self.orders.is_empty();
         let newest = self.orders.last().filter(|order| order.is_reserve);
+
         match (self.random.below(12), newest.cloned()) {
             (0..=3, _) => {
                 let order = Order {

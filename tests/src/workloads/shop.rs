@@ -218,6 +218,7 @@ impl Customer {
         let Some(grab) = grab else {
             return;
         };
+
         let path = format!("/v1/orders/{}", grab["order_id"].as_str().expect("an id"));
         let item = self.random.pick(grab["items"].as_array().expect("items"));
         let (method, path, body) = match self.random.below(10) {
@@ -235,6 +236,7 @@ impl Customer {
             8 => ("PATCH", path, json!({"pin": self.pin()})),
             _ => ("PATCH", path, json!({"pay_by": rfc3339(7_200_000)})),
         };
+
         self.send(method, &path, &body);
     }
 

@@ -58,16 +58,19 @@ impl State<'_> {
                 _ => {}
             }
         }
+
         let mut orders: Vec<usize> = of_order.keys().copied().collect();
         orders.sort_by_key(|order| {
             let deadline = self.model.orders[*order].returned_by_ns;
             (deadline.is_none(), deadline)
         });
+
         let mut quantities = HashSet::new();
         orders.retain(|order| {
             self.observations_left[*order] > 0
                 || quantities.insert(self.model.orders[*order].quantity)
         });
+
         orders.sort_by_key(|order| Reverse(self.model.orders[*order].returned_by_ns));
         orders.iter().map(|order| of_order[order]).collect()
     }
@@ -83,6 +86,7 @@ impl State<'_> {
                 of_order.entry(item.order).or_insert(*call);
             }
         }
+
         let mut covered = HashSet::new();
         for order in of_order.keys() {
             let facts = &self.model.orders[*order];
@@ -90,6 +94,7 @@ impl State<'_> {
                 covered.insert(facts.quantity);
             }
         }
+
         let mut calls = Vec::new();
         for (order, call) in of_order {
             let quantity = self.model.orders[order].quantity;

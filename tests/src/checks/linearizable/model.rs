@@ -157,12 +157,14 @@ impl Model {
                     ("", remaining.map(|remaining| CallKind::Read { remaining }))
                 }
             };
+
             let next = numbers.len();
             let order = *numbers.entry(name).or_insert(next);
             if order == next {
                 model.orders.push(Order::default());
             }
             model.note(order, call, kind, calls)?;
+
             // A replayed reserve may itself have granted the order, if a node retried it.
             let may_grant = matches!(call.event, Event::Grab { outcome: GrabOutcome::Held, .. });
             let grant = may_grant.then_some(CallKind::MaybeGranted);
@@ -176,6 +178,7 @@ impl Model {
                 });
             }
         }
+
         model.mark_concurrent_calls();
         let orders = &model.orders;
         model.items.retain(|item| match item.kind {
@@ -206,6 +209,7 @@ impl Model {
                 "one order, two quantities: {call}"
             );
             order.quantity = *quantity;
+
             if let GrabOutcome::Granted { remaining } | GrabOutcome::Replayed { remaining } =
                 outcome
             {
@@ -223,9 +227,11 @@ impl Model {
                 order.after = Some(*remaining);
             }
         }
+
         let Some(kind) = kind else {
             return Ok(());
         };
+
         order.saw_held |= kind.saw_held();
         order.saw_paid |= kind.saw_paid();
         order.seen_fresh += usize::from(kind.saw_fresh());

@@ -56,12 +56,14 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
     let mut farthest = Farthest::default();
     let mut candidates = BinaryHeap::from([Candidate::default()]);
     let mut steps = 0;
+
     while let Some(Candidate { parent, choice, .. }) = candidates.pop() {
         if steps == steps_max {
             let explanation = farthest.explain(model, calls);
             return Verdict::Exhausted { steps, explanation };
         }
         steps += 1;
+
         tree.go_to(parent, &mut state);
         let from = state.trail.len();
         if let Some(choice) = choice {
@@ -69,6 +71,7 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
         }
         let forced = state.apply_forced();
         farthest.note(&state, forced);
+
         if forced.is_ok() && state.known_left == 0 {
             return Verdict::Linearizable;
         }
@@ -76,6 +79,7 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
             state.undo_to(from);
             continue;
         }
+
         let node = Some(tree.add(parent, &state.trail[from..]));
         for (rank, choice) in state.choices().into_iter().enumerate() {
             candidates.push(Candidate {
@@ -86,6 +90,7 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
             });
         }
     }
+
     let explanation = farthest.explain(model, calls);
     Verdict::NotLinearizable { explanation }
 }
@@ -216,6 +221,7 @@ impl Farthest {
             "no order of the calls explains all responses; the best attempt leaves {} calls unplaced, with {} units remaining after these calls:",
             self.known_left, self.remaining
         );
+
         let last = &self.trail[self.trail.len().saturating_sub(SHOWN_BEFORE)..];
         let known = self.open.iter().filter(|call| !optional(call));
         let show = |call: &usize| calls[model.items[*call].source].to_string();
@@ -228,6 +234,7 @@ impl Farthest {
         for line in lines {
             write!(text, "\n  {line}").expect("writing to a string cannot fail");
         }
+
         // Also show all calls on these orders. Calls without effect are not part of the search, but
         // may explain the failure.
         let misfits: BTreeSet<&str> = known

@@ -169,6 +169,7 @@ impl<'a> State<'a> {
                 let item = self.item(*call);
                 item.completed_ns.is_some() || item.kind.pays()
             };
+
             let decided = self
                 .open()
                 .filter(may_be_forced)
@@ -189,6 +190,7 @@ impl<'a> State<'a> {
         let mut open = 0_usize;
         let mut frontier = None;
         let (mut up, mut down) = (0, 0);
+
         for (call, completion) in self.entries() {
             let item = self.item(call);
             let quantity = self.model.orders[item.order].quantity;
@@ -202,12 +204,14 @@ impl<'a> State<'a> {
                 open += usize::from(frontier.is_none() && item.completed_ns.is_some());
                 continue;
             }
+
             if let Some(needed) = self.model.needed(item) {
                 let own = if item.kind.reserves() { quantity } else { 0 };
                 if needed > self.remaining + up || self.remaining + own > needed + down {
                     return Some(call);
                 }
             }
+
             let frontier = *frontier.get_or_insert(item.completed_ns);
             if Some(item.invoked_ns) <= frontier {
                 open -= 1;
@@ -247,6 +251,7 @@ impl<'a> State<'a> {
             Some(lane) => self.spent.0[lane] += 1,
             None => self.applied_hash = self.applied_hash.wrapping_add(key(call)),
         }
+
         let item = self.item(call);
         let quantity = self.model.orders[item.order].quantity;
         if effect && item.kind.reserves() {
@@ -258,9 +263,11 @@ impl<'a> State<'a> {
             self.status[item.order] = Status::Returned;
             self.remaining += quantity;
         }
+
         self.observations_left[item.order] -= usize::from(item.kind.is_observation());
         self.fresh_left[item.order] -= usize::from(item.kind.saw_fresh());
         self.replays_left[item.order] -= usize::from(item.kind == CallKind::Replayed);
+
         self.unlink(call);
         if item.completed_ns.is_some() {
             self.unlink(call + self.model.items.len());
@@ -280,6 +287,7 @@ impl<'a> State<'a> {
                 Some(lane) => self.spent.0[lane] -= 1,
                 None => self.applied_hash = self.applied_hash.wrapping_sub(key(call)),
             }
+
             let item = self.item(call);
             let quantity = self.model.orders[item.order].quantity;
             if effect && item.kind.reserves() {
@@ -291,9 +299,11 @@ impl<'a> State<'a> {
                 self.status[item.order] = Status::Held;
                 self.remaining -= quantity;
             }
+
             self.observations_left[item.order] += usize::from(item.kind.is_observation());
             self.fresh_left[item.order] += usize::from(item.kind.saw_fresh());
             self.replays_left[item.order] += usize::from(item.kind == CallKind::Replayed);
+
             // Dancing links must be relinked in the reverse order of unlinking.
             if item.completed_ns.is_some() {
                 self.relink(call + self.model.items.len());

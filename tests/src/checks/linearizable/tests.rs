@@ -114,6 +114,7 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
     let call = |number: u64| {
         let mut event = random_operation(random, calls / 2 + 1);
         let result = reference.execute(&event);
+
         let effect = 100 + 10 * number;
         let mut completed_ns = effect + random.below(25);
         if matches!(event, Event::Read { .. }) || random.below(lost) != 0 {
@@ -122,6 +123,7 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
             // The client timed out, perhaps before the call took effect.
             completed_ns -= random.below(25);
         }
+
         Call {
             client: number,
             promotion: "A".to_owned(),
@@ -184,6 +186,7 @@ fn the_verdict_on_small_histories_matches_brute_force() {
         for _ in 0..random.below(3) {
             corrupt(&mut random, quantity, &mut calls);
         }
+
         let expected = naive(&Reference::new(quantity), &calls);
         let verdict = check_promotion(quantity, &calls, STEPS_MAX);
         let shown: Vec<String> = calls.iter().map(ToString::to_string).collect();
@@ -195,6 +198,7 @@ fn the_verdict_on_small_histories_matches_brute_force() {
         );
         *(if expected { &mut accepted } else { &mut rejected }) += 1;
     }
+
     assert!(accepted > 500 && rejected > 500, "{accepted} accepted, {rejected} rejected");
 }
 
@@ -204,6 +208,7 @@ fn an_order_that_is_held_or_released_after_its_sale_is_found() {
     let reserve = |outcome| Event::Grab { order: order(), quantity: 1, outcome };
     let settle = |outcome| Event::Settle { order: order(), outcome };
     let cancel = |outcome| Event::Return { order: order(), outcome };
+
     for (after_sale, expected) in [
         (reserve(GrabOutcome::OrderPaid), true),
         (cancel(ReturnOutcome::OrderPaid), true),
@@ -227,6 +232,7 @@ fn an_order_that_is_held_or_released_after_its_sale_is_found() {
             event,
         };
         let calls: Vec<Call> = (0..).zip(events).map(call).collect();
+
         let verdict = check_promotion(5, &calls, STEPS_MAX);
         assert_eq!(verdict == Verdict::Linearizable, expected, "{}", calls[3]);
     }
