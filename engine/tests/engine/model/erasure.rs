@@ -20,6 +20,7 @@ impl Model {
                 ..Rejection::new(Code::OpenOrders, None)
             });
         }
+
         let mut count = 0;
         for order in self.orders.values_mut() {
             let granted = order.as_granted.as_mut();
@@ -29,6 +30,7 @@ impl Model {
             if !was_granted && !owns(order) && notes.key_owners.values().all(|it| it != pin) {
                 continue;
             }
+
             count += 1;
             notes.keys.clear();
             notes.key_owners.clear();
@@ -41,6 +43,7 @@ impl Model {
                 .as_granted
                 .take_if(|granted| granted.pin == buyer.pin && granted.items == order.items);
         }
+
         Ok(Answer::Erased(match count {
             0 => ErasureStep::Complete { through: context.log_index },
             count => ErasureStep::Orders(count),

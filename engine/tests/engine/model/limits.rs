@@ -97,12 +97,14 @@ impl Model {
         if is_over([limits.per_order, None], demand.total) {
             return refuse(Code::OrderLimit, Some(id));
         }
+
         // What was erased counts only for its own order, with all its units.
         let units = |is_erased| {
             if is_erased { demand.total } else { demand.added }
         };
         let pin_units = units(buyer.pin.is_erased());
         self.check_pin(id, &buyer.pin, pin_units, demand.caller_limits, now)?;
+
         let is_near = |other: &Buyer| {
             other.ip != ERASED_IP && network_of(other.ip, limits) == network_of(buyer.ip, limits)
         };
@@ -111,6 +113,7 @@ impl Model {
         if is_over(per_ip, of_ip.units + units(buyer.ip == ERASED_IP)) {
             return of_ip.refuse(Code::IpLimit, id);
         }
+
         for limit in &limits.per_key {
             let Some(key) = demand.keys.iter().find(|key| key.name == limit.name) else {
                 continue;
@@ -120,6 +123,7 @@ impl Model {
                 if self.has_key(demand.order_id, id, key) { demand.added } else { demand.total };
             self.check_key(id, key, added, now)?;
         }
+
         Ok(())
     }
 

@@ -151,6 +151,7 @@ impl Model {
         self.other_refusals.clear();
         self.other_answers.clear();
         self.protocol = context.protocol_version;
+
         match command {
             Command::Grab(grab) => self.grab(grab, context),
             Command::Confirm { order_id, payment: Since(Some(payment)), .. } => {
@@ -323,6 +324,7 @@ impl Model {
         if let Some(before) = &before {
             self.book(&mut order, before.state);
         }
+
         let held = |order: Option<&SubOrder>| match order {
             Some(order) if holds_units(order) => self.with_pools(&requested(order)),
             _ => Units::new(),
@@ -335,6 +337,7 @@ impl Model {
                 _ => sale.returned += units.unsigned_abs(),
             }
         }
+
         let type_name = match (before.as_ref().map(|before| before.state), order.state) {
             (None, OrderState::Waiting { .. }) => "order.waiting",
             (_, OrderState::Waiting { .. }) => "order.changed",
@@ -352,6 +355,7 @@ impl Model {
             items: requested(last.unwrap_or(&order)),
             taken,
         });
+
         match before {
             Some(before) if open(&before) => self.note_abandoned(&order),
             Some(_) => {}
@@ -375,13 +379,16 @@ impl Model {
         let order = self.known(order_id)?.clone();
         let mut items = requested(&order);
         items.retain(|id, _| missing.is_empty() || missing.contains(id));
+
         let is_on_sale = |id| !self.notes[order_id].missing.contains(id);
         if let OrderState::Returned { reason: first, .. } = order.state
             && if order.was_granted() { items.keys().any(is_on_sale) } else { first != reason }
         {
             return refuse(Code::OrderReturned, None);
         }
+
         self.cancel(order_id, reason, refund, &[], now)?;
+
         items.retain(|_, _| holds_units(&order));
         let notes = self.notes.get_mut(order_id).unwrap();
         notes.missing.extend(items.keys().cloned());
@@ -390,6 +397,7 @@ impl Model {
             sale.added -= units.cast_signed();
             sale.version += 1;
         }
+
         Ok(self.order_answer(order_id))
     }
 
@@ -407,6 +415,7 @@ impl Model {
                 return refuse(Code::OrderNotFound, None);
             };
             self.sale(promotion_id)?;
+
             let nothing =
                 GrantedItem { promotion_id: promotion_id.clone(), quantity: 0, remaining: 0 };
             let tombstone = SubOrder {
@@ -425,6 +434,7 @@ impl Model {
             self.store(tombstone);
             return Ok(self.order_answer(order_id));
         };
+
         let is_named = |item: &GrantedItem| promotion_ids.contains(&item.promotion_id);
         if order.buyer.is_some()
             && !promotion_ids.is_empty()
@@ -432,6 +442,7 @@ impl Model {
         {
             return Err(self.mismatch(order));
         }
+
         match order.state {
             OrderState::Returned { .. } => self.make_final(order_id),
             OrderState::Confirmed { .. } if !refund => return refuse(Code::OrderConfirmed, None),

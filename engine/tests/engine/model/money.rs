@@ -18,6 +18,8 @@ impl Model {
         if let (OrderState::Confirmed { at }, false) = (before, order.state.live()) {
             order.refund.get_or_insert_default().confirmed_at = Some(at);
         }
+
+        // Compare the paid units with the earlier ones. New ones are due, and released ones owed.
         let paid = self.paid_units(order);
         let notes = self.notes.get_mut(&order.order_id).unwrap();
         let mut released = std::mem::replace(&mut notes.paid, paid.clone());
@@ -32,6 +34,7 @@ impl Model {
         for unit in released {
             add_unit(&mut owed, unit);
         }
+
         // What the new units cost in each currency, less the payments that have moved to them.
         let mut open = BTreeMap::<Currency, u128>::new();
         for ((id, currency), cents) in due {
@@ -40,6 +43,7 @@ impl Model {
                 *open.entry(currency).or_default() += cents;
             }
         }
+
         for ((id, currency), cents) in owed {
             let open = open.entry(currency).or_default();
             let moved = cents.min(*open);

@@ -125,8 +125,11 @@ impl Model {
             }
             return Ok(self.order_answer(&change.order_id));
         }
+
         let mut changed = with_quantities(&order, change, &exchange)?;
         let by_item = difference(&requested(&order), &requested(&changed));
+
+        // Collect every refusal that applies.
         let mut refusals = Vec::new();
         if !open(&order) && by_item.values().any(|units| *units < 0) && !change.refund {
             refusals.push(Rejection::new(Code::OrderConfirmed, None));
@@ -134,11 +137,13 @@ impl Model {
         let swapped = (change.options().keep_price).then(|| self.swapped_prices(&order, &by_item));
         let swapped = swapped.transpose().map_err(|refused| refusals.push(refused));
         let swapped = swapped.unwrap_or_default().unwrap_or_default();
+
         let [before, after] = [&order, &changed].map(|order| self.with_pools(&requested(order)));
         let moves = difference(&before, &after);
         let withdrawn = by_item.iter().filter(|(_, units)| !change.restock && **units < 0);
         let withdrawn = withdrawn.map(|(id, units)| (id.clone(), units.unsigned_abs()));
         let withdrawn = self.with_pools(&withdrawn.collect());
+
         let mut keys = Vec::new();
         if after.is_empty() {
             let reason = change.reason;
@@ -148,6 +153,7 @@ impl Model {
             }
         } else {
             refusals.extend(self.change_deadline_and_owner(&mut changed, change, now));
+
             for (id, _) in by_item.iter().filter(|(_, units)| **units > 0) {
                 let Some(sale) = self.sales.get(id) else {
                     continue;
@@ -160,6 +166,7 @@ impl Model {
                     changed.pay_by = changed.pay_by.min(latest);
                 }
             }
+
             for id in self.promotions_of(&changed) {
                 let added = moves.get(&id).copied().unwrap_or_default();
                 if added > 0 {
@@ -175,10 +182,12 @@ impl Model {
                 }
             }
         }
+
         if !refusals.is_empty() {
             self.other_refusals = refusals.split_off(1);
             return Err(refusals.remove(0));
         }
+
         let notes = self.notes.get_mut(&order.order_id).unwrap();
         let owner = changed.buyer.as_ref().unwrap();
         keys.retain(|_| !owner.pin.is_erased());
@@ -188,10 +197,12 @@ impl Model {
             }
         }
         notes.keys.extend(keys);
+
         if changed != order {
             if live(&changed) || !change.restock {
                 self.note_additions(&changed, &moves, &by_item, &swapped, now);
             }
+
             let [own_before, own_after] = [&order, &changed].map(requested);
             let new_lines = after.keys().filter(|id| !before.contains_key(*id));
             let new_items = own_after.keys().filter(|id| !own_before.contains_key(*id));
@@ -202,12 +213,14 @@ impl Model {
                 prices.extend(new_items.map(|id| (id.clone(), *price)));
                 self.set_prices(&mut changed, std::iter::empty());
             }
+
             if let Some(listing) = changed.extras.as_mut().and_then(|it| it.listing.as_mut()) {
                 listing.is_offer &= by_item.values().all(|units| *units < 0);
             }
             keep_first_grant(&mut changed, order);
             self.store(changed);
         }
+
         for (id, units) in withdrawn {
             let sale = self.sales.get_mut(&id).unwrap();
             sale.added -= units.cast_signed();
@@ -230,6 +243,7 @@ impl Model {
             }
             order.pay_by = pay_by;
         }
+
         let owner = &order.buyer.as_ref().unwrap().pin;
         if let Some(pin) = change.pin.as_ref().filter(|pin| *pin != owner) {
             for id in self.promotions_of(order) {
@@ -241,6 +255,7 @@ impl Model {
             }
             order.buyer.as_mut().unwrap().pin = pin.clone();
         }
+
         refusals
     }
 
@@ -288,6 +303,7 @@ impl Model {
             let [all, own] = [moves, by_item].map(|of| of.get(&id).copied().unwrap_or_default());
             let (price, is_pool) = (self.price(&id), self.is_linked(order, &id));
             let additions = &mut self.notes.get_mut(&order.order_id).unwrap().additions;
+
             // One element for each unit, with the number of its addition.
             let mut units: Vec<(usize, Option<UnitPrice>, UnixMs)> = Vec::new();
             for (number, added) in
@@ -295,6 +311,7 @@ impl Model {
             {
                 units.extend((0..added.quantity).map(|_| (number, added.price, added.at)));
             }
+
             for _ in (own..0).filter(|_| is_pool) {
                 if let Some(unit) = units.iter_mut().rfind(|unit| unit.1.is_some()) {
                     unit.1 = None;
@@ -305,9 +322,11 @@ impl Model {
                     units.remove(newest);
                 }
             }
+
             let prices = swapped.iter().copied().chain(std::iter::repeat(price));
             let added = (0..all).zip(prices.clone());
             units.extend(added.map(|(unit, price)| (usize::MAX, price.filter(|_| unit < own), at)));
+
             // The buyer's other new units were those of a member. They keep their time.
             let reassigned = (0..own).zip(prices).filter(|(unit, _)| *unit >= all);
             for price in reassigned.filter_map(|(_, price)| price) {
@@ -317,6 +336,7 @@ impl Model {
                 };
                 units.push((number, Some(price), at));
             }
+
             additions.extend(units.chunk_by(|a, b| a == b).map(|same| Addition {
                 promotion_id: id.clone(),
                 quantity: u32::try_from(same.len()).unwrap(),
@@ -355,6 +375,7 @@ fn with_quantities(
         let mut lines = changed.items.iter_mut();
         let line = lines.find(|line| line.promotion_id == *id);
         let ordered = line.as_ref().map_or(0, |line| line.quantity);
+
         match line {
             Some(line) if may_grow || item.quantity <= ordered => line.quantity = item.quantity,
             None if may_grow && item.quantity == 0 => {}

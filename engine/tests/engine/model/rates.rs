@@ -60,11 +60,13 @@ impl Model {
                 of_caller.extend(limit.map(|limit| (callers, ms, u64::from(limit))));
             }
         }
+
         let rate = sale.terms.rate.or(context.default_rate);
         let own = rate.map(|rate| (rate.attempts * u64::from(context.rate_percent)).div_ceil(100));
         let limits = own.into_iter().chain(grab.caller_limits.attempts.map(u64::from));
         let window_ms = rate.map_or(WINDOW_MS_DEFAULT, |rate| rate.window_ms);
         let shared = vec![(Callers::All, window_ms, limits.min().unwrap_or(u64::MAX))];
+
         for windows in [&of_caller, &shared] {
             let used_up = windows.iter().filter_map(|(callers, ms, limit)| {
                 let (start, attempts) = sale.windows.current(callers, *ms, context.now);
@@ -80,6 +82,7 @@ impl Model {
                 });
             }
         }
+
         for (callers, ms, _) in of_caller.into_iter().chain(shared) {
             let (start, attempts) = sale.windows.current(&callers, ms, context.now);
             sale.windows.0.insert(callers, (start, attempts + 1));

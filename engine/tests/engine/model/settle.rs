@@ -47,6 +47,7 @@ impl Model {
         else {
             return Vec::new();
         };
+
         let (mut tries, mut ends) = (vec![Wanted::of(&settle.payment, false)], Vec::new());
         while let Some(wanted) = tries.pop() {
             let (mut trial, payment) = (self.clone(), wanted.payment());
@@ -56,6 +57,7 @@ impl Model {
                 ends.push(wanted);
                 continue;
             };
+
             for refusal in trial.other_refusals.iter().chain([&refusal]) {
                 let mut reduced = wanted.clone();
                 reduced.reduce(refusal, &self.shown(order), |member, pool| {

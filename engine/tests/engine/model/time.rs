@@ -46,6 +46,7 @@ impl Model {
                 && (!live(order) || self.promotions_of(order).iter().all(closed))
         };
         let orders: Vec<SubOrder> = self.orders.values().filter(over).cloned().collect();
+
         for order in &orders {
             self.orders.remove(&order.order_id);
             self.notes.remove(&order.order_id);
@@ -55,6 +56,7 @@ impl Model {
                 }
             }
         }
+
         orders
     }
 

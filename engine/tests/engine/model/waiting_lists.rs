@@ -40,9 +40,11 @@ impl Model {
                 ..Rejection::new(Code::PinLimit, Some(id.clone()))
             });
         }
+
         if self.waiting_orders(id).len() >= terms.waiting_list.unwrap().max as usize {
             return refuse(Code::WaitingListFull, Some(id));
         }
+
         let listing = Listing {
             in_draw: terms.draw.is_some_and(|draw| !draw.drawn && now < draw.at),
             ..Listing::default()
@@ -139,6 +141,7 @@ impl Model {
     ) -> Result<(), Rejection> {
         let mut remaining = self.remaining(id);
         let is_in_stock = remaining >= units;
+
         // By set of pools: the units that could be served, and those that strict lists keep.
         let mut by_pools = BTreeMap::<_, (u64, u64)>::new();
         for list in self.sales.keys().filter(|_| is_in_stock) {
@@ -148,6 +151,7 @@ impl Model {
                 let Some(next) = self.next_order(list, self.available(list)) else {
                     continue;
                 };
+
                 let pools = self.pools_of(list).iter().cloned();
                 let (served, kept) = by_pools.entry(pools.collect::<BTreeSet<_>>()).or_default();
                 let wanted = self.waiting_orders(list).into_iter().map(size).sum();
@@ -157,10 +161,12 @@ impl Model {
                 }
             }
         }
+
         for (pools, (served, kept)) in by_pools {
             let stocks = pools.iter().map(|pool| self.remaining(pool));
             remaining = remaining.saturating_sub(stocks.fold(served, u64::min).max(kept));
         }
+
         if remaining < units {
             return refuse(Code::SoldOut { remaining }, Some(id));
         }
@@ -222,6 +228,7 @@ impl Model {
             let Some(waiting) = oldest.cloned() else {
                 return served;
             };
+
             let list = waiting.items[0].promotion_id.clone();
             let free = free(&list);
             if free < size(&waiting) {
