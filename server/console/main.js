@@ -45,18 +45,22 @@ async function refresh() {
   clearTimeout(nextRound);
   reading.abort();
   if (document.hidden) return;
+
   reading = new AbortController();
   const { signal } = reading;
   const began = performance.now();
   // A follower does not know that its leader has lost the quorum: in doubt all nodes are asked.
   const isInDoubt = known.problem || place.view === "cluster" || (known.cluster && lacksQuorum(known.cluster));
+
   const permissions = readPermissions(signal);
   // The permissions decide what else is requested, so the first round waits for them.
   if (!knowsPermissions()) await Promise.allSettled([permissions]);
   if (signal.aborted) return;
+
   const { load, needs } = VIEWS[place.view];
   if (!may(needs)) known.loaded = undefined;
   if (!may("read_cluster")) known.config = known.cluster = undefined;
+
   // The frame does not wait for the view: without a quorum that is refused only after seconds.
   const [view, ...frame] = await Promise.allSettled([
     may(needs) ? load(place, signal) : permissions.then(() => Promise.reject(new Problem({ code: "forbidden" }))),
@@ -66,12 +70,14 @@ async function refresh() {
       api.cluster({ local: !isInDoubt }, signal).then((cluster) => Object.assign(known, { cluster })),
   ]);
   if (signal.aborted) return;
+
   if (view.status === "fulfilled") known.loaded = { value: view.value, at: now() };
   else if (known.loaded) known.loaded.isOld = true;
   // A view may have nothing to ask for: then the others tell whether the node answers.
   const failed = [view, ...frame].find((asked) => asked.status === "rejected");
   known.problem = failed && Problem.of(failed.reason);
   if (known.problem?.status === 401) askForToken();
+
   // A round that failed has waited, not worked, and the end of an outage is to be seen soon.
   const workedMs = failed ? 0 : performance.now() - began;
   nextRound = setTimeout(refresh, Math.max(PAUSE_MS, workedMs * PAUSE_RATIO));

@@ -153,6 +153,7 @@ async function ask(
   // Relative to the page, which a gateway may serve below a path of its own.
   const address = new URL(`.${path}`, location.href);
   address.search = parameters(query);
+
   const askedAt = Date.now();
   let answer, told;
   try {
@@ -167,8 +168,10 @@ async function ask(
   } catch {
     throw new Problem({ code: "no_answer" });
   }
+
   // What took long was written long ago.
   if (Date.now() - askedAt < 1000) keepTime(answer.headers.get("date") ?? "");
+
   if (answer.ok) return told;
   // A gateway in between has words of its own.
   const foreign = { code: `http_${answer.status}`, detail: answer.statusText };

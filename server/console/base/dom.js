@@ -71,6 +71,7 @@ function settle(parent, wanted) {
     if (kept.has(keyOf(child))) keyed.set(keyOf(child), child);
     else child.remove();
   }
+
   let at = parent.firstChild;
   for (const next of [...wanted.childNodes]) {
     const known = keyOf(next) ? keyed.get(keyOf(next)) : at;
@@ -83,6 +84,7 @@ function settle(parent, wanted) {
     if (next instanceof Element) become(known, next);
     else if (known.nodeValue !== next.nodeValue) known.nodeValue = next.nodeValue;
   }
+
   while (at) {
     const left = at;
     at = at.nextSibling;

@@ -28,9 +28,11 @@ export async function loadSamples(signal) {
 export function nodeCharts(samples, { told_by }) {
   const top = subheading([t("metrics.title", { id: told_by }), " ", small(t("metrics.since"))]);
   if (samples instanceof Problem) return [top, explain(samples)];
+
   const from = (Math.floor(samples[samples.length - 1].at / STEP_MS) - STEPS) * STEP_MS;
   /** @type {import("../picture/chart.js").Axis} */
   const axis = { from, stepMs: STEP_MS, steps: STEPS, zoom: false };
+
   /**
    * @param {"p50" | "p99" | "written" | "free"} name
    * @param {Parameters<typeof perStep>[2]} measure
@@ -40,6 +42,7 @@ export function nodeCharts(samples, { told_by }) {
     label: t(`series.${name}`),
     values: perStep(samples, from, measure).map((value) => value && Number(value.toPrecision(3))),
   });
+
   /** @param {"requests" | "syncs"} histogram */
   const latency = (histogram) => [
     series("p50", (before, after) => quantileMs(0.5, before[histogram], after[histogram])),
@@ -48,6 +51,7 @@ export function nodeCharts(samples, { told_by }) {
   // Bytes per millisecond are kilobytes per second.
   const written = series("written", (before, after) => (after.written - before.written) / (after.at - before.at));
   const free = series("free", (_, after) => after.free && after.free / 1e9);
+
   return [
     top,
     element(

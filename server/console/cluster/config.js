@@ -37,6 +37,7 @@ export function show({ config, versions }) {
         : may("administer") && button(t("rollback.button"), () => rollback(config, past)),
     ],
   }));
+
   const deed = config.degraded ? "restore" : "lower";
   return [
     heading(

@@ -53,6 +53,7 @@ export function health(cluster, unready) {
     [stateName(state), fault, fenced, diverged, disk_stalled && t("health.disk_stalled")].filter(Boolean).join(": "),
   );
   const full = nodes.filter(({ memory_full }) => memory_full);
+
   const wrong = [
     second_life && t("health.second_life", second_life),
     ...primaryProblems(cluster),
@@ -67,10 +68,12 @@ export function health(cluster, unready) {
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return checkSummary();
+
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
   const isRefusing = isFenced || Boolean(not_selling) || full.length > 0 || disk_full || isWaiting(cluster);
   const sells = !isRefusing && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
+
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
     lacksQuorum(cluster) && !second_life && wayBack(cluster),

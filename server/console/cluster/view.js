@@ -60,6 +60,7 @@ function dataCentre(cluster, dc) {
   const canChange = mayChange(cluster);
   const canLead = canChange && dc !== WITNESS_DC && !nodes.every(isAway);
   const roles = [dc === cluster.primary?.dc && t("cluster.primary"), isPreferred && t("cluster.preferred")];
+
   const columns = [
     t("node.node"),
     t("word.state"),
@@ -87,6 +88,7 @@ function dataCentre(cluster, dc) {
       ],
     ],
   }));
+
   return element(
     "section",
     { class: "centre" },

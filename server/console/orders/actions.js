@@ -106,6 +106,7 @@ function change(order, among, titles) {
     return { name: `kept.${at}`, label, value, number: "whole", min: 0, max: UNITS_MAX, required: true };
   });
   const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
+
   const dialog = openDialog({
     title: t("change.title", { id }),
     about: state === "confirmed" ? [t("refund.about"), t("order.new_units_paid")] : [],
@@ -140,6 +141,7 @@ function change(order, among, titles) {
     send: (values) => api.changeOrder(id, among, changesOf(order, values)),
     done: () => t("change.done", { id }),
   });
+
   suggestPromotions(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0]);
 }
 
@@ -152,6 +154,7 @@ function suggestPromotions(input) {
   const [options, title] = [element("datalist", { id: "promotions-to-take" }), element("strong")];
   input.setAttribute("list", options.id);
   input.after(options, title);
+
   let reading = new AbortController();
   input.addEventListener("input", async () => {
     reading.abort();
@@ -159,12 +162,14 @@ function suggestPromotions(input) {
     const [search, { signal }] = [input.value.trim(), reading];
     show(title);
     if (!search) return;
+
     // The form works without the titles, so a failure is not reported.
     const [titles, found] = await Promise.all([
       loadTitles([search], signal).catch(() => null),
       findPromotions({ search, from: new Date(now()).toJSON(), enough: SUGGESTIONS }, isOpen, signal).catch(() => []),
     ]);
     if (signal.aborted) return;
+
     show(title, titles?.get(search));
     const option = (/** @type {Promotion} */ one) => element("option", { value: one.promotion_id, label: one.title });
     show(options, found.slice(0, SUGGESTIONS).map(option));
@@ -221,6 +226,7 @@ function giveBack(order, among, deed) {
   const { order_id: id, state } = order;
   const amount = deed === "refund" && amountOf(order);
   const options = { user: t("reason.user"), stock: t("reason.stock"), downstream: t("reason.downstream") };
+
   openDialog({
     title: t(`${deed}.title`, { id }),
     about:

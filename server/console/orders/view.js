@@ -120,6 +120,7 @@ async function followPages(place, isSortedByNode, signal) {
   const compare = isSortedByNode || isWaitingList(place) ? undefined : SORTS[sort];
   const isRefined = compare || from || to || CLOSED.includes(state);
   const full = compare ? ROWS_REFINED : ROWS;
+
   /** @type {Order[]} */
   const orders = [];
   /** @type {Maybe<string>} */
@@ -133,6 +134,7 @@ async function followPages(place, isSortedByNode, signal) {
     next = isPastDates ? null : part.next;
     if (!next) break;
   }
+
   return { orders: compare ? orders.sort(compare) : orders, next, isSortedHere: Boolean(compare) };
 }
 
@@ -184,6 +186,7 @@ const notices = ({ orders, next, isSortedHere }, { after }) => [
 function listed({ orders, next }, titles, place) {
   if (orders.length === 0) return !next && paragraph("empty", t(place.after ? "orders.no_more" : "orders.none"));
   if (isWaitingList(place)) return waitingList(orders, titles, place);
+
   const rows = orders.map((order) => ({
     key: order.order_id,
     cells: [
@@ -204,6 +207,7 @@ function listed({ orders, next }, titles, place) {
       order.state === "held" && moment(order.pay_by),
     ],
   }));
+
   const columns = [
     t("order.id"),
     t("word.state"),
@@ -260,6 +264,7 @@ function search({ order, promotion, pin, state, due, from, to, sort = "newest" }
     const { order, promotion, ...others } = valuesOf(event.currentTarget);
     location.hash = linkTo("orders", { order, promotion, ...(!order && others) });
   };
+
   const sorts = { newest: t("sort.newest"), oldest: t("sort.oldest"), amount: t("sort.amount"), due: t("sort.due") };
   return element(
     "form",
@@ -290,6 +295,7 @@ function found(order, titles, place) {
     ],
   }));
   const figures = [t("field.quantity"), t("order.price"), t("order.amount")].map(numbers);
+
   return [
     subheading([order_id, " ", badge(statusOf(order))], actions(order, among(place), titles)),
     facts([

@@ -38,11 +38,13 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     show(outcome);
     submit.disabled = close.disabled = true;
     let isSent = false;
+
     try {
       const typed = valuesOf(form);
       const values = withPlainNumbers(all, typed);
       const open = (await doubts?.(values)) ?? [];
       show(question, open.length > 0 && askWhetherMeant(open));
+
       // The fields may have been edited, or the dialog closed, while the node checked them.
       const current = valuesOf(form);
       const isEdited = Object.keys(typed).some((name) => name !== "meant" && current[name] !== typed[name]);
@@ -50,6 +52,7 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
         submit.disabled = close.disabled = false;
         return focus(form, "meant");
       }
+
       isSent = true;
       const answer = await send(values, (progress) => show(outcome, paragraph("note", progress)));
       dialog.close();
@@ -66,6 +69,7 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     submit.disabled = mayBeDone;
     // A second Esc closes it in some browsers all the same.
     if (!dialog.open) present(dialog);
+
     const path = problem.told.field?.split("[")[0];
     // One field may hold a whole object, such as `limits.per_key` for `limits.per_key.card`.
     const wrong = all.find(({ name }) => name === path) ?? all.find(({ name }) => path?.startsWith(`${name}.`));
@@ -84,10 +88,12 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     element("div", { class: "fields", oninput: () => show(question) }, fields.map(drawField)),
     element("footer", {}, question, outcome, element("div", { class: "actions" }, close, action && submit)),
   );
+
   form.addEventListener("invalid", ({ target }) => unfold(target), { capture: true });
   const dialog = element("dialog", { "aria-label": title }, form);
   // What became of a change is told here: until then it stays.
   dialog.addEventListener("cancel", (event) => close.disabled && event.preventDefault());
+
   present(dialog);
   return dialog;
 }

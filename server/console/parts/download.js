@@ -16,6 +16,7 @@ export const downloadButton = (what, filter) => button(t("download.button"), () 
 function download(what, filter) {
   const { promotion_id, pin, state } = filter;
   const name = `${[t(`${what}.title`), promotion_id, dateOf(now())].filter(Boolean).join(" ")}.csv`;
+
   openDialog({
     title: t("download.button"),
     about: [

@@ -123,6 +123,7 @@ function plot(drawn, heights, axis) {
     const label = mark < 100_000 ? count(mark) : mark.toLocaleString(t("language.tag"), { notation: "compact" });
     return [shape("line", { x2: "100%", y1: y, y2: y }), shape("text", { class: "value", x: -8, y }, label)];
   });
+
   const step = pointedStep(axis);
   return shape(
     "svg",

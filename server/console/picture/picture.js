@@ -79,8 +79,10 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
   );
   /** @param {Child} [times] */
   const top = (times) => subheading([t("picture.title"), " ", small(times)], element("nav", {}, links));
+
   if (timeline instanceof Problem) return [top(), explain(timeline)];
   if (!timeline.from || !timeline.to) return [top(), paragraph("panel note", t("picture.nothing"))];
+
   const { step_ms: stepMs, steps, missing_nodes } = timeline;
   /** @param {number} at */
   const zoom = (at) =>
@@ -89,6 +91,7 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
     );
   const axis = { from: Date.parse(timeline.from), stepMs, steps: steps.orders.length, zoom: stepMs > 1000 && zoom };
   const until = dateOf(timeline.to) === dateOf(timeline.from) ? clockOf(timeline.to) : time(timeline.to);
+
   return [
     top(`${time(timeline.from)} – ${until}`),
     missing_nodes.length > 0 && paragraph("notice warning", t("picture.missing", { nodes: missing_nodes.join(", ") })),
@@ -132,6 +135,7 @@ function charts(steps, axis) {
   );
   // A sale may be over within its first step: the curve begins with what there was before.
   const before = left + taken - sum(back) - (steps.exchanged?.[0] ?? 0);
+
   const refusals = Object.entries(steps.refused).map(([reason, values]) => series(reason, values));
   return element(
     "div",

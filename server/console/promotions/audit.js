@@ -75,6 +75,7 @@ export function auditTrail({ entries, next, stale }, place, context) {
       details(entry, context).map((text) => text && element("div", {}, text)),
     ],
   }));
+
   return [
     subheading(t("audit.title")),
     stale && paragraph(null, t("audit.stale")),

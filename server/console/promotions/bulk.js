@@ -107,6 +107,7 @@ const earliestMs = (promotions) => Math.min(...promotions.map(startMs));
 function reschedule(promotions) {
   const ids = promotions.map(({ promotion_id }) => promotion_id);
   const otherPools = new Set(promotions.flatMap(({ pools = [] }) => pools).filter((id) => !ids.includes(id)));
+
   return openDialog({
     title: t("reschedule.title", { count: promotions.length }),
     about: [

@@ -74,6 +74,7 @@ export function show({ date, week, doubts, own, earlier, timeline }, place) {
     t("field.per_pin"),
   ];
   const columns = [t("word.promotion"), t("word.state"), t("terms.starts"), ...figures.map(numbers), t("terms.ends")];
+
   return [
     heading(weekName(date), otherWeeks(date)),
     weekGrid(week, doubts, date),

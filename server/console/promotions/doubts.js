@@ -130,6 +130,7 @@ export async function questionsAboutChanges(promotions, changesOf) {
   // A pool may change with its members, so they then name its changed version.
   const changedIds = new Map(promotions.map(({ promotion_id }, at) => [promotion_id, `${unusedId}-${at}`]));
   const realIds = new Map([...changedIds].map(([real, changed]) => [changed, real]));
+
   const versions = promotions.flatMap((promotion, at) => {
     const { original, added, starts_at, ends_at, price, limits, pools } = promotion;
     const before = { quantity: original + added, starts_at, ends_at, price, limits, pools };
@@ -143,25 +144,30 @@ export async function questionsAboutChanges(promotions, changesOf) {
       { ...after, ...omitted, pools: changedPools, promotion_id: `${unusedId}-${at}` },
     ];
   });
+
   const rows = await previewRows(versions);
   if (!rows) return [t("question.unchecked")];
   const aboutPools = rows.map(({ pool_warnings = [] }) =>
     pool_warnings.map(({ pool, code }) => poolText({ pool: realIds.get(pool) ?? pool, code })),
   );
+
   const added = promotions.flatMap((_, at) => {
     const [before, after] = rows.slice(2 * at, 2 * at + 2).map(({ warnings }) => warnings);
     const [poolsBefore, poolsAfter] = aboutPools.slice(2 * at);
     const [old, terms] = versions.slice(2 * at);
+
     // A price of 0 is another mistake than a low one.
     const becomesFree = terms.price?.promotion_cents === 0 && old.price?.promotion_cents !== 0;
     /** @type {Doubt[]} */
     const doubts = after.filter((doubt) => !before.includes(doubt) || (becomesFree && doubt === "price_near_zero"));
     if (old.ends_at && !terms.ends_at) doubts.push("no_end");
+
     return [
       ...poolsAfter.filter((text) => !poolsBefore.includes(text)),
       ...doubts.map((doubt) => question(doubt, terms)),
     ];
   });
+
   return [...new Set(added)];
 }
 

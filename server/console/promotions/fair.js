@@ -21,6 +21,7 @@ const FAIR_LIMITS = OTHER_LIMITS.filter((name) => name !== "ipv6_prefix");
 export function fairFields({ waiting_list, draw, pools, limits }, existing) {
   const mayDraw = !existing || (existing.draw && !existing.draw.seed);
   const mayPool = !existing || isUnused(existing);
+
   /** @type {Maybe<Field | false>[]} */
   const offered = [
     {
@@ -44,6 +45,7 @@ export function fairFields({ waiting_list, draw, pools, limits }, existing) {
     },
     ...limitFields(FAIR_LIMITS, limits),
   ];
+
   const fields = offered.flatMap((field) => field || []);
   const open = fields.some(({ value }) => value) || limitFacts(limits, FAIR_LIMITS).some(([, text]) => text);
   return { legend: t("form.fair"), folded: true, open, fields };

@@ -44,6 +44,7 @@ export function createPromotion(model) {
     // By default, a promotion also gets the declared channels, which not every role may read.
     ...(!model && String(channelsOf(values)) === String(CHANNELS) && { channels: undefined }),
   });
+
   const dialog = openDialog({
     title: model ? t("duplicate.title", { id: model.promotion_id }) : t("create.button"),
     fields: [
@@ -77,6 +78,7 @@ export function createPromotion(model) {
     },
     done: (text) => text,
   });
+
   if (!model) return;
   const start = Date.parse(model.starts_at ?? model.created_at);
   if (model.ends_at) keepDistance(dialog, "ends_at", Date.parse(model.ends_at) - start);
@@ -140,6 +142,7 @@ export function changePromotion(promotion) {
     }
     return checkDraw(changes);
   };
+
   const dialog = openDialog({
     title: t("change.title", { id }),
     fields: [
@@ -204,6 +207,7 @@ const unlisted = ({ waiting }, { waiting_list }) =>
  */
 function repriced({ price: before }, { price: after }) {
   if (after === undefined) return [];
+
   /** @type {(textOf: (price: Schemas["NewPrice"]) => string | false) => { from: string, to: string }} */
   const changeOf = (textOf) => {
     const [from, to] = [before, after].map((price) => (price && textOf(price)) || t("question.no_price"));
@@ -216,6 +220,7 @@ function repriced({ price: before }, { price: after }) {
       (price === before ? hasTwoPrices(price) : price.original_cents !== null) &&
       money(price.original_cents ?? 0, price.currency),
   );
+
   const questions = [];
   if (sale.from !== sale.to) {
     if (!before || !after || before.currency !== after.currency) questions.push(t("question.repriced", sale));
@@ -253,6 +258,7 @@ function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout
       price && (name === "promotion_cents" || hasTwoPrices(price)) ? toAmount(price[name] ?? 0, price.currency) : null,
     number: "amount",
   });
+
   return [
     { legend: t("form.limits"), fields: limitFields(BASIC_LIMITS, limits) },
     {

@@ -103,6 +103,7 @@ export function show({ promotions, next, readings, asked }, place) {
     t("field.promotion_price"),
   ];
   const columns = [t("word.promotion"), t("word.state"), ...figures.map(numbers), t("terms.starts")];
+
   const rows = promotions.map((promotion) => ({
     key: promotion.promotion_id,
     cells: [
@@ -116,6 +117,7 @@ export function show({ promotions, next, readings, asked }, place) {
       momentAndHowFar(startOf(promotion)),
     ],
   }));
+
   const none = place.state || place.search || place.after ? "promotions.no_match" : "promotions.none";
   return [
     heading(
@@ -140,6 +142,7 @@ function filters({ state, search, sort }, isSearching) {
     event.preventDefault();
     location.replace(linkTo("promotions", valuesOf(event.currentTarget)));
   };
+
   const orders = {
     "": t("sort.current"),
     id: t("sort.id"),

@@ -53,11 +53,13 @@ export async function repeated(promotion, values) {
   const { promotion_id: id, quantity, title, starts_at, ends_at, draw } = promotion;
   if (!starts_at) throw mistake("starts_at", t("repeat.needs_start"));
   if (draw) throw mistake("draw.at", t("repeat.no_draw"));
+
   const times = (values.repeat_slots || ownSlot(starts_at, ends_at)).replaceAll('"', "");
   const cells = [PLACEHOLDER, quantity, dateOf(starts_at), values.repeat_until, `"${times}"`];
   const file = new Blob([`id,quantity,start_date,end_date,starts_at\n${cells.join(",")}\n`]);
   const query = { time_zone: ZONE, slots: values.repeat_shared ? "shared" : "each" };
   const { rows } = await api.previewSheet(query, file, AbortSignal.timeout(PREVIEW_WITHIN_MS));
+
   /** @param {string} name */
   const ownId = (name) => id + name.slice(PLACEHOLDER.length);
   // The pool of earlier slots ends with them, and would keep the new slots from selling.
@@ -68,6 +70,7 @@ export async function repeated(promotion, values) {
     const own = { ...read, promotion_id: ownId(read.promotion_id) };
     return is_pool ? { ...own, title } : { ...promotion, ...own, pools };
   });
+
   return { pools: all.filter((_, at) => rows[at].is_pool), slots: all.filter((_, at) => !rows[at].is_pool) };
 }
 

@@ -181,12 +181,14 @@ async function readFile() {
   reading.abort();
   reading = new AbortController();
   const { signal } = reading;
+
   read = {};
   rememberedAtRead = lastCurrency();
   questions = new Questions();
   location.hash = "sheet";
   redraw();
   if (!chosen.file) return;
+
   try {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
@@ -198,12 +200,14 @@ async function readFile() {
       update: true,
     };
     const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
+
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
     if (sheet.is_export && sheet.plan && !enteredPlan(chosen.file)) {
       settings.plan = "";
       return readFile();
     }
     if (mapping.update(sheet, false)) return readFile();
+
     const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
     const other =
       mayRepeat && (await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal));
@@ -212,16 +216,19 @@ async function readFile() {
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
+
     // No plan exists until an upgrade is final. Any other 503 must not turn the plan off.
     if (settings.plan && !enteredPlan(chosen.file) && problem.message.includes("needs peer protocol")) {
       settings.plan = "";
       return readFile();
     }
+
     read = { problem };
     if (mapping.update(problem.told, true)) return readFile();
     chosen.sheets = problem.told.sheets ?? chosen.sheets;
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
+
   redraw();
 }
 
@@ -242,6 +249,7 @@ function preview({ rows: all, ids }, place) {
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
   const [pending, bad, differing] = [rows.filter(isPending), outcomes.get("refused") ?? [], rows.filter(differs)];
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
+
   // Each column is named once: as a missed term, with a sample, or in this list.
   const named = unreadColumns(rows);
   const unnamed = read.ignored?.filter(({ cell }) => !named.has(lettersOf(cell)));
@@ -249,11 +257,13 @@ function preview({ rows: all, ids }, place) {
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
   const [unread, filtered] = [unreadOf(rows, read.columns), read.filtered_rows?.length ?? 0];
   const oldRows = read.plan?.old_rows.join(", ");
+
   const current = rows.filter(({ outcome }) => outcome !== "past");
   const page = pageOf(
     current.sort((one, other) => rankOf(one) - rankOf(other)),
     place.after,
   );
+
   const isOnlyPlanBehind = pending.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
   const isDecided = undecided.length === 0 && !questions.areOpen(all);
   return [
@@ -320,6 +330,7 @@ function wordsFor(rows) {
 function ask(rows, bad) {
   const update = rows.some(({ outcome }) => outcome === "changed");
   const mayOverride = update && !read.plan;
+
   return openDialog({
     ...wordsFor(rows),
     about: [

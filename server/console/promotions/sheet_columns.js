@@ -66,10 +66,12 @@ export class Mapping {
    */
   update({ columns, notes = [], skipped_notes = [], rows = [], current_stock = false }, isRefusal) {
     if (!columns) return false;
+
     const isFirst = this.#columns.length === 0;
     this.#columns = columns;
     this.#notes = [...this.#ignoredNotes.values(), ...notes, ...skipped_notes];
     if (isFirst && this.#recall()) return true;
+
     const unread = this.#recalled || this.#isConfirmed ? new Set() : unreadColumns(rows);
     /** @param {Column} column */
     const isOpenQuestion = ({ cell, field, suggestion }) => (suggestion && field) || unread.has(lettersOf(cell));
@@ -158,6 +160,7 @@ export class Mapping {
       this.#isOpen = !(/** @type {Element} */ (event.currentTarget).parentElement?.hasAttribute("open"));
     };
     const forget = button(t("mapping.forget"), () => this.#forget());
+
     return (
       rows.length > 0 && [
         this.#recalled && element("p", { class: "notice" }, t("mapping.remembered"), " ", forget),
@@ -192,6 +195,7 @@ export class Mapping {
     };
     const select = choice("field", name, options, field);
     select.onchange = (event) => this.#choose(cell, { field: enteredIn(event), unit: "" });
+
     /** @type {(value: string, label: string, change: (text: string) => Choice) => Node} */
     const input = (value, label, change) =>
       element("input", {
@@ -200,6 +204,7 @@ export class Mapping {
         "aria-label": label,
         onchange: (/** @type {Event} */ event) => this.#choose(cell, change(enteredIn(event))),
       });
+
     const cells = [
       [
         element("strong", {}, heading || t("mapping.no_heading")),

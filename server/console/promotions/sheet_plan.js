@@ -75,6 +75,7 @@ export class Leftovers {
       key: id,
       cells: [link(id, "promotion", { id }), moment(starts_at), t(`obstacle.${obstacle ?? "none"}`)],
     }));
+
     const question = t("leftovers.question", { count: open.length });
     return element(
       "section",
@@ -95,6 +96,7 @@ export class Leftovers {
     const ids = chosen.map(({ promotion_id }) => promotion_id);
     // Once an unread row is corrected, the next import can tell whether its sale is left over.
     const certain = ids.filter((id) => this.#open.get(id)?.obstacle !== "unread_row");
+
     return openDialog({
       title: t(`${action}.title`, { count: ids.length }),
       about: [list(ids, "names"), t(`${action}.about`)],
@@ -105,6 +107,7 @@ export class Leftovers {
         const done = ids.filter((id) => action === "keep" || !skipped.includes(id));
         for (const id of done) this.#open.delete(id);
         if (action === "prune") this.#dropOverlaps(new Set(done));
+
         // The preview has extended the pools over the slots that are now discarded.
         if (action === "prune" && this.#rows.some(({ is_pool }) => is_pool)) await this.#readAgain();
         return done.length;

@@ -69,6 +69,7 @@ export class Questions {
     const owners = rows.flatMap(({ other_plan }) => other_plan ?? []);
     const plans = [...new Set([...owners, ...sales.map(({ plan }) => plan)])];
     if (plans.length === 0) return null;
+
     const sellBoth = () => {
       this.#sellsBoth = true;
       redraw();
@@ -85,6 +86,7 @@ export class Questions {
     if (free.length === 0 || this.#aboutFree === "sell") return null;
     const count = free.length;
     if (this.#aboutFree === "skip") return paragraph("notice", t("free.skipped", { count }));
+
     /** @param {"sell" | "skip"} answer */
     const choose = (answer) => () => {
       this.#aboutFree = answer;

@@ -66,6 +66,7 @@ export class Repeats {
     /** @param {string} answer */
     const answerAll = (answer) => () => this.#answer(asked, answer);
     const columns = [t("word.promotion"), numbers(t("sheet.row")), t("repeats.start"), t("repeats.is")];
+
     return (
       asked.length > 0 &&
       element(

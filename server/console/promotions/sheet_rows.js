@@ -157,12 +157,14 @@ function goodRow(row) {
   /** @type {(name: string, cell: Child) => Child} */
   const marked = (name, cell) =>
     differences.some(({ field }) => field.startsWith(name)) ? element("div", { class: "differs" }, cell) : cell;
+
   const isNew = row.outcome === "valid";
   const changes = row.changes?.map((change) => element("div", {}, changeText(change, terms.price?.currency ?? "")));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
   // An older node does not report the terms that the file has no column for.
   const isKept = (/** @type {unknown} */ term) => term === undefined && !isNew && row.outcome !== "created";
+
   const cells = [
     [
       isNew || row.outcome === "removed" ? element("strong", {}, name) : link(name, "promotion", { id }),

@@ -40,6 +40,7 @@ export function weekGrid(promotions, doubts, chosen) {
   const pools = new Set(promotions.flatMap(({ pools = [] }) => pools));
   const sales = promotions.filter((one) => dates.includes(dateOf(startOf(one))) && !pools.has(one.promotion_id));
   const slots = [...Map.groupBy(sales, slotOf)].sort(([one], [other]) => one.localeCompare(other));
+
   const days = dates.map((date) =>
     element(
       "th",
@@ -47,12 +48,14 @@ export function weekGrid(promotions, doubts, chosen) {
       element("a", { href: linkTo("day", { date }), "aria-current": date === chosen && "date" }, dayName(date)),
     ),
   );
+
   const rows = slots.map(([slot, own]) => {
     const byDate = Map.groupBy(own, (one) => dateOf(startOf(one)));
     const cells = dates.map((date) => cell(byDate.get(date) ?? [], doubts, date));
     return element("tr", { "data-key": slot }, element("th", { scope: "row" }, slot || t("word.at_once")), cells);
   });
   const none = element("tr", {}, element("td", { colspan: dates.length + 1, class: "note" }, t("week.none")));
+
   return element(
     "table",
     { class: "week" },
