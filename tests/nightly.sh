@@ -273,6 +273,7 @@ run_nightly() {
             shops)
                 check "shop-$from" test_shop shop --seed "$from" --rounds 5
                 check "oscar-$from" test_shop oscar --seed "$from"
+                check "minimal-$from" test_minimal_shop --seed "$from"
                 ;;
             site)
                 check site test_site
@@ -320,6 +321,11 @@ test_features() {
 test_shop() {
     build_binary
     examples/python shop tests/shops/run.py "$@"
+}
+
+test_minimal_shop() {
+    build_binary
+    examples/python shop tests/shops/minimal_run.py "$@"
 }
 
 # Builds the manual's site, and uses its search, diagrams and API reference in a browser.

@@ -101,29 +101,42 @@ def token_in(folder: str, name: str) -> str:
     return Path(f"{folder}/cluster/{name}.token").read_text().strip()
 
 
+async def start_node_with_tokens(stack: contextlib.AsyncExitStack, folder: str, port: int) -> tuple[str, AsyncClient]:
+    """The node has the tokens of `qiang init`, and a merchandiser's. Returns its URL, and an admin's client."""
+    binary, quiet = os.environ["QIANG_BINARY"], asyncio.subprocess.DEVNULL
+    command = [binary, "init", f"{folder}/cluster", "--node=a=127.0.0.1"]
+    assert await (await asyncio.create_subprocess_exec(*command, stdout=quiet, stderr=quiet)).wait() == 0
+
+    command = [binary, "token", "new", "staff", "--role=merchandiser", f"--append-to={folder}/cluster/tokens"]
+    issuer = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=quiet)
+    token, _ = await issuer.communicate()
+    assert issuer.returncode == 0
+    await asyncio.to_thread(Path(f"{folder}/cluster/merchandiser.token").write_bytes, token)
+
+    command = [binary, "serve", "--bootstrap", f"--data-dir={folder}/data"]
+    command += [f"--listen=127.0.0.1:{port}", f"--peer-listen=127.0.0.1:{port + 100}"]
+    settings = os.environ | {"QIANG_HTTP__TOKENS": f"@{folder}/cluster/tokens"}
+    node = await asyncio.create_subprocess_exec(*command, env=settings, stderr=quiet)
+    stack.push_async_callback(node.wait)
+    stack.callback(node.terminate)
+
+    url = f"http://127.0.0.1:{port}"
+    qiang = await stack.enter_async_context(AsyncClient([url], token=token_in(folder, "admin"), timeout=WITHIN_S))
+    # The client retries until the node is ready.
+    await qiang.create_promotion("ready", quantity=1)
+    return url, qiang
+
+
 async def play_with_shop_token(scenarios: list[Scenario], shop: str, port: int) -> None:
     """The demo has no tokens and no TLS, so this uses the tokens and the certificates of `qiang init`."""
     async with contextlib.AsyncExitStack() as stack:
-        folder, binary = stack.enter_context(tempfile.TemporaryDirectory()), os.environ["QIANG_BINARY"]
-        quiet = asyncio.subprocess.DEVNULL
-        command = [binary, "init", f"{folder}/cluster", "--node=a=127.0.0.1"]
-        assert await (await asyncio.create_subprocess_exec(*command, stdout=quiet, stderr=quiet)).wait() == 0
-        admin_token, shop_token = token_in(folder, "admin"), token_in(folder, "shop")
-        command = [binary, "serve", "--bootstrap", f"--data-dir={folder}/data"]
-        command += [f"--listen=127.0.0.1:{port}", f"--peer-listen=127.0.0.1:{port + 100}"]
-        settings = os.environ | {"QIANG_HTTP__TOKENS": f"@{folder}/cluster/tokens"}
-        node = await asyncio.create_subprocess_exec(*command, env=settings, stderr=quiet)
-        stack.push_async_callback(node.wait)
-        stack.callback(node.terminate)
-        url, network = f"http://127.0.0.1:{port}", Network()
-        qiang = await stack.enter_async_context(AsyncClient([url], token=admin_token, timeout=WITHIN_S))
-        # The client retries until the node is ready.
-        await qiang.create_promotion("ready", quantity=1)
+        folder, network = stack.enter_context(tempfile.TemporaryDirectory()), Network()
+        url, qiang = await start_node_with_tokens(stack, folder, port)
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         tls.load_cert_chain(f"{folder}/cluster/127.0.0.1/node.pem", f"{folder}/cluster/127.0.0.1/node.key")
         command = [
             "env",
-            f"QIANG_TOKEN={shop_token}",
+            f"QIANG_TOKEN={token_in(folder, 'shop')}",
             f"QIANG_CA={folder}/cluster/authority.pem",
             f"{EXAMPLES}/{shop}/run",
             f"--qiang={await network.route_to(url, tls)}",

@@ -11,6 +11,8 @@ use std::iter;
 use std::process::Command;
 use tempfile::TempDir;
 
+const MINIMAL_SHOP: &str = "examples/minimal/minimal_shop.py";
+
 /// A node with the tokens of `qiang init`.
 struct NodeWithTokens {
     node: Node,
@@ -39,7 +41,7 @@ impl NodeWithTokens {
 }
 
 #[test]
-fn the_requests_of_the_checkout_guide_need_only_the_shop_token() {
+fn the_requests_and_the_program_of_the_checkout_guide_need_only_the_shop_token() {
     let secured = NodeWithTokens::start();
     let blocks = blocks("docs/guides/checkout.md", "sh");
     // The first block is the staff's, who create the promotion.
@@ -55,6 +57,17 @@ fn the_requests_of_the_checkout_guide_need_only_the_shop_token() {
     let admin = secured.node.with_token(&secured.admin_token);
     let counters = ["confirmed", "remaining"].map(|it| admin.promotion_by_id("watch").number(it));
     assert_eq!(counters, [2, 98]);
+
+    if !has_python_venv() {
+        return skip_missing("python3-venv");
+    }
+    let mut program = python(MINIMAL_SHOP);
+    program.arg(format!("http://{}", secured.node.http_address()));
+    program.arg(secured.node.scratch("shop.db")).env("QIANG_TOKEN", &secured.shop_token);
+    let done = run_within(&mut program, STARTS_WITHIN);
+    let printed = format!("`{}`", done.ok().trim());
+    assert!(read("docs/guides/checkout.md").contains(&printed), "the guide lacks {printed}");
+    assert_eq!(admin.promotion_by_id("watch").number("confirmed"), 4);
 }
 
 /// The `qiang` commands in the row of a problem in `sale-night.md`, for the promotion `A`.
@@ -127,14 +140,24 @@ fn the_remedy_against_bots_first_shows_the_buyers_addresses() {
 }
 
 #[test]
+fn the_checkout_guide_shows_the_code_of_the_minimal_shop() {
+    let code = read(MINIMAL_SHOP);
+    for (page, excerpts) in [("docs/guides/checkout.md", 6), ("docs/zh-CN/checkout.md", 1)] {
+        let blocks = blocks(page, "python");
+        assert_eq!(blocks.len(), excerpts, "{page}");
+        for block in blocks {
+            assert!(code.contains(&block), "{MINIMAL_SHOP} lacks this of {page}:\n{block}");
+        }
+    }
+}
+
+#[test]
 fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
     let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
     let code = code.concat();
-    for (page, excerpts) in [
-        ("docs/guides/checkout.md", 1),
-        ("docs/guides/checkout-refunds.md", 3),
-        ("docs/guides/checkout-feed.md", 2),
-    ] {
+    for (page, excerpts) in
+        [("docs/guides/checkout-refunds.md", 3), ("docs/guides/checkout-feed.md", 2)]
+    {
         let (text, blocks) = (read(page), blocks(page, "python"));
         assert_eq!(blocks.len(), excerpts, "{page}");
         for block in blocks {

@@ -1,7 +1,8 @@
-//! The code that shops copy: the example shop, the code in the guides and the recovery script.
+//! The code that shops copy: the example shops, the code in the guides and the recovery script.
 
 mod example;
 mod guides;
+mod minimal;
 mod php;
 mod recovery;
 
