@@ -323,9 +323,10 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let manual = read("docs/operations/upgrade.md") + &read("docs/reference/older-releases.md");
-    for release in
-        ["b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36", "54e2d21"]
-    {
+    for release in [
+        "b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36", "54e2d21",
+        "ae94f2d",
+    ] {
         let released = read(&format!("tests/upgrade/settings-{release}.toml"));
         load(&released, &[], &[]).expect("released settings still work");
         let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
