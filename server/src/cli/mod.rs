@@ -55,7 +55,7 @@ use self::raft::{RaftCommand, SnapshotCommand};
 #[command(
     name = "qiang",
     version,
-    about = "Flash sales: grabs that are never granted twice and never lost",
+    about = "Flash sales: reserves limited stock for a rush of buyers",
     after_help = "Example:\n  qiang demo\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 --replace open:1",
     arg_required_else_help = true
 )]
