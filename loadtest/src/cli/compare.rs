@@ -1,7 +1,7 @@
 //! `qiang-load compare`. Performance goals are printed beside the results and never affect the exit
 //! code.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -223,27 +223,43 @@ pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadTestErr
     })
 }
 
-/// Makes Ctrl-C and SIGTERM stop the load. The servers stop when their handles are dropped.
+/// Makes Ctrl-C, SIGTERM and SIGHUP stop the load. The servers stop when their handles are dropped.
 pub(super) fn stop_on_signals(
     runtime: &Runtime,
     stop: &Arc<AtomicBool>,
 ) -> Result<(), LoadTestError> {
-    let _entered = runtime.enter();
-    let handlers = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-    let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
-        return Err(LoadTestError::Server("cannot install the signal handlers".to_owned()));
-    };
+    let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
+    // Under `nohup`, the measurement must outlive its terminal.
+    if !is_hang_up_ignored() {
+        kinds.push(SignalKind::hangup());
+    }
 
-    let stop = Arc::clone(stop);
-    runtime.spawn(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-        stop.store(true, Ordering::Relaxed);
-        eprintln!("stopping the servers");
-    });
+    let _entered = runtime.enter();
+    for kind in kinds {
+        let mut handler = signal(kind).map_err(|error| {
+            LoadTestError::Server(format!("cannot install the signal handlers: {error}"))
+        })?;
+
+        let stop = Arc::clone(stop);
+        runtime.spawn(async move {
+            handler.recv().await;
+            stop.store(true, Ordering::Relaxed);
+            // After SIGHUP, the terminal may be gone.
+            let _ = writeln!(std::io::stderr(), "stopping the servers");
+        });
+    }
     Ok(())
+}
+
+/// Whether this process was started with SIGHUP ignored. SIGHUP is the lowest bit of the `SigIgn`
+/// mask in `proc_pid_status(5)`.
+fn is_hang_up_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 != 0)
 }
 
 /// Shows the current measurement on stderr.

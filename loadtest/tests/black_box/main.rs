@@ -8,6 +8,8 @@ mod compare;
 mod node;
 mod proxy;
 mod rehearsal;
+#[cfg(target_os = "linux")]
+mod signals;
 mod tls;
 mod usage;
 mod workloads;
