@@ -279,7 +279,7 @@ fn cases_table(row: &ComparedRow) -> String {
     table(&columns, &cases)
 }
 
-/// The rate beside the wait for snapshots, and the CPU time per purchase.
+/// The size of the sale and its rate, the wait for snapshots, and the CPU time per purchase.
 fn whole_sale_table(row: &ComparedRow) -> String {
     let line = |case: &ComparedCase| {
         let median = |figure: fn(WholeSaleFigures) -> f64| {
@@ -288,6 +288,7 @@ fn whole_sale_table(row: &ComparedRow) -> String {
         };
         vec![
             case.label.clone(),
+            thousands(median(|sale| sale.purchases as f64)),
             number(case.figure.median),
             number(median(|sale| sale.snapshot_wait.waited_s)),
             thousands(median(|sale| sale.snapshots as f64)),
@@ -300,6 +301,7 @@ fn whole_sale_table(row: &ComparedRow) -> String {
 
     let columns = [
         "WITH SNAPSHOTS",
+        ">PURCHASES",
         ">PURCHASES/S",
         ">WAIT S",
         ">SNAPSHOTS",

@@ -39,6 +39,8 @@ const SNAPSHOT_THREAD: &str = "background";
 /// The figures that only a whole sale has. CPU times are in microseconds per purchase.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct WholeSaleFigures {
+    /// The size of the sale, which `--quick` and `--count` change.
+    pub purchases: u64,
     /// The wait from the last response until the last snapshot was complete.
     pub snapshot_wait: WaitResult,
     /// The snapshots that all servers together completed.
@@ -70,6 +72,7 @@ pub fn measure(
     let mut figures = Figures::of(&sample);
     figures.steal_percent = end.steal_percent.unwrap_or(f64::NAN);
     figures.whole_sale = Some(WholeSaleFigures {
+        purchases,
         snapshot_wait: end.snapshot_wait,
         snapshots: watch.files.len() - watch.old_file_count,
         servers_cpu_us: per_purchase_us(sample.server.map(|usage| usage.cpu_seconds)),

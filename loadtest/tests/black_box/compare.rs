@@ -91,6 +91,7 @@ fn a_whole_sale_waits_for_the_snapshots_that_are_due_at_its_end() {
         let sample = &case["samples"][0];
         let figure = |path: &str| sample.pointer(path).and_then(Value::as_f64).expect(path);
         assert!((figure("/rate") * figure("/measured_s") - 10_001.0).abs() < 0.5, "{case}");
+        assert_eq!(sample["whole_sale"]["purchases"], 10_001, "{case}");
         assert!(sample["disk_wait"]["timed_out"].is_boolean(), "{case}");
         assert_eq!(sample["whole_sale"]["snapshot_wait"]["timed_out"], false, "{case}");
 

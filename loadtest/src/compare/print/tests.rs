@@ -151,6 +151,7 @@ fn a_round_that_started_on_a_slow_disk_is_marked_and_still_counts() {
 
 fn whole_sale(timed_out: bool) -> ComparedRow {
     let whole_sale = Some(WholeSaleFigures {
+        purchases: 100_000,
         snapshot_wait: WaitResult { waited_s: 7.5, timed_out },
         snapshots: 12,
         servers_cpu_us: 40.0,
@@ -161,10 +162,14 @@ fn whole_sale(timed_out: bool) -> ComparedRow {
 }
 
 #[test]
-fn a_whole_sale_shows_the_wait_and_the_cpu_times_beside_the_rate() {
+fn a_whole_sale_shows_its_size_the_wait_and_the_cpu_times_beside_the_rate() {
     let text = tables(&[whole_sale(false)]);
     let cells: Vec<&str> = text.lines().last().unwrap().split_whitespace().collect();
-    assert_eq!(cells.join(" "), "qiang, four nodes 50,000 7.50 12 40.00 17.00 8.60", "{text}");
+    assert_eq!(
+        cells.join(" "),
+        "qiang, four nodes 100,000 50,000 7.50 12 40.00 17.00 8.60",
+        "{text}"
+    );
 }
 
 #[test]
