@@ -3,6 +3,9 @@
 //! Invariant: only a few blocks of a streamed body are in memory at a time. A client that reads
 //! nothing for [`STALL_TIMEOUT`] is dropped. If producing the body fails, the response is aborted,
 //! so the client cannot mistake it for a complete one.
+//!
+//! Invariant: a blocking thread polls no timer. The thread can outlive the runtime, and a timer
+//! panics after the runtime has shut down. See [`BlockWriter::wait_for`].
 
 use std::io;
 use std::pin::Pin;
@@ -136,9 +139,26 @@ pub struct BlockWriter {
 }
 
 impl BlockWriter {
+    /// Runs `work` as a task of the runtime, and blocks until it ends. Fails if the runtime shuts
+    /// down first, because that cancels the task.
+    pub fn wait_for<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> io::Result<T> {
+        let task = self.runtime.spawn(work);
+        self.runtime.block_on(task).map_err(|error| {
+            if error.is_cancelled() {
+                io::Error::other("the node is shutting down")
+            } else {
+                io::Error::other(error)
+            }
+        })
+    }
+
     fn send(&self, block: Block) -> io::Result<()> {
-        let sending = self.blocks.send_timeout(block, STALL_TIMEOUT);
-        self.runtime.block_on(sending).map_err(|_| {
+        let blocks = self.blocks.clone();
+        let sending = async move { blocks.send_timeout(block, STALL_TIMEOUT).await };
+        self.wait_for(sending)?.map_err(|_| {
             io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected or stopped reading")
         })
     }
@@ -206,6 +226,40 @@ mod tests {
         drop(to);
         let error = ReplyBody::Streamed(blocks).collect().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    /// Shuts the runtime down while `write` blocks, and returns the error that `write` gets. The
+    /// client reads nothing.
+    fn error_at_shutdown(write: fn(&mut BlockWriter) -> io::Result<()>) -> io::Error {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_time()
+            .build()
+            .unwrap();
+        let (start, started) = std::sync::mpsc::channel();
+        let (end, ended) = std::sync::mpsc::channel();
+        let _body = runtime.block_on(async {
+            stream(move |out| {
+                start.send(()).unwrap();
+                end.send(write(out)).unwrap();
+                Ok(())
+            })
+        });
+
+        started.recv().unwrap();
+        drop(runtime);
+        ended.recv().expect("the writer does not panic").unwrap_err()
+    }
+
+    #[test]
+    fn a_writer_that_outlives_the_runtime_gets_an_error() {
+        let overfill =
+            |out: &mut BlockWriter| out.write_all(&vec![1; BLOCK_BYTES * (BLOCKS_MAX + 1)]);
+        assert_eq!(error_at_shutdown(overfill).to_string(), "the node is shutting down");
+
+        let sleep =
+            |out: &mut BlockWriter| out.wait_for(async { tokio::time::sleep(STALL_TIMEOUT).await });
+        assert_eq!(error_at_shutdown(sleep).to_string(), "the node is shutting down");
     }
 
     #[tokio::test]

@@ -16,7 +16,6 @@ use qiang_engine::PromotionId;
 use qiang_engine::promotion::PromotionState;
 use qiang_sheets::write::{CsvTable, Language};
 use serde_json::{Value, json};
-use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::promotions::sheets::take_zone;
@@ -72,7 +71,6 @@ async fn download(
     let permit = DOWNLOAD_PERMITS.try_acquire().map_err(overloaded)?;
 
     let service = context.service.clone();
-    let runtime = Handle::current();
     // Fetch the first page before the response starts, while an error status can still be sent.
     let (mut page, mut rest) = position.next_page(&service).await?;
 
@@ -82,7 +80,9 @@ async fn download(
         loop {
             out.write_all(&table.rows(&page, &zone))?;
             let Some(more) = rest else { return Ok(()) };
-            let next = runtime.block_on(more.next_page(&service));
+
+            let service = service.clone();
+            let next = out.wait_for(async move { more.next_page(&service).await })?;
             (page, rest) = next.map_err(|problem| io::Error::other(problem.detail()))?;
         }
     });
