@@ -120,7 +120,7 @@ impl<T> Visitor<'_> for IdVisitor<T> {
     }
 }
 
-/// Deserialises and validates an id that is kept as a `String`, such as a SKU id.
+/// Deserialises and validates an id that is kept as a `String`, such as the value of a key.
 pub fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let read = |text: &str| check_id(text).map(|()| text.to_owned());
     deserializer.deserialize_str(IdVisitor(read))
@@ -192,6 +192,11 @@ text_id! {
     Pin
 }
 text_id! {
+    /// Identifies a product in the shop's catalogue.
+    #[derive(Serialize)]
+    SkuId
+}
+text_id! {
     /// Identifies a plan: a spreadsheet that is imported again and again.
     #[derive(Serialize)]
     PlanName
@@ -204,6 +209,12 @@ impl Borrow<str> for PromotionId {
 }
 
 impl<'de> Deserialize<'de> for PromotionId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(IdVisitor(Self::new))
+    }
+}
+
+impl<'de> Deserialize<'de> for SkuId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(IdVisitor(Self::new))
     }

@@ -43,6 +43,10 @@ pub const TITLE_BYTES_MAX: usize = 512;
 
 pub const SKUS_MAX: usize = 1024;
 
+/// The most SKUs that the items of one grab name together. It bounds the time that a shard actor
+/// needs to check them, and the size of the grabs that a follower forwards in one message.
+pub const GRAB_SKUS_MAX: usize = 4 * ITEMS_MAX;
+
 /// Longest payment timeout: 30 days in milliseconds. It must fit the 32 bits an order keeps for it.
 pub const PAYMENT_TIMEOUT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 

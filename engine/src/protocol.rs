@@ -8,7 +8,7 @@
 pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 19;
+pub const NEWEST: u16 = 20;
 
 // Each of the following is the first protocol with one feature.
 
@@ -162,3 +162,6 @@ pub const PLANS: u16 = 17;
 
 /// The shards filter a list of promotions by time and text.
 pub const PROMOTION_SEARCH: u16 = 17;
+
+/// A grab can name the SKUs of its items.
+pub const ITEM_SKUS: u16 = 20;

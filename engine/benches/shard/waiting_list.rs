@@ -69,7 +69,7 @@ impl Placement {
             let mut grab = grab(number, &promotion_id("A"), 8);
             let (wait, keys) = (self != Placement::Grab, Vec::new());
             grab.options =
-                Since(wait.then(|| Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+                Since(wait.then(|| Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
             Command::Grab(grab)
         };
         (0..count).map(command).collect()

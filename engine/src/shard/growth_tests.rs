@@ -134,7 +134,7 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
         ..Terms::default()
     };
     create(&mut shard, "member", 0, terms);
-    let options = GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) };
+    let options = GrabOptions { wait: true, ..GrabOptions::default() };
     for order in ["o-1", "o-2"] {
         let mut order = grab("member", order, "alice");
         order.options = Since(Some(Box::new(options.clone())));

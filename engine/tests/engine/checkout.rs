@@ -205,3 +205,33 @@ fn records_and_messages_are_encoded_as_they_were_written() {
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));
 }
+
+#[test]
+fn a_grab_with_skus_needs_their_protocol_and_is_encoded_as_it_was_written() {
+    let sent =
+        commands("grab o ann ::1 A:1 skus=A:watch; grab o ann ::1 A:1 revision=1 skus=A:watch");
+    assert!(sent.iter().all(|grab| grab.min_protocol_version() == protocol::ITEM_SKUS));
+
+    let mut sale = SaleScript::new();
+    sale.accepts("create A quantity=2 skus=cable");
+    let messages = (sent.clone(), sale.batch(sent).0);
+    assert!(messages.1.iter().all(|result| code(result) == Some(Code::SkuMismatch)));
+
+    let stored = golden(RECORDS, "sku_messages", &codec::encode(&messages));
+    assert_eq!(codec::encode(&messages), stored);
+    assert_eq!(codec::decode(&stored).ok(), Some(messages));
+}
+
+#[test]
+fn the_skus_of_a_grab_are_not_stored() {
+    let entry_of = |skus: &str| {
+        let mut sale = SaleScript::new();
+        sale.accepts("create A quantity=9 skus=cable");
+        sale.accepts(&format!(
+            "grab p bob ::2 A:1 {skus}; grab o ann ::1 A:1 revision=1 {skus}; \
+            grab o ann ::1 A:2 revision=2 {skus}"
+        ))
+    };
+
+    assert_eq!(entry_of("skus=A:cable"), entry_of(""));
+}

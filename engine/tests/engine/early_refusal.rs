@@ -129,8 +129,7 @@ fn a_refusal_overtakes_no_grab_that_could_take_a_unit_or_needs_its_attempt() {
 
 fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
     let key = RequestKey { name: "card".to_owned(), value: card.to_string() };
-    let options =
-        GrabOptions { wait: false, keys: [key].into_iter().collect(), replace: Since(None) };
+    let options = GrabOptions { keys: [key].into_iter().collect(), ..GrabOptions::default() };
     let order = format!("{promotion}-{buyer}-{card}");
     let ip = format!("203.0.113.{buyer}");
     Grab {

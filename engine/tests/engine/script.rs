@@ -6,8 +6,9 @@ use std::str::FromStr;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange,
-    Payment, PromotionChange, Rejection, Replace, Settle, StatedTotals, sum_items,
+    CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, ItemSku,
+    OrderChange, Payment, PromotionChange, Rejection, Replace, Revision, Settle, StatedTotals,
+    sum_items,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Currency, LineTotal};
@@ -118,6 +119,19 @@ impl<'l> ScriptLine<'l> {
         Some(self.text("pools")?.split_terminator(',').map(promotion_id).collect())
     }
 
+    fn sku_ids(&self) -> Option<Vec<String>> {
+        Some(self.text("skus")?.split_terminator(',').map(str::to_owned).collect())
+    }
+
+    /// In a grab, `skus=A:cable,A:watch` names two SKUs of the item `A`.
+    fn item_skus(&self) -> Option<Vec<ItemSku>> {
+        let parse = |text: &str| {
+            let (id, sku_id) = text.split_once(':').expect("PROMOTION:SKU");
+            ItemSku { promotion_id: promotion_id(id), sku_id: sku_id.parse().unwrap() }
+        };
+        Some(self.text("skus")?.split(',').map(parse).collect())
+    }
+
     /// `list=0` means no waiting list.
     fn waiting_list(&self) -> Option<WaitingList> {
         self.number("list").filter(|max| *max > 0).map(|max| WaitingList {
@@ -172,6 +186,7 @@ impl<'l> ScriptLine<'l> {
     fn terms(&self) -> Terms {
         let plain = Terms::default();
         Terms {
+            sku_ids: self.sku_ids().unwrap_or_default(),
             starts_at: self.time("starts"),
             ends_at: self.time("ends"),
             limits: self.limits(),
@@ -210,7 +225,9 @@ impl<'l> ScriptLine<'l> {
             channels: self.channels(),
             price: self.price().map(Some),
             extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
-            revision: Since::default(),
+            revision: Since(
+                self.sku_ids().map(|ids| Revision { sku_ids: Some(ids), ..Revision::default() }),
+            ),
         }
     }
 
@@ -279,6 +296,7 @@ impl<'l> ScriptLine<'l> {
                 self.number("revision").map(|revision| Replace { revision, totals: self.totals() }),
             ),
             keys: self.keys(),
+            skus: Since(self.item_skus()),
         };
         qiang_engine::command::Grab {
             order_id: order_id(self.word(0)),

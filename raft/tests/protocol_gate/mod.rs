@@ -31,8 +31,7 @@ async fn a_follower_forwards_no_newer_command() {
     let cluster = older_cluster().await;
     // The leader would grant this grab, because its promotion has no waiting list.
     let Command::Grab(mut waiting) = grab("o-1", "A") else { unreachable!("a grab") };
-    waiting.options =
-        Since(Some(Box::new(GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) })));
+    waiting.options = Since(Some(Box::new(GrabOptions { wait: true, ..GrabOptions::default() })));
     let (shard, soon) = (shard_of(&promotion("A")), Instant::now() + REFUSED_AFTER);
     let refused = cluster.nodes[&2].execute_one(shard, Command::Grab(waiting), soon);
     assert_eq!(refused.await, Err(Refusal::Unavailable));

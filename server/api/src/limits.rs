@@ -36,6 +36,7 @@ mod tests {
             ("Bytes of a body", BODY_BYTES_MAX),
             ("Bytes of an order id", engine::ID_BYTES_MAX),
             ("Items in a grab", engine::ITEMS_MAX),
+            ("SKU ids in a grab", engine::GRAB_SKUS_MAX),
             ("Keys in a grab", engine::KEYS_MAX),
             ("Requests in a [batch]", BATCH_GRABS_MAX),
             ("Items and pools that an order", engine::ORDER_LINES_MAX),

@@ -29,10 +29,11 @@ export const actions = (promotion) => [
 
 /** @param {Promotion} promotion */
 function changes(promotion) {
-  const { state } = promotion;
+  const { state, remaining } = promotion;
   const deed = state === "stopped" ? "resume" : "stop";
   return [
     button(t("duplicate.button"), () => createPromotion(promotion)),
+    state === "ended" && remaining > 0 && button(t("remove_units.button"), () => removeUnits(promotion)),
     state === "ended" && button(t("go_on.button"), () => goOn(promotion)),
     !["ended", "deleted"].includes(state) && [
       button(t("add.button"), () => addQuantity(promotion)),
@@ -79,6 +80,27 @@ const addQuantity = ({ promotion_id: id, remaining, version }) =>
     action: t("add.action"),
     send: (values) => api.changePromotion(id, { add_quantity: Number(values.add_quantity), expected_version: version }),
     done: (saved) => withWarnings(t("add.done", { id, remaining: saved.remaining }), saved),
+  });
+
+/** @param {Promotion} promotion */
+const removeUnits = ({ promotion_id: id, remaining, version }) =>
+  openDialog({
+    title: t("remove_units.title", { id }),
+    about: [t("remove_units.about", { remaining })],
+    fields: [
+      {
+        name: "units",
+        label: t("remove_units.label"),
+        number: "whole",
+        required: true,
+        min: 1,
+        max: remaining,
+        value: String(remaining),
+      },
+    ],
+    action: t("remove_units.action"),
+    send: ({ units }) => api.changePromotion(id, { add_quantity: -Number(units), expected_version: version }),
+    done: (saved) => t("add.done", { id, remaining: saved.remaining }),
   });
 
 /** @param {Promotion} promotion */

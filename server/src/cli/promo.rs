@@ -54,7 +54,8 @@ pub(crate) enum PromoCommand {
     /// Change a promotion
     #[command(after_help = "Example:\n  qiang promo update A --add-quantity 50\n  \
         qiang promo update A --per-pin 3 --per-ip none --ends-at +2h\n\n\
-        Other terms keep their values. Setting a later end reopens a promotion that has ended.")]
+        Other terms keep their values. Setting a later end reopens a promotion that has ended. \
+        A negative --add-quantity alone removes its unsold units, and it stays ended.")]
     Update(Box<UpdateArgs>),
     /// Stop a promotion: refuse grabs until it is resumed
     #[command(after_help = "Example:\n  qiang promo stop A")]

@@ -354,6 +354,14 @@ impl GrabBuilder<'_> {
         self
     }
 
+    /// Names the SKUs of the last item.
+    #[must_use]
+    pub fn skus(mut self, sku_ids: &[&str]) -> Self {
+        let item = self.body["items"].as_array_mut().and_then(|items| items.last_mut());
+        item.expect("the grab has an item")["sku_ids"] = sku_ids.into();
+        self
+    }
+
     /// Sets the buyer's IP address.
     #[must_use]
     pub fn ip(self, ip: &str) -> Self {

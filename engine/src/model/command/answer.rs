@@ -1,12 +1,14 @@
 //! The responses to commands. A rejection by a business rule is a normal response, not an error. An
 //! unknown outcome is a separate kind of [`Refusal`].
+//!
+//! Invariant: a variant travels between nodes as its position, so every enum here is append-only.
 
 use serde::{Deserialize, Serialize};
 
 use super::search::Position;
 use super::settle::Settlement;
 use crate::codec::Since;
-use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::ids::{OrderId, PromotionId, SkuId, UnixMs};
 use crate::model::money::LineTotal;
 use crate::model::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
 use crate::model::plan::PlannedPromotion;
@@ -164,6 +166,8 @@ pub enum Basis {
     Total(LineTotal),
     /// Another cause, and the order that a command has stated items for. Since protocol 17.
     WithOrder(Box<Basis>, Box<Order>),
+    /// The SKU that the promotion does not have. Since protocol 20.
+    Sku(SkuId),
 }
 
 /// The business rule that refused a command.
@@ -266,6 +270,8 @@ pub enum Code {
     StaleRevision,
     /// A confirm names more units than the order holds, or last held. Since protocol 17.
     NotHeld,
+    /// An item names a SKU that its promotion does not have. Since protocol 20.
+    SkuMismatch,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Replace;
 use crate::codec::Since;
-use crate::ids::{OrderId, Pin, PromotionId};
+use crate::ids::{OrderId, Pin, PromotionId, SkuId};
 use crate::model::keys::RequestKey;
 use crate::model::order::Items;
 use crate::model::promotion::Channel;
@@ -49,6 +49,16 @@ pub struct GrabOptions {
     pub keys: Vec<RequestKey>,
     /// Set if the grab states the whole order. It then does not wait, and may have no items.
     pub replace: Since<{ protocol::CHECKOUT }, Replace>,
+    /// Set if any item names its SKUs.
+    pub skus: Since<{ protocol::ITEM_SKUS }, Vec<ItemSku>>,
+}
+
+/// A SKU that the shop sells in an item. It is checked, and never stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemSku {
+    /// The item's promotion.
+    pub promotion_id: PromotionId,
+    pub sku_id: SkuId,
 }
 
 impl Grab {
@@ -69,6 +79,11 @@ impl Grab {
 
     pub fn keys(&self) -> &[RequestKey] {
         self.options.0.as_deref().map_or(&[], |options| &options.keys)
+    }
+
+    #[inline]
+    pub fn skus(&self) -> Option<&[ItemSku]> {
+        self.options.0.as_deref()?.skus.0.as_deref()
     }
 }
 

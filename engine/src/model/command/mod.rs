@@ -31,7 +31,7 @@ pub use audited::AuditedCommand;
 pub use checkout::{Payment, Replace, StatedTotals};
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub(crate) use grab::lower_of;
-pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
+pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, ItemSku, sum_items};
 pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
 pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
@@ -182,6 +182,7 @@ impl Command {
     pub fn min_protocol_version(&self) -> u16 {
         let has_extras = match self.inner() {
             Command::Settle(_) => return protocol::SETTLE,
+            Command::Grab(grab) if grab.skus().is_some() => return protocol::ITEM_SKUS,
             command if command.states_items() => return protocol::CHECKOUT,
             Command::Grab(Grab { flags: Since(Some(_)), .. })
             | Command::Cancel { scope: Since(Some(_)), .. } => return protocol::ORDER_OPTIONS,

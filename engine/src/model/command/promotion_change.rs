@@ -15,7 +15,8 @@ use crate::protocol;
 pub struct PromotionChange {
     /// For compare-and-set: nothing is changed if the promotion has another version.
     pub expected_version: Option<u64>,
-    /// Units to add. A negative number removes units, at most all that remain.
+    /// Units to add. A negative number removes units, at most all that remain. An ended promotion
+    /// accepts that too, if nothing else changes.
     pub add_quantity: Option<i64>,
     pub title: Option<String>,
     /// New start, allowed before the sale starts or before its first order. `Some(None)` starts the

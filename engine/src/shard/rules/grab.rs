@@ -3,8 +3,8 @@
 //! The order id is checked first. A retry of a granted grab gets the original response, even if the
 //! promotions have changed since. The other checks run item by item, in the documented order: the
 //! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
-//! of the items and the capacity are checked last. A grab with `wait` joins the waiting list if it
-//! fails only the stock check.
+//! of the items, the capacity and the SKUs are checked last. A grab with `wait` joins the waiting
+//! list if it fails only the stock check.
 //!
 //! After a sell-out, [`crate::early_refusal`] rejects most grabs before they get here.
 //!
@@ -91,6 +91,7 @@ impl ShardSet<'_> {
 
         let ticket = self.ticket_if_waiting(first_shard, grab, &placement, now)?;
         placement.check_capacity(context)?;
+        self.check_skus(grab)?;
 
         // A waiting order needs other records, and so does an order with several shards, pools or
         // keys.

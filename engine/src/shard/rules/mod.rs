@@ -29,6 +29,7 @@ mod rollback;
 pub(super) mod schedule;
 pub(super) mod settle;
 pub(super) mod shard_set;
+mod skus;
 mod stated_keys;
 pub(super) mod stock;
 pub(super) mod sub_orders;

@@ -12,7 +12,9 @@ use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
 use crate::log::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
-use crate::model::command::{Answer, Code, Command, PromotionChange, PromotionSearch, Rejection};
+use crate::model::command::{
+    Answer, Code, Command, ExtraTermsChange, PromotionChange, PromotionSearch, Rejection, Revision,
+};
 use crate::model::money::Revenue;
 use crate::model::order::OrderState;
 use crate::model::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
@@ -186,7 +188,8 @@ impl<'a> PromotionRules<'a> {
             .or_else(|code| reject(code, Some(promotion_id)))?;
 
         let same_terms = terms == *promotion.terms;
-        if same_terms && add == 0 && promotion.closed.is_none() {
+        let undone_close = if reopens(change, context.now) { promotion.closed } else { None };
+        if same_terms && add == 0 && undone_close.is_none() {
             return Ok(PromotionDecision::Unchanged(number));
         }
 
@@ -206,7 +209,7 @@ impl<'a> PromotionRules<'a> {
         }
 
         // Flow consumers recognise a reopening by the terms in the record.
-        let includes_terms = !same_terms || promotion.closed.is_some();
+        let includes_terms = !same_terms || undone_close.is_some();
         let changed = Box::new(PromotionChanged {
             promotion_id: promotion_id.clone(),
             terms_before: includes_terms.then(|| promotion.terms.clone()),
@@ -217,7 +220,7 @@ impl<'a> PromotionRules<'a> {
             at: context.now,
         });
 
-        Ok(PromotionDecision::Record(match promotion.closed {
+        Ok(PromotionDecision::Record(match undone_close {
             None => FlowRecord::PromotionChanged(changed),
             Some((_, ended_at)) => FlowRecord::PromotionReopened { changed, ended_at },
         }))
@@ -441,8 +444,13 @@ impl Promotion {
     }
 }
 
-/// Checks that the promotion may be changed to `terms` now. An ended promotion accepts only a
-/// change that reopens it.
+/// Whether the change reopens a promotion that has ended.
+fn reopens(change: &PromotionChange, now: UnixMs) -> bool {
+    change.ends_at.is_some_and(|ends_at| ends_at.is_none_or(|end| now < end))
+}
+
+/// Checks that the promotion may be changed to `terms` now. An ended promotion can only be
+/// reopened, or lose units that the shop takes back.
 fn check_change(
     promotion: &Promotion,
     change: &PromotionChange,
@@ -452,7 +460,8 @@ fn check_change(
 ) -> Result<(), Code> {
     let version = promotion.version;
     let state = promotion.state(now);
-    let reopens = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
+    let only_removes_units =
+        change.add_quantity.is_some_and(i64::is_negative) && *terms == *promotion.terms;
     let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
     // A draw cannot be repeated, so a sale that started again after its draw would have none.
     let is_drawn = promotion.terms.draw.is_some_and(|draw| draw.drawn);
@@ -463,7 +472,7 @@ fn check_change(
         Err(Code::Deleted)
     } else if change.expected_version.is_some_and(|expected| expected != version) {
         Err(Code::VersionConflict { version })
-    } else if state == PromotionState::Ended && !reopens {
+    } else if state == PromotionState::Ended && !reopens(change, now) && !only_removes_units {
         Err(Code::Ended)
     } else if is_start_fixed && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)
@@ -512,54 +521,47 @@ fn units_to_add(
     i64::try_from(add).map_err(|_| Code::QuantityTooLarge)
 }
 
+/// It names every field of the change and of the terms, so that a new field cannot be forgotten.
 fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
-    let mut terms = terms.clone();
-    if let Some(starts_at) = change.starts_at {
-        terms.starts_at = starts_at;
-    }
-    if let Some(title) = &change.title {
-        terms.title.clone_from(title);
-    }
-    if let Some(ends_at) = change.ends_at {
-        terms.ends_at = ends_at;
-    }
-    if let Some(limits) = &change.limits {
-        terms.limits.clone_from(limits);
-    }
-    if let Some(rate) = change.rate {
-        terms.rate = rate;
-    }
-    if let Some(payment_timeout_ms) = change.payment_timeout_ms {
-        terms.payment_timeout_ms = payment_timeout_ms;
-    }
-    if let Some(channels) = &change.channels {
-        terms.channels.clone_from(channels);
-    }
-    if let Some(price) = &change.price {
-        terms.price.clone_from(price);
+    let PromotionChange {
+        expected_version: _,
+        add_quantity: _,
+        title,
+        starts_at,
+        ends_at,
+        limits,
+        rate,
+        payment_timeout_ms,
+        channels,
+        price,
+        extras,
+        revision,
+    } = change.clone();
+    let ExtraTermsChange { waiting_list, draw_at, pools, caller_rate } =
+        extras.0.unwrap_or_default();
+    let Revision { quantity, sku_ids, kind, caps_remaining: _ } = revision.0.unwrap_or_default();
+
+    let old = terms.clone();
+    let mut draw = old.draw;
+    if let Some(pending) = draw.as_mut().filter(|draw| !draw.drawn) {
+        pending.at = draw_at.unwrap_or(pending.at);
     }
 
-    if let Some(revision) = change.revision.0.clone() {
-        terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
-        terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
-        terms.kind = revision.kind.unwrap_or(terms.kind);
+    Terms {
+        kind: kind.unwrap_or(old.kind),
+        title: title.unwrap_or(old.title),
+        sku_ids: sku_ids.unwrap_or(old.sku_ids),
+        starts_at: starts_at.unwrap_or(old.starts_at),
+        ends_at: ends_at.unwrap_or(old.ends_at),
+        limits: limits.unwrap_or(old.limits),
+        rate: rate.unwrap_or(old.rate),
+        payment_timeout_ms: payment_timeout_ms.unwrap_or(old.payment_timeout_ms),
+        channels: channels.unwrap_or(old.channels),
+        price: price.unwrap_or(old.price),
+        waiting_list: waiting_list.unwrap_or(old.waiting_list),
+        draw,
+        pools: pools.unwrap_or(old.pools),
+        caller_rate: caller_rate.unwrap_or(old.caller_rate),
+        imported_quantity: quantity.or(old.imported_quantity),
     }
-
-    let Some(extras) = &change.extras.0 else {
-        return terms;
-    };
-
-    if let Some(waiting_list) = extras.waiting_list {
-        terms.waiting_list = waiting_list;
-    }
-    if let Some(draw) = terms.draw.as_mut().filter(|draw| !draw.drawn) {
-        draw.at = extras.draw_at.unwrap_or(draw.at);
-    }
-    if let Some(pools) = &extras.pools {
-        terms.pools.clone_from(pools);
-    }
-    if let Some(caller_rate) = extras.caller_rate {
-        terms.caller_rate = caller_rate;
-    }
-    terms
 }

@@ -78,7 +78,8 @@ impl ShardSet<'_> {
 
         if let Some(held) = self.replaced_items(grab) {
             // Only the items that would grow are attempts.
-            let counts = granted.unwrap_or_else(|rejection| !precedes_attempt(rejection.code));
+            let counts = granted
+                .unwrap_or_else(|rejection| Stage::of(rejection.code) != Stage::BeforeAttempt);
             for Item { promotion_id: id, quantity } in &grab.items {
                 if counts && *quantity > units_in(&held, id) {
                     self.shard_of(id).promotions.count_attempt(id, grab, context);
@@ -115,23 +116,29 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     }
 
     let failing = failing.unwrap_or(0);
-    match rejection.code {
-        code if precedes_attempt(code) => failing,
-        // All items had passed all checks.
-        Code::ShardFull
-        | Code::MemoryFull
-        | Code::DiskFull
-        | Code::TooManyItems
-        | Code::PriceChanged => grab.items.len(),
-        _ => failing + 1,
+    match Stage::of(rejection.code) {
+        Stage::BeforeAttempt => failing,
+        Stage::AfterAttempt => failing + 1,
+        Stage::AfterAllItems => grab.items.len(),
     }
 }
 
-/// Whether a grab gets this code before it has passed the rate limit check.
-fn precedes_attempt(code: Code) -> bool {
-    matches!(
-        code,
-        Code::OrderConfirmed
+/// How far a grab has come when it is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The refused item has not passed the rate limit check.
+    BeforeAttempt,
+    /// The refused item has passed it.
+    AfterAttempt,
+    /// All items have passed it.
+    AfterAllItems,
+}
+
+impl Stage {
+    #[expect(clippy::match_same_arms, reason = "the last arm lists the codes of other commands")]
+    fn of(code: Code) -> Self {
+        match code {
+            Code::OrderConfirmed
             | Code::OrderWaiting
             | Code::AmbiguousOrder
             | Code::StaleRevision
@@ -144,6 +151,41 @@ fn precedes_attempt(code: Code) -> bool {
             | Code::Deleted
             | Code::ChannelClosed
             | Code::DrawPending
-            | Code::RateLimited { .. }
-    )
+            | Code::RateLimited { .. } => Stage::BeforeAttempt,
+
+            Code::MissingKey
+            | Code::OrderLimit
+            | Code::PinLimit
+            | Code::UnpaidLimit
+            | Code::IpLimit
+            | Code::KeyLimit
+            | Code::SoldOut { .. }
+            | Code::WaitingListFull => Stage::AfterAttempt,
+
+            Code::ShardFull
+            | Code::MemoryFull
+            | Code::DiskFull
+            | Code::TooManyItems
+            | Code::SkuMismatch
+            | Code::PriceChanged => Stage::AfterAllItems,
+
+            // No grab gets these.
+            Code::OrderNotFound
+            | Code::PromotionExists
+            | Code::InsufficientRemaining { .. }
+            | Code::QuantityTooLarge
+            | Code::EndBeforeStart
+            | Code::AlreadyStarted
+            | Code::VersionConflict { .. }
+            | Code::MoreThanOrdered { .. }
+            | Code::PayByOutOfBounds
+            | Code::PoolsFixed
+            | Code::NestedPool
+            | Code::InvalidDraw
+            | Code::OpenOrders
+            | Code::UnevenSwap
+            | Code::PromotionInUse
+            | Code::NotHeld => Stage::AfterAttempt,
+        }
+    }
 }

@@ -86,10 +86,19 @@ impl ShardSet<'_> {
         // A revision that is not newer changes nothing. It succeeds as a retry if it states the
         // order's current items.
         let revision = replace.revision;
-        if before.extras().checkout.is_some_and(|checkout| revision <= checkout.revision) {
+        if let Some(checkout) = before.extras().checkout
+            && revision <= checkout.revision
+        {
             if !before.holds_exactly(&grab.items) {
                 return reject(Code::StaleRevision, None);
             }
+
+            // SKUs are not stored. A lower revision may have lost a race with equal items and other
+            // SKUs, so only the current revision is known to have passed this check.
+            if revision < checkout.revision {
+                self.check_skus(grab)?;
+            }
+
             check_totals(&grab.items, &replace.totals, |item| before.total_of(&item.promotion_id))?;
             let answer = self.answer_to_replace(self.order_response(first), true);
             return Ok(Decision::Answer(answer));
@@ -173,6 +182,8 @@ impl ShardSet<'_> {
         let items = &grab.items;
         let keys = grab.keys();
         let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;
+        self.check_skus(grab)?;
+
         order.buyer = buyer;
         Ok(order)
     }

@@ -159,7 +159,43 @@ fn reason_of_refusal(code: Code) -> Option<UnsoldReason> {
         Code::Stopped => UnsoldReason::Stopped,
         Code::Ended => UnsoldReason::Ended,
         Code::Deleted => UnsoldReason::Deleted,
-        _ => return None,
+
+        // None of these refuses a single paid item.
+        Code::PromotionNotFound
+        | Code::NotStarted
+        | Code::ChannelClosed
+        | Code::RateLimited { .. }
+        | Code::OrderMismatch
+        | Code::OrderReturned
+        | Code::OrderNotFound
+        | Code::OrderConfirmed
+        | Code::PromotionExists
+        | Code::InsufficientRemaining { .. }
+        | Code::QuantityTooLarge
+        | Code::EndBeforeStart
+        | Code::AlreadyStarted
+        | Code::VersionConflict { .. }
+        | Code::ShardFull
+        | Code::AmbiguousOrder
+        | Code::MoreThanOrdered { .. }
+        | Code::PayByOutOfBounds
+        | Code::UnpaidLimit
+        | Code::WaitingListFull
+        | Code::DrawPending
+        | Code::OrderWaiting
+        | Code::MissingKey
+        | Code::PoolsFixed
+        | Code::NestedPool
+        | Code::InvalidDraw
+        | Code::TooManyItems
+        | Code::OpenOrders
+        | Code::MemoryFull
+        | Code::UnevenSwap
+        | Code::PromotionInUse
+        | Code::DiskFull
+        | Code::PriceChanged
+        | Code::StaleRevision
+        | Code::SkuMismatch => return None,
     })
 }
 

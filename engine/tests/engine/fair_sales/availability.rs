@@ -70,7 +70,7 @@ fn new_buyers_grab(id: &PromotionId, wait: bool) -> Grab {
     let key = |name: &str| RequestKey { name: name.to_owned(), value: "unused".to_owned() };
     let keys = KEY_NAMES.map(key).into();
     Grab {
-        options: Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) }))),
+        options: Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() }))),
         ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)])
     }
 }

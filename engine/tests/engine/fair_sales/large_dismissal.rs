@@ -39,7 +39,7 @@ fn with_full_list() -> Driver {
     let join = |number: u32| {
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("D", 1)]);
         let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
         Command::Grab(grab)
     };
     for joins in (0..WAITING).map(join).collect::<Vec<_>>().chunks(500) {

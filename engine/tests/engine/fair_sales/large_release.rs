@@ -47,7 +47,7 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
         let list = if number.is_multiple_of(10) { "E" } else { "D" };
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[(list, 1)]);
         let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
         Command::Grab(grab)
     };
     let joins: Vec<Command> = (0..WAITING).map(join).collect();

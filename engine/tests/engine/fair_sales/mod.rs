@@ -276,7 +276,7 @@ fn scenarios_cover_every_rule() {
         held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld \
         settled_in_part settled_nothing settled_for_less keys_changed keys_of_a_pool_changed \
         keys_of_a_served_order_changed payment_too_high payment_too_late no_price \
-        not_held order_cancelled order_waiting key_limit currency_mismatch";
+        not_held order_cancelled order_waiting key_limit currency_mismatch SkuMismatch";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
     for seed in 0..600 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();

@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::{collection, option};
 use qiang_engine::codec::Since;
-use qiang_engine::command::{ExtraTermsChange, Grab, GrabOptions, OrderStage, PromotionChange};
+use qiang_engine::command::{
+    ExtraTermsChange, Grab, GrabOptions, ItemSku, OrderStage, PromotionChange,
+};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Rate, Terms};
@@ -23,6 +25,9 @@ const POOLS: [&str; 2] = ["A", "C"];
 
 /// The usual members. The first shares its shard with a pool, and the others have their own.
 const MEMBERS: [&str; 3] = ["B", "D", "E"];
+
+/// Most promotions have both SKUs.
+const SKUS: [&str; 2] = ["cable", "watch"];
 
 pub const KEY_NAMES: [&str; 2] = ["card", "device"];
 
@@ -139,6 +144,11 @@ fn keys() -> impl Strategy<Value = Vec<RequestKey>> {
     keys.prop_map(|keys| keys.into_iter().flatten().collect())
 }
 
+fn sku_ids() -> impl Strategy<Value = Vec<String>> {
+    let names = prop_oneof![2 => Just(SKUS.to_vec()), 1 => subsequence(&SKUS[..], 0..=1)];
+    names.prop_map(|names| names.into_iter().map(str::to_owned).collect()).boxed()
+}
+
 prop_compose! {
     fn limits()(
         [per_order, per_pin, per_ip] in [0.1, 0.3, 0.15].map(|chance| option::weighted(chance, 2..=4u32)),
@@ -201,13 +211,13 @@ prop_compose! {
         starts_at in option::weighted(0.04, Just(UnixMs(100))),
         ends_at in option::weighted(0.06, select(&[400, 2_000][..]).prop_map(UnixMs)),
         payment_timeout_ms in select(&[100, 500, 100_000][..]),
-        price in price(),
+        (price, sku_ids) in (price(), sku_ids()),
     ) -> Step {
         let terms = Terms {
             waiting_list: list,
             draw: draw.map(|(at, seed)| Draw::new(at, [seed; 32])),
             limits: limits.unwrap_or_default(),
-            pools, caller_rate, rate, starts_at, ends_at, payment_timeout_ms, price,
+            pools, caller_rate, rate, starts_at, ends_at, payment_timeout_ms, price, sku_ids,
             ..Terms::default()
         };
         let (promotion_id, terms) = (promotion_id(name), Box::new(terms));
@@ -232,6 +242,7 @@ fn promotion_change() -> impl Strategy<Value = PromotionChange> {
         12 => (-2..=6i64).prop_map(of(|change, units| change.add_quantity = Some(units))),
         3 => limits().prop_map(of(|change, limits| change.limits = Some(limits))),
         3 => price().prop_map(of(|change, price| change.price = Some(price))),
+        2 => sku_ids().prop_map(of(|change, ids| change.revision.0.get_or_insert_default().sku_ids = Some(ids))),
         2 => option::of(soon()).prop_map(of(|change, at| change.ends_at = Some(at))),
         1 => only_app.prop_map(of(|change, channels| change.channels = Some(channels))),
         2 => option::of(waiting_list()).prop_map(of(|change, list| extras(change).waiting_list = Some(list))),
@@ -271,8 +282,14 @@ prop_compose! {
         channel in prop_oneof![9 => Just(Channel::App), 1 => Just(Channel::Web)],
         wait in prop::bool::weighted(0.7),
         keys in keys(),
+        sku in option::weighted(0.2, select(&SKUS[..])),
     ) -> Step {
-        let options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+        let skus = sku.map(|sku| {
+            let of_item = |(id, _): &(&str, u32)| ItemSku { promotion_id: promotion_id(id), sku_id: sku.parse().unwrap() };
+            items.iter().map(of_item).collect()
+        });
+        let options = GrabOptions { wait, keys, replace: Since(None), skus: Since(skus) };
+        let options = Since(Some(Box::new(options)));
         Step::Grab(Grab { channel, options, ..grab("new", pin, ip, &items) })
     }
 }
@@ -365,7 +382,7 @@ prop_compose! {
         ],
         units in 2..=4u32,
         buyers in collection::vec((cart().boxed(), keys(), price(), settle(Just(Pick::Same))), 2..5),
-        served in collection::vec(settle((0..60usize).prop_map(Pick::Holding)), 3),
+        served in collection::vec(settle((0..60usize).prop_map(Pick::Holding)), 6),
         after_ms in select(&[0, 600][..]),
     ) -> Vec<Batch> {
         let change = |name, change| {

@@ -42,7 +42,7 @@ pub fn card(value: &str) -> Vec<RequestKey> {
 }
 
 pub fn with_options(grab: Grab, wait: bool, keys: Vec<RequestKey>) -> Grab {
-    let options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+    let options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
     Grab { options, ..grab }
 }
 

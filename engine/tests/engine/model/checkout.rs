@@ -95,6 +95,7 @@ impl Model {
             }
             let answer = self.new_grab(grab, context)?;
             self.set_checkout(id, Checkout::granted(revision));
+            self.check_skus(grab)?;
             return self.check_totals(id, &grab.items, &replace.totals).map(|()| answer);
         };
         let known = order.extras().checkout.map(|checkout| checkout.revision);
@@ -125,6 +126,9 @@ impl Model {
             self.set_checkout(id, Checkout { revision, reuse });
         } else if held(&order) != units(&grab.items) {
             return refuse(Code::StaleRevision, None);
+        }
+        if known != Some(revision) {
+            self.check_skus(grab)?;
         }
         self.check_totals(id, &grab.items, &replace.totals)?;
         let order = &self.orders[id];

@@ -1,7 +1,7 @@
 //! The model of a grab: the order id, each requested item, and then each pool.
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Code, CurrentOrder, Grab, Granted, Waiting};
+use qiang_engine::command::{Basis, CallerLimits, Code, CurrentOrder, Grab, Granted, Waiting};
 use qiang_engine::order::{Buyer, GrantedItem, Item, OrderState, Prices, SubOrder, UnitPrice};
 use qiang_engine::promotion::{Channel, PromotionState};
 use qiang_engine::shard::DecisionContext;
@@ -17,6 +17,10 @@ impl Model {
                 self.state_items(&grab.order_id, |model| model.replace(grab, replace, context))
             }
             (None, Some(order)) => self.retry(order, grab),
+            (None, None) if grab.skus().is_some() => self.state_items(&grab.order_id, |model| {
+                let answer = model.new_grab(grab, context)?;
+                model.check_skus(grab).map(|()| answer)
+            }),
             (None, None) => self.new_grab(grab, context),
         }
     }
@@ -87,6 +91,21 @@ impl Model {
             notes.keys.extend(keys.map(|key| (id.clone(), key)));
         }
         Ok(self.grab_answer(&self.orders[&grab.order_id], false))
+    }
+
+    pub(super) fn check_skus(&self, grab: &Grab) -> Result<(), Rejection> {
+        for Item { promotion_id: id, .. } in &grab.items {
+            let offered = &self.sales[id].terms.sku_ids;
+            let mut stated = grab.skus().into_iter().flatten().filter(|it| it.promotion_id == *id);
+            if let Some(missing) = stated.find(|it| !offered.contains(&it.sku_id.to_string())) {
+                let basis = Basis::Sku(missing.sku_id.clone());
+                return Err(Rejection {
+                    basis,
+                    ..Rejection::new(Code::SkuMismatch, Some(id.clone()))
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Checks the promotion's state, the channel and the draw.

@@ -118,7 +118,8 @@ impl Model {
             Some(end) => end.is_none_or(|end| end > context.now),
             None => false,
         };
-        if state == PromotionState::Ended && !goes_on {
+        let stays_ended = state == PromotionState::Ended && !goes_on;
+        if stays_ended && !(add_quantity.is_some_and(|add| add < 0) && keeps(&terms, change)) {
             return refuse(Code::Ended, Some(promotion_id));
         }
         if let Some(starts_at) = starts_at {
@@ -161,8 +162,8 @@ impl Model {
         if i128::from(sale.original) + i128::from(sale.added) + add > 1 << 31 {
             return refuse(Code::QuantityTooLarge, Some(promotion_id));
         }
-        if add != 0 || terms != sale.terms || sale.closed.take().is_some() {
-            sale.closed = None;
+        let is_reopened = !stays_ended && sale.closed.take().is_some();
+        if add != 0 || terms != sale.terms || is_reopened {
             sale.added += i64::try_from(add).unwrap();
             sale.terms = terms;
             sale.version += 1;
@@ -328,4 +329,30 @@ fn check_draw(promotion_id: &PromotionId, terms: &Terms) -> Result<(), Rejection
         return refuse(Code::InvalidDraw, Some(promotion_id));
     }
     Ok(())
+}
+
+/// Whether every term that the change states already has that value.
+fn keeps(terms: &Terms, change: &PromotionChange) -> bool {
+    fn is_kept<T: PartialEq>(stated: Option<&T>, current: &T) -> bool {
+        stated.is_none_or(|stated| stated == current)
+    }
+    let extras = change.extras.0.clone().unwrap_or_default();
+    let revision = change.revision.0.clone().unwrap_or_default();
+    let pending_draw_at = terms.pending_draw().map(|draw| draw.at);
+
+    is_kept(change.title.as_ref(), &terms.title)
+        && is_kept(change.starts_at.as_ref(), &terms.starts_at)
+        && is_kept(change.ends_at.as_ref(), &terms.ends_at)
+        && is_kept(change.limits.as_ref(), &terms.limits)
+        && is_kept(change.rate.as_ref(), &terms.rate)
+        && is_kept(change.payment_timeout_ms.as_ref(), &terms.payment_timeout_ms)
+        && is_kept(change.channels.as_ref(), &terms.channels)
+        && is_kept(change.price.as_ref(), &terms.price)
+        && is_kept(extras.waiting_list.as_ref(), &terms.waiting_list)
+        && pending_draw_at.is_none_or(|at| is_kept(extras.draw_at.as_ref(), &at))
+        && is_kept(extras.pools.as_ref(), &terms.pools)
+        && is_kept(extras.caller_rate.as_ref(), &terms.caller_rate)
+        && is_kept(revision.quantity.map(Some).as_ref(), &terms.imported_quantity)
+        && is_kept(revision.sku_ids.as_ref(), &terms.sku_ids)
+        && is_kept(revision.kind.as_ref(), &terms.kind)
 }

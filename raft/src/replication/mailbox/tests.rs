@@ -256,7 +256,7 @@ fn a_refusal_does_not_overtake_an_earlier_attempt_of_its_grab() {
 fn a_refusal_does_not_overtake_a_grab_that_may_join_a_waiting_list() {
     let Command::Grab(mut joins) = grab("o-2") else { unreachable!("a grab") };
     let (wait, keys) = (true, Vec::new());
-    joins.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
+    joins.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
     assert_eq!(overtaken(&[Command::Grab(joins)]), None);
 }
 

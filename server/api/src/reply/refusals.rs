@@ -37,6 +37,7 @@ impl From<Rejection> for Problem {
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
         let problem = match &basis {
             Basis::Key(key) => of_key(code, name, key),
+            Basis::Sku(sku_id) => sku_mismatch(name, &format!("the SKU {sku_id}")),
             Basis::UnknownChannel(channel) => return unknown_channel(channel),
             Basis::SoldOut => sold_out_and_rate_limited(name),
             Basis::Order(_) if code == Code::OrderMismatch && !name.is_empty() => not_an_item(name),
@@ -60,6 +61,7 @@ impl From<Rejection> for Problem {
             Basis::Order(order) => problem.with_order(order),
             Basis::Holders(order_ids) => problem.with_holders(order_ids),
             Basis::Key(key) => problem.with_key(key),
+            Basis::Sku(sku_id) => problem.with_member("sku_id", &sku_id),
         };
 
         problem.about(promotion_id)
@@ -117,6 +119,11 @@ fn not_an_item(promotion: &str) -> Problem {
     let what = "`missing` names it, but the order has no such item";
     let detail = detail_about(promotion, what);
     Problem::new(422, "order_mismatch", "Order ID already in use", detail)
+}
+
+fn sku_mismatch(promotion: &str, sku: &str) -> Problem {
+    let detail = detail_about(promotion, &format!("its sku_ids do not include {sku}"));
+    Problem::new(409, "sku_mismatch", "SKU not in this sale", detail)
 }
 
 /// Builds the problem for a key that is missing or has reached its limit.
@@ -320,6 +327,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             let detail = about("the item does not cost the stated total");
             Problem::new(409, "price_changed", "Price changed", detail)
         }
+        Code::SkuMismatch => sku_mismatch(promotion, "a SKU of the item"),
         Code::StaleRevision => {
             let detail = "the order has this revision or a higher one, and does not hold these items: to change it, send a higher revision";
             Problem::new(409, "stale_revision", "Stale revision", detail)

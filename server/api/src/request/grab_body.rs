@@ -98,16 +98,18 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         (true, Some(_)) => {}
     }
 
-    let ItemsBody { items, totals } = items_body;
+    let ItemsBody { items, totals, skus } = items_body;
     if body.wait && items.len() > 1 {
         let what = "only a grab of one promotion can join a waiting list";
         return Err(Problem::invalid("wait", what));
     }
 
-    let options = (body.wait || body.replace || !body.keys.is_empty()).then(|| {
+    let has_skus = !skus.is_empty();
+    let options = (body.wait || body.replace || has_skus || !body.keys.is_empty()).then(|| {
         let keys = body.keys.into_keys();
         let replace = Since(revision.map(|revision| Replace { revision, totals }));
-        Box::new(GrabOptions { wait: body.wait, keys, replace })
+        let skus = Since(has_skus.then_some(skus));
+        Box::new(GrabOptions { wait: body.wait, keys, replace, skus })
     });
 
     Ok(Grab {

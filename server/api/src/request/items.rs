@@ -1,18 +1,19 @@
-//! The items of a grab, a confirm or a settle, with the totals that the buyer was shown.
+//! The items of a grab, a confirm or a settle, with their SKUs and the totals that the buyer was
+//! shown.
 //!
 //! Invariant: items of the same promotion are summed, and so are their totals.
 
 use std::fmt;
 
-use qiang_engine::PromotionId;
-use qiang_engine::command::{StatedTotals, sum_items};
-use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
+use qiang_engine::command::{ItemSku, StatedTotals, sum_items};
+use qiang_engine::limits::{GRAB_SKUS_MAX, ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::money::{Currency, LineTotal};
 use qiang_engine::order::{Item, Items};
+use qiang_engine::{PromotionId, SkuId};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 
-use super::json::{BoundedUint, Object, present};
+use super::json::{BoundedUint, List, Object, present};
 use crate::Problem;
 
 /// The largest total or revision. Every JSON parser reads it exactly.
@@ -27,6 +28,8 @@ struct ItemBody {
     total_cents: Option<BoundedUint<0, EXACT_MAX>>,
     #[serde(default, deserialize_with = "present")]
     currency: Option<CurrencyCode>,
+    #[serde(default, deserialize_with = "present")]
+    sku_ids: Option<List<SkuId, 1, GRAB_SKUS_MAX>>,
 }
 
 /// An ISO 4217 currency code: three capital letters.
@@ -39,6 +42,8 @@ pub(super) struct ItemsBody {
     pub(super) items: Items,
     /// It ends with the last item that states a total.
     pub(super) totals: StatedTotals,
+    /// Only a grab uses them. A payment that has started must be sold whatever its SKUs are.
+    pub(super) skus: Vec<ItemSku>,
 }
 
 impl CurrencyCode {
@@ -77,6 +82,15 @@ impl ItemsBody {
         Some(())
     }
 
+    /// Adds the SKUs of the last item. `None` if the items then have too many.
+    pub(super) fn state_skus(&mut self, sku_ids: impl IntoIterator<Item = SkuId>) -> Option<()> {
+        let promotion_id = &self.items.last()?.promotion_id;
+        for sku_id in sku_ids {
+            self.skus.push(ItemSku { promotion_id: promotion_id.clone(), sku_id });
+        }
+        (self.skus.len() <= GRAB_SKUS_MAX).then_some(())
+    }
+
     #[inline]
     pub(super) fn check_not_empty(&self) -> Result<(), Problem> {
         if self.items.is_empty() {
@@ -87,7 +101,7 @@ impl ItemsBody {
     }
 
     /// Merges the items that name the same promotion.
-    pub(super) fn summed(&self) -> Result<Self, Problem> {
+    pub(super) fn summed(self) -> Result<Self, Problem> {
         let quantities = self.items.iter().map(|item| (item.promotion_id.clone(), item.quantity));
         let items = sum_items(quantities).map_err(|id| {
             invalid_sum(&id, &format!("have a quantity of more than {QUANTITY_MAX} together"))
@@ -98,7 +112,7 @@ impl ItemsBody {
             .take(self.totals.len())
             .map(|item| self.total_of(&item.promotion_id))
             .collect::<Result<_, _>>()?;
-        Ok(ItemsBody { items, totals })
+        Ok(ItemsBody { items, totals, skus: self.skus })
     }
 
     fn total_of(&self, id: &PromotionId) -> Result<Option<LineTotal>, Problem> {
@@ -146,6 +160,12 @@ impl<'de> Visitor<'de> for ItemsVisitor {
                 .push(Item { promotion_id: item.promotion_id, quantity: item.quantity.u32() });
             body.state_total(item.total_cents.map(|cents| cents.0), item.currency)
                 .ok_or_else(|| A::Error::custom("total_cents and currency need each other"))?;
+
+            if let Some(List(sku_ids)) = item.sku_ids {
+                body.state_skus(sku_ids).ok_or_else(|| {
+                    A::Error::custom(format_args!("has more than {GRAB_SKUS_MAX} sku_ids in all"))
+                })?;
+            }
         }
 
         Ok(body)

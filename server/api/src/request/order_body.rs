@@ -75,7 +75,7 @@ impl ConfirmBody {
         let mut payment = Since(None);
         if let Some(items_body) = self.items {
             items_body.check_not_empty()?;
-            let ItemsBody { items, totals } = items_body.summed()?;
+            let ItemsBody { items, totals, skus: _ } = items_body.summed()?;
             payment.0 = Some(Box::new(Payment { items, totals }));
         }
         Ok(Command::Confirm { order_id, promotion_hint, payment })

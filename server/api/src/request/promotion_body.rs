@@ -5,14 +5,13 @@
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{ExtraTermsChange, PromotionChange, Revision};
-use qiang_engine::ids::deserialize_id;
 use qiang_engine::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX,
     TITLE_BYTES_MAX, WAITING_ORDERS_MAX, WINDOW_MS_MAX,
 };
 use qiang_engine::promotion::{CallerRate, Channels, Limits, Price, Rate, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
-use qiang_engine::{PromotionId, UnixMs};
+use qiang_engine::{PromotionId, SkuId, UnixMs};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
@@ -152,14 +151,10 @@ struct PriceBody {
     currency: CurrencyCode,
 }
 
-/// A product id (SKU).
-#[derive(Debug, Deserialize)]
-struct SkuId(#[serde(deserialize_with = "deserialize_id")] String);
-
 type SkuIds = List<SkuId, 0, SKUS_MAX>;
 
 fn sku_ids(list: Option<SkuIds>) -> Vec<String> {
-    list.into_iter().flat_map(|list| list.0).map(|id| id.0).collect()
+    list.into_iter().flat_map(|list| list.0).map(|id| id.to_string()).collect()
 }
 
 impl From<Object<LimitsBody>> for Limits {

@@ -39,7 +39,7 @@ impl SettleBody {
             items_body = items_body.summed()?;
         }
 
-        let ItemsBody { items, totals } = items_body;
+        let ItemsBody { items, totals, skus: _ } = items_body;
         Ok(Command::Settle(Arc::new(Settle {
             order_id,
             payment: Payment { items, totals },
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     const BODY: &str = r#"{"items":[{"promotion_id":"A","quantity":2,"total_cents":30,"currency":"CNY"},
-        {"promotion_id":"B","quantity":1}], "keys":{"card":"c"}}"#;
+        {"promotion_id":"B","quantity":1,"sku_ids":["s","m"]}], "keys":{"card":"c"}}"#;
 
     #[test]
     fn the_fast_parser_gives_the_full_parsers_result_whichever_byte_is_wrong() {

@@ -232,6 +232,24 @@ async fn a_settle_waits_for_protocol_18_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_grab_with_skus_is_never_granted_unchecked() {
+    let items = json!([{"promotion_id": "A", "quantity": 1, "sku_ids": ["watch"]}]);
+    let grab = json!({"order_id": "o", "pin": "p", "ip": "::1", "channel": "app", "items": items});
+    let cart = merged(json!({"replace": true, "revision": 1}), &grab);
+    let requests = [
+        request("POST /v1/grabs", &grab),
+        request("POST /v1/grabs", &cart),
+        request("POST /v1/grabs/batch", &json!({"grabs": [grab]})),
+        request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
+    ];
+    assert_all(19, &requests, |response| response.contains(r#""required_protocol":20"#)).await;
+    assert_all(20, &requests, |response| response.contains(r#""code":"sku_mismatch""#)).await;
+
+    let settle = request("POST /v1/orders/held/settle", &json!({"items": items}));
+    assert_all(19, &[settle], is_success).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_settle_has_reasons_only_from_protocol_19() {
     let payment = json!({"items": [{"promotion_id": "A", "quantity": 2}]});
     let requests = [request("POST /v1/orders/held/settle", &payment)];

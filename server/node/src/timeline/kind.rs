@@ -95,6 +95,8 @@ pub(crate) enum RefusalReason {
     DiskFull,
     /// Since protocol 17, like the requests that can get it.
     PriceChanged,
+    /// Since protocol 20, like the requests that can get it.
+    SkuMismatch,
 }
 
 impl RefusalReason {
@@ -132,6 +134,7 @@ impl RefusalReason {
             Code::MemoryFull => RefusalReason::MemoryFull,
             Code::DiskFull => RefusalReason::DiskFull,
             Code::PriceChanged => RefusalReason::PriceChanged,
+            Code::SkuMismatch => RefusalReason::SkuMismatch,
             _ => RefusalReason::Other,
         }
     }
@@ -172,6 +175,7 @@ impl RefusalReason {
             RefusalReason::MemoryFull => "memory_full",
             RefusalReason::DiskFull => "disk_full",
             RefusalReason::PriceChanged => "price_changed",
+            RefusalReason::SkuMismatch => "sku_mismatch",
         }
     }
 }

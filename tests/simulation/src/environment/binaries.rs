@@ -30,6 +30,17 @@ pub struct Release {
 /// The releases from which an upgrade is rolling, newest first. The tags are from their sources.
 pub const RELEASES: &[Release] = &[
     Release {
+        name: "0.7.1",
+        protocol: 19,
+        last_kind: 17,
+        last_query: 13,
+        last_meta_request: 5,
+        last_meta_command: 4,
+        last_record: 22,
+        last_command: 19,
+        last_change_set_version: 3,
+    },
+    Release {
         name: "0.5.0",
         protocol: 18,
         last_kind: 17,

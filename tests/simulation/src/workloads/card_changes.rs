@@ -244,8 +244,12 @@ fn grab(order: &OrderId, item: Item, card: usize, revision: Option<u64>) -> Comm
     let replace = revision
         .and_then(NonZeroU64::new)
         .map(|revision| Replace { revision, totals: StatedTotals::new() });
-    let options =
-        GrabOptions { wait: replace.is_none(), keys: keys(card), replace: Since(replace) };
+    let options = GrabOptions {
+        wait: replace.is_none(),
+        keys: keys(card),
+        replace: Since(replace),
+        skus: Since(None),
+    };
     Command::Grab(Grab {
         order_id: order.clone(),
         pin: Pin::new(order.as_str()).expect("an id"),

@@ -201,7 +201,7 @@ impl DrawSale {
 
     fn grab(&self, number: usize) -> Command {
         let item = Item { promotion_id: self.id.clone(), quantity: 1 };
-        let options = GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) };
+        let options = GrabOptions { wait: true, ..GrabOptions::default() };
         Command::Grab(Grab {
             order_id: entry_id(&self.id, number),
             pin: Pin::new("entrant").expect("an id"),

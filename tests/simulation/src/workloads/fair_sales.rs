@@ -302,7 +302,7 @@ fn item(promotion: &PromotionId) -> Item {
 fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
     let card = RequestKey { name: "card".to_owned(), value: format!("card-{buyer}") };
     let options =
-        GrabOptions { wait: Random.random_bool(0.8), keys: vec![card], replace: Since(None) };
+        GrabOptions { wait: Random.random_bool(0.8), keys: vec![card], ..GrabOptions::default() };
     Grab {
         order_id,
         pin: Pin::new(&format!("fan-{buyer}")).expect("an id"),

@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
-const PROTOCOL: u64 = 19;
+const PROTOCOL: u64 = 20;
 
 /// The first protocols with a primary, with a reserve and with a settle.
 const PRIMARY_SINCE: u64 = 16;

@@ -163,6 +163,9 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
         .sees("qiang moves no money and stops no shipment")
         .press("Also cancel paid orders");
     page.press("Call off sale").sees("Remaining 13 of 13");
+    page.press("Remove units").fill("Units to remove", "3").press("Remove");
+    page.sees("Remaining 10 of 10");
+    assert_eq!(sale.state(), "ended");
     page.press("Reopen").press("Reopen").sees("There is no end date");
     page.press(CONFIRMATION).press("Reopen").sees("Delete On sale");
 }

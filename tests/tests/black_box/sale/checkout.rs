@@ -51,6 +51,26 @@ fn a_payment_for_a_sale_that_was_called_off_is_refused_and_the_rest_can_be_confi
 }
 
 #[test]
+fn a_removed_sku_is_refused_at_the_next_checkout_but_its_payment_is_sold() {
+    let node = Node::start();
+    let sale = node.promotion("A").with("sku_ids", json!(["cable", "手表 XL"])).create();
+    let cart = |revision| node.grab("o", "ann").replace(revision).of("A", 1).skus(&["手表 XL"]);
+    cart(2).granted();
+
+    sale.merge(&json!({"sku_ids": ["cable"]})).expect(200);
+    cart(2).replayed();
+    for revision in [1, 3] {
+        let refusal = cart(revision).refused(409, "sku_mismatch");
+        assert_eq!(json!([refusal["promotion_id"], refusal["sku_id"]]), json!(["A", "手表 XL"]));
+        assert_eq!(refusal["order"], node.order("o").view());
+    }
+
+    let payment = json!({"items": cart(2).body()["items"]});
+    assert_eq!(node.order("o").settle(&payment).expect(200)["unsold"], json!([]));
+    assert_eq!(events(&node, "o"), ["order.granted", "order.confirmed"]);
+}
+
+#[test]
 fn an_emptied_order_keeps_its_id_until_it_is_cancelled() {
     let mut node = Node::start();
     node.promotion("A").create();

@@ -41,6 +41,28 @@ fn an_ended_sale_resumes_when_its_end_is_moved_later() {
 }
 
 #[test]
+fn units_that_are_removed_from_an_ended_sale_are_not_sold_when_it_reopens() {
+    let mut node = Node::start();
+    let sale = node.promotion("A").quantity(4).per_pin(2).create();
+    node.grab("o-1", "alice").of("A", 1).granted();
+    sale.merge(&json!({"ends_at": rfc3339(-1_000)})).expect(200);
+
+    sale.merge(&json!({"add_quantity": -4})).refused(409, "insufficient_remaining");
+    sale.merge(&json!({"add_quantity": -1, "title": "Over"})).refused(409, "ended");
+    assert_eq!(sale.merge(&json!({"add_quantity": -1})).expect(200)["state"], "ended");
+    node.cli(&["promo", "update", "A", "--add-quantity", "-2"]).ok();
+
+    node.kill();
+    node.restart();
+    let sale = node.promotion_by_id("A");
+    assert_eq!((sale.state().as_str(), sale.remaining()), ("ended", 0));
+
+    sale.merge(&json!({"ends_at": null})).expect(200);
+    node.grab("o-2", "bob").of("A", 1).refused(409, "sold_out");
+    audit(&node);
+}
+
+#[test]
 fn a_change_with_an_expected_version_is_applied_once() {
     let node = Node::start();
     let sale = node.promotion("A").create();

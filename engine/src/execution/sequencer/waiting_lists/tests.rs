@@ -60,7 +60,7 @@ fn grab(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, wait: bool) -> u64
 }
 
 fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, wait: bool) -> u64 {
-    let options = GrabOptions { wait, keys: Vec::new(), replace: Since(None) };
+    let options = GrabOptions { wait, ..GrabOptions::default() };
     reads_of(sequencer, id.parse().unwrap(), |id| {
         Command::Grab(Grab {
             order_id: buyer.parse().unwrap(),

@@ -1,8 +1,10 @@
 //! Every refusal has its documented status, code, extra fields and headers.
 
+use std::mem::discriminant;
+
 use super::*;
 use qiang_engine::order::{Order, OrderState};
-use qiang_engine::{OrderId, UnixMs};
+use qiang_engine::{OrderId, UnixMs, codec};
 use serde_json::Value;
 
 fn document(problem: &Problem) -> Value {
@@ -59,8 +61,26 @@ fn every_code_has_its_documented_status() {
         (Code::InvalidDraw, 400, "invalid_request"),
         (Code::TooManyItems, 400, "invalid_request"),
         (Code::UnevenSwap, 400, "invalid_request"),
+        (Code::PriceChanged, 409, "price_changed"),
+        (Code::StaleRevision, 409, "stale_revision"),
+        (Code::NotHeld, 409, "not_held"),
+        (Code::SkuMismatch, 409, "sku_mismatch"),
     ];
+
+    // Decoding each position lists all codes. The second byte is the value of a code that has one.
+    let decode = |position| codec::take::<Code>(&mut &[position, 0][..]).ok();
+    for code in (0..=u8::MAX).map_while(decode) {
+        let has_case = cases.iter().any(|(case, ..)| discriminant(case) == discriminant(&code));
+        assert!(has_case, "{code:?} has no case");
+    }
+
+    let manual = include_str!("../../../../../docs/reference/errors.md");
     for (code, status, name) in cases {
+        let row = manual.lines().find(|row| {
+            row.starts_with(&format!("| {status} |")) && row.contains(&format!("`{name}`"))
+        });
+        assert!(row.is_some(), "errors.md lacks {status} {name}");
+
         let problem = rejected(code);
         let document = document(&problem);
         assert_eq!(document["status"], status, "{document}");

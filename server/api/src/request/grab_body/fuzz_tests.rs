@@ -77,7 +77,7 @@ fn compare_with_serde(input: &[u8]) {
 
 #[test]
 fn the_fast_parser_and_serde_agree_on_each_kind_of_request() {
-    let items = r#""items":[{"promotion_id":"A","quantity":2,"total_cents":30,"currency":"CNY"}]"#;
+    let items = r#""items":[{"promotion_id":"A","quantity":2,"total_cents":30,"currency":"CNY","sku_ids":["s","m"]}]"#;
     let grab = format!(
         r#"{{"order_id":"o","pin":"p","ip":"10.0.0.1","channel":"app",{items},"replace":true,"revision":1,"keys":{{"card":"c"}}}}"#
     );

@@ -6,9 +6,9 @@
 
 use std::net::IpAddr;
 
-use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
+use qiang_engine::limits::{GRAB_SKUS_MAX, ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::Item;
-use qiang_engine::{OrderId, Pin, PromotionId};
+use qiang_engine::{OrderId, Pin, PromotionId, SkuId};
 use serde_json::value::RawValue;
 
 use super::{ChannelName, GrabBody, ItemsBody};
@@ -269,6 +269,7 @@ impl<'a> Scanner<'a> {
         let mut quantity = None;
         let mut cents = None;
         let mut currency = None;
+        let mut sku_ids = None;
 
         self.object(|reader| {
             if reader.field("\"promotion_id\"") {
@@ -279,6 +280,8 @@ impl<'a> Scanner<'a> {
                 set_once(&mut cents, reader.number(EXACT_MAX))
             } else if reader.field("\"currency\"") {
                 set_once(&mut currency, CurrencyCode::of(reader.word()?))
+            } else if reader.field("\"sku_ids\"") {
+                set_once(&mut sku_ids, reader.sku_ids())
             } else {
                 None
             }
@@ -287,7 +290,20 @@ impl<'a> Scanner<'a> {
         items
             .items
             .push(Item { promotion_id: promotion_id?, quantity: quantity?.try_into().ok()? });
+        if let Some(sku_ids) = sku_ids {
+            items.state_skus(sku_ids)?;
+        }
         items.state_total(cents, currency)
+    }
+
+    #[inline(never)]
+    fn sku_ids(&mut self) -> Option<Vec<SkuId>> {
+        let mut sku_ids = Vec::new();
+        self.list(|reader| {
+            sku_ids.push(reader.id(SkuId::at_start_of)?);
+            (sku_ids.len() <= GRAB_SKUS_MAX).then_some(())
+        })?;
+        Some(sku_ids)
     }
 
     /// Parses a non-empty object, calling `read` for each field.

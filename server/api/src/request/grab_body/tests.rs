@@ -404,3 +404,38 @@ fn the_invalid_field_of_a_cart_is_named() {
         assert_eq!(parse_grab(text.as_bytes()).unwrap_err().field(), field, "{text}");
     }
 }
+
+#[test]
+fn both_parsers_keep_the_skus_of_all_items_of_a_promotion() {
+    let item =
+        |id, sku_ids: &[&str]| json!({"promotion_id": id, "quantity": 1, "sku_ids": sku_ids});
+    let plain_item = json!({"promotion_id": "B", "quantity": 1});
+    let body = with("/items", json!([item("A", &["s", "m"]), plain_item, item("A", &["l"])]));
+
+    let text = body.to_string();
+    assert_eq!(plain::read_grab(text.as_bytes()).unwrap(), read_as_json(&text).unwrap());
+
+    let parsed = read(&body).unwrap();
+    let skus = parsed.skus().unwrap().iter();
+    let skus: Vec<_> = skus.map(|sku| format!("{}:{}", sku.promotion_id, sku.sku_id)).collect();
+    assert_eq!(skus, ["A:s", "A:m", "A:l"]);
+    assert_eq!(read(&grab()).unwrap().options.0, None);
+}
+
+#[test]
+fn an_invalid_list_of_skus_is_named() {
+    for (sku_ids, field) in [
+        (json!([]), "items[0].sku_ids"),
+        (json!(null), "items[0].sku_ids"),
+        (json!("watch"), "items[0].sku_ids"),
+        (json!(["watch", ""]), "items[0].sku_ids[1]"),
+        (json!(vec!["watch"; 129]), "items[0].sku_ids"),
+    ] {
+        let problem = read(&with("/items/0/sku_ids", sku_ids)).unwrap_err();
+        assert_eq!((problem.status(), problem.field()), (400, field));
+    }
+
+    let item = |count| json!({"promotion_id": "A", "quantity": 1, "sku_ids": vec!["s"; count]});
+    read(&with("/items", json!([item(64), item(64)]))).unwrap();
+    assert_eq!(read(&with("/items", json!([item(64), item(65)]))).unwrap_err().field(), "items");
+}

@@ -85,6 +85,7 @@ fn a_confirm_waits_for_a_grab_that_replaces_the_items_of_its_order() {
         wait: false,
         keys: Vec::new(),
         replace: Since(Some(Replace { revision: 1.try_into().unwrap(), totals: [None].into() })),
+        skus: Since(None),
     }));
     let requests = [Command::Grab(replacing), confirm("a")];
     assert_eq!(run(&requests, &[(&[0], &[OK]), (&[1], &[OK])]), [OK; 2]);

@@ -59,6 +59,7 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("move its draw", 2, promotions::draw_now),
     ("stop or resume it", 3, promotions::stop_or_resume),
     ("call it off", 2, promotions::call_off),
+    ("remove units after its end", 3, promotions::remove_unsold),
     ("reopen it", 2, promotions::reopen),
     ("delete it", 2, promotions::delete),
 ];

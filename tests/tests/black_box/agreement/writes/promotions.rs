@@ -223,6 +223,20 @@ pub fn call_off(step: &mut Step<'_>) -> Option<Response> {
     Some(promotion.call_off(refund))
 }
 
+/// Calls off a promotion first, if no ended one has units.
+pub fn remove_unsold(step: &mut Step<'_>) -> Option<Response> {
+    let has_units = |promotion: &Value| number(&promotion["remaining"]) > 0;
+    let Some(promotion) = step.pick_promotion(|it| it["state"] == "ended" && has_units(it)) else {
+        let id = format!("over-{}", step.sale.ids.promotions.len());
+        step.create(&id, json!({"quantity": 9}));
+        step.sale.node.promotion_by_id(&id).call_off(false).expect(200);
+        return remove_unsold(step);
+    };
+
+    let units = step.between(1, number(&promotion["remaining"]));
+    Some(step.patch(&promotion, &json!({"add_quantity": -units})))
+}
+
 pub fn reopen(step: &mut Step<'_>) -> Option<Response> {
     let promotion = step.pick_promotion(|promotion| promotion["state"] == "ended")?;
     Some(step.patch(&promotion, &json!({"ends_at": null})))

@@ -43,7 +43,7 @@ pub(super) fn predict(known: &Promotion, command: Option<&Command>, now: UnixMs)
     let mut after = known.clone();
     let change = command.and_then(change_in);
     if let Some((terms, added)) = change.and_then(|change| known.predict_change(change, now).ok()) {
-        // A closed promotion accepts only a change that reopens it.
+        // An import changes a closed promotion only to reopen it.
         after.terms = Arc::new(terms);
         after.closed = None;
         after.counters.added += added;
