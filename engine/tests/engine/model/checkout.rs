@@ -89,6 +89,7 @@ impl Model {
             prices: Prices::new(),
             current: Since(None),
         };
+
         let Some(order) = self.orders.get(id).cloned() else {
             if grab.items.is_empty() {
                 return Ok(Answer::Granted(granted));
@@ -98,6 +99,7 @@ impl Model {
             self.check_skus(grab)?;
             return self.check_totals(id, &grab.items, &replace.totals).map(|()| answer);
         };
+
         let known = order.extras().checkout.map(|checkout| checkout.revision);
         let repeats_emptying = grab.items.is_empty() && known == Some(revision);
         match order.state {
@@ -109,6 +111,7 @@ impl Model {
             _ if open(&order) || is_reusable(&order) || repeats_emptying => Ok(()),
             _ => refuse(Code::OrderReturned, None),
         }?;
+
         granted.replayed = Some(revision) <= known;
         if !granted.replayed {
             let reason = ReturnReason::User;
@@ -127,10 +130,12 @@ impl Model {
         } else if held(&order) != units(&grab.items) {
             return refuse(Code::StaleRevision, None);
         }
+
         if known != Some(revision) {
             self.check_skus(grab)?;
         }
         self.check_totals(id, &grab.items, &replace.totals)?;
+
         let order = &self.orders[id];
         let items = order.items.iter().filter(|item| live(order) && item.quantity > 0);
         (granted.pay_by, granted.items) = (order.pay_by, items.cloned().collect());
@@ -149,6 +154,7 @@ impl Model {
             .iter()
             .map(|item| &item.promotion_id)
             .filter(|id| growth.get(*id) > Some(&0));
+
         let mut exchange = || {
             ids.try_for_each(|id| {
                 self.check_open(id, grab.channel, context.now)?;
@@ -161,6 +167,7 @@ impl Model {
             self.exchange_all(order, Exchange { take, keys }, stated, context.now)
         };
         let exchanged = exchange();
+
         if let Err(Rejection { code, .. }) = exchanged
             && !matches!(
                 code,
@@ -176,6 +183,7 @@ impl Model {
             // It was no attempt.
             self.sales = sales;
         }
+
         self.orders.get_mut(&order.order_id).unwrap().buyer.clone_from(&order.buyer);
         exchanged
     }
@@ -261,11 +269,14 @@ impl Model {
         let notes = self.notes.get_mut(id).unwrap();
         (notes.key_owners, notes.additions) = Default::default();
         notes.keys = kept;
+
         self.new_grab(grab, context)?;
+
         let expired = self.with_pools(&requested(old)).into_keys().filter(|_| has_expired(old));
         let notes = self.notes.get_mut(id).unwrap();
         notes.abandoned.extend(expired);
         notes.earlier_unpaid.extend(std::mem::take(&mut notes.abandoned));
+
         let mut order = self.orders[id].clone();
         let dropped =
             old.items.iter().filter(|item| !units(&grab.items).contains_key(&item.promotion_id));
@@ -284,6 +295,7 @@ impl Model {
         now: UnixMs,
     ) -> Outcome {
         let (order, Payment { items, totals }) = (self.known(id)?.clone(), payment);
+
         match order.state {
             OrderState::Confirmed { .. }
                 if held(&order) == units(items) && self.check_totals(id, items, totals).is_ok() =>
@@ -296,10 +308,12 @@ impl Model {
             _ if open(&order) || is_reusable(&order) && reuse(&order) == Reuse::AfterExpiry => {}
             _ => return refuse(Code::OrderReturned, None),
         }
+
         let growth = difference(&requested(&order), &units(items));
         if let Some(item) = items.iter().find(|item| growth.get(&item.promotion_id) > Some(&0)) {
             return refuse(Code::NotHeld, Some(&item.promotion_id));
         }
+
         if open(&order) {
             let (take, keys) = (items.clone(), Vec::new());
             self.exchange_all(&order, Exchange { take, keys }, stated, now)?;
@@ -307,6 +321,7 @@ impl Model {
             self.set_keys(&order, &self.changed_keys(&order, stated));
             self.take_back(order, &units(items), now)?;
         }
+
         self.check_totals(id, items, totals)?;
         self.set(id, OrderState::Confirmed { at: now });
         Ok(self.order_answer(id))
@@ -319,15 +334,18 @@ impl Model {
             all.iter().filter_map(|(id, units)| self.check_late(&order, id, *units, now).err());
         self.other_refusals = refusals.collect();
         self.other_refusals.pop().map_or(Ok(()), Err)?;
+
         for item in &mut order.items {
             item.quantity =
                 paid.get(&item.promotion_id).map_or(0, |units| (*units).try_into().unwrap());
         }
+
         let moves = difference(&self.with_pools(&last), &all);
         self.note_additions(&order, &moves, &difference(&last, paid), &[], now);
         let notes = self.notes.get_mut(&order.order_id).unwrap();
         notes.abandoned.clear();
         notes.additions.iter_mut().for_each(|added| added.at = now);
+
         (order.state, order.granted_at, order.pay_by) = (OrderState::Held, now, now);
         reset_grant(&mut order);
         self.store(order);
@@ -344,6 +362,7 @@ impl Model {
             _ if sale.stopped => refuse(Code::Stopped, Some(id)),
             _ => Ok(()),
         }?;
+
         let keys = self.notes[&order.order_id].keys.iter().filter(|(of, _)| of == id);
         let demand = Demand {
             promotion_id: id,
@@ -354,6 +373,7 @@ impl Model {
             added: units,
             caller_limits: CallerLimits::default(),
         };
+
         let mut lenient = self.clone();
         lenient.sale(id)?.terms.limits.unpaid_per_pin = None;
         lenient.check_usage(&demand, now)?;

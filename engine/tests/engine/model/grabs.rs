@@ -48,10 +48,12 @@ impl Model {
         let has_list = self.sale(first)?.terms.waiting_list.is_some();
         let may_wait = options.wait && grab.items.len() == 1 && has_list;
         let mut must_wait = false;
+
         let (items, all) = (requested(&order), self.with_pools(&requested(&order)));
         let requested_ids = grab.items.iter().map(|item| (item.promotion_id.clone(), true));
         let mut pools = self.promotions_of(&order);
         pools.retain(|id| all.get(id) != items.get(id));
+
         for (id, is_item) in requested_ids.chain(pools.into_iter().map(|id| (id, false))) {
             match self.check_open(&id, buyer.channel, now) {
                 Err(refused) if refused.code == Code::DrawPending && may_wait && is_item => {
@@ -59,12 +61,14 @@ impl Model {
                 }
                 checked => checked?,
             }
+
             let (units, caller_limits) = if is_item {
                 self.attempt(&id, grab, context)?;
                 (items[&id], grab.caller_limits)
             } else {
                 (all[&id], CallerLimits::default())
             };
+
             let demand = Demand {
                 promotion_id: &id,
                 order_id: &grab.order_id,
@@ -75,16 +79,19 @@ impl Model {
                 caller_limits,
             };
             self.check_limits(&demand, now)?;
+
             match self.check_stock(&id, units, now) {
                 Err(_) if may_wait => must_wait = true,
                 checked => checked?,
             }
         }
+
         if must_wait {
             self.join(order, now)?;
         } else {
             self.grant(order, now);
         }
+
         for id in all.keys() {
             let keys = self.limited_keys(id, &self.keys_for(grab, id))?.into_iter();
             let notes = self.notes.get_mut(&grab.order_id).unwrap();
@@ -139,6 +146,7 @@ impl Model {
             item.remaining = self.remaining(id) - all[id];
             timeout_ms = timeout_ms.min(self.sales[id].terms.payment_timeout_ms);
         }
+
         let list = self.sales[&order.items[0].promotion_id].terms.waiting_list;
         if let Some(listing) = order.extras.as_mut().and_then(|extras| extras.listing.as_mut()) {
             let offer_ms = list.unwrap().payment_timeout_ms;
@@ -150,6 +158,7 @@ impl Model {
         if let Some(requested) = &mut order.as_granted {
             requested.items[0].remaining = order.items[0].remaining;
         }
+
         self.set_prices(&mut order, all.keys());
         self.store(SubOrder {
             granted_at: now,
@@ -184,6 +193,7 @@ impl Model {
         let Some(buyer) = &order.buyer else {
             return refuse(Code::OrderReturned, None);
         };
+
         let mut first = order.clone();
         let mut pin = &buyer.pin;
         if let Some(granted) = &order.as_granted {
@@ -192,6 +202,7 @@ impl Model {
         if *pin != grab.pin || requested(&first) != requested(&new_order(grab, order.granted_at)) {
             return Err(self.mismatch(order));
         }
+
         // A waiting order that shrank is reported with the units that it was served.
         if let Some(units) = order.extras().served_units() {
             first.items[0].quantity = units;
@@ -199,6 +210,7 @@ impl Model {
         if !order.state.live() {
             return refuse(Code::OrderReturned, None);
         }
+
         let mut answer = self.grab_answer(&first, true);
         let is_changed = *pin != buyer.pin || requested(&first) != requested(order);
         if let Answer::Granted(granted) = &mut answer
@@ -216,12 +228,14 @@ impl Model {
         if waits(order) {
             return Answer::Waiting(Waiting { order_id, replayed, position: self.position(order) });
         }
+
         // Exchanges add their items at the end.
         let mut prices = order.prices.clone();
         prices.truncate(order.items.len());
         if prices.iter().all(Option::is_none) {
             prices.clear();
         }
+
         Answer::Granted(Granted {
             order_id,
             replayed,

@@ -58,8 +58,10 @@ impl Model {
             }
             return Ok(self.view_answer(promotion_id, false, context));
         }
+
         check_draw(promotion_id, terms)?;
         self.check_pools(promotion_id, &terms.pools)?;
+
         let sale = Sale {
             terms: terms.clone(),
             created: terms.clone(),
@@ -92,6 +94,7 @@ impl Model {
         if state == PromotionState::Deleted {
             return refuse(Code::Deleted, Some(promotion_id));
         }
+
         let remaining = self.remaining(promotion_id);
         let has_had_order = self.has_had_an_order(promotion_id);
         let sale = self.sale(promotion_id)?;
@@ -110,10 +113,12 @@ impl Model {
             extras,
             revision,
         } = change.clone();
+
         let version = sale.version;
         if expected_version.is_some_and(|expected| expected != version) {
             return refuse(Code::VersionConflict { version }, Some(promotion_id));
         }
+
         let goes_on = match ends_at {
             Some(end) => end.is_none_or(|end| end > context.now),
             None => false,
@@ -122,6 +127,7 @@ impl Model {
         if stays_ended && !(add_quantity.is_some_and(|add| add < 0) && keeps(&terms, change)) {
             return refuse(Code::Ended, Some(promotion_id));
         }
+
         if let Some(starts_at) = starts_at {
             let is_to_come = terms.starts_at.is_some_and(|start| start > context.now);
             let is_used = has_had_order || terms.draw.is_some_and(|draw| draw.drawn);
@@ -130,6 +136,7 @@ impl Model {
             }
             terms.starts_at = starts_at;
         }
+
         terms.title = title.unwrap_or(terms.title);
         terms.ends_at = ends_at.unwrap_or(terms.ends_at);
         terms.limits = limits.unwrap_or(terms.limits);
@@ -137,18 +144,21 @@ impl Model {
         terms.payment_timeout_ms = payment_timeout_ms.unwrap_or(terms.payment_timeout_ms);
         terms.channels = channels.unwrap_or(terms.channels);
         terms.price = price.unwrap_or(terms.price);
+
         let revision = revision.0.unwrap_or_default();
         let imported_before = terms.imported_quantity.unwrap_or(sale.original);
         let imported = revision.quantity.unwrap_or(imported_before);
         terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
         terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
         terms.kind = revision.kind.unwrap_or(terms.kind);
+
         if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
             && end <= start
         {
             return refuse(Code::EndBeforeStart, Some(promotion_id));
         }
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
+
         let sale = self.sale(promotion_id)?;
         let correction = if revision.caps_remaining.0.is_some() && imported < imported_before {
             i128::from(remaining.min(imported)) - i128::from(remaining)
@@ -162,6 +172,7 @@ impl Model {
         if i128::from(sale.original) + i128::from(sale.added) + add > 1 << 31 {
             return refuse(Code::QuantityTooLarge, Some(promotion_id));
         }
+
         let is_reopened = !stays_ended && sale.closed.take().is_some();
         if add != 0 || terms != sale.terms || is_reopened {
             sale.added += i64::try_from(add).unwrap();
@@ -179,6 +190,7 @@ impl Model {
     ) -> Result<Terms, Rejection> {
         terms.waiting_list = extras.waiting_list.unwrap_or(terms.waiting_list);
         terms.caller_rate = extras.caller_rate.unwrap_or(terms.caller_rate);
+
         if let Some(at) = extras.draw_at {
             match &mut terms.draw {
                 Some(draw) if !draw.drawn || draw.at == at => draw.at = at,
@@ -186,6 +198,7 @@ impl Model {
             }
         }
         check_draw(promotion_id, &terms)?;
+
         let is_outside = |terms: &Terms| match terms.draw {
             Some(draw) if !draw.drawn => {
                 Some(draw.at) <= terms.starts_at || terms.ends_at.is_some_and(|end| end <= draw.at)
@@ -195,6 +208,7 @@ impl Model {
         if is_outside(&terms) && !is_outside(&self.sales[promotion_id].terms) {
             return refuse(Code::InvalidDraw, Some(promotion_id));
         }
+
         if let Some(pools) = extras.pools.filter(|pools| *pools != terms.pools) {
             if self.has_had_an_order(promotion_id) {
                 return refuse(Code::PoolsFixed, Some(promotion_id));
