@@ -436,6 +436,7 @@ check_seeds() {
         check "health-$from+$count" simulate_seeds --from "$from" --seeds "$count" --health
         check "primary-$from+$count" simulate_seeds --from "$from" --seeds "$count" --primary
         check "uplink-$from+$count" simulate_seeds --from "$from" --seeds "$count" --uplink
+        check "rolled-back-disks-$from+$count" simulate_seeds --from "$from" --seeds "$count" --rolled-back-disks
     done
 }
 

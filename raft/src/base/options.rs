@@ -298,6 +298,17 @@ pub enum StartError {
         /// The data centre given at this start.
         given: String,
     },
+    /// The node starts at a new address, while a process with its identity runs at the old one.
+    #[error(
+        "node {node_id} cannot start at {given}, because it is already running at {registered}: one of the two data directories is a copy, as on a cloned machine. Keep the node that has been serving, and leave the other one stopped. To move a node, stop it before you copy its data"
+    )]
+    AlreadyRunning {
+        node_id: u64,
+        /// The peer address that the cluster has registered.
+        registered: String,
+        /// The peer address given at this start.
+        given: String,
+    },
     /// A group's log, vote or snapshot cannot be used.
     #[error("group {group} cannot start: {why}")]
     Group {

@@ -13,7 +13,7 @@
 //! | `workloads` | clients that use the cluster and check each response |
 //! | `checks` | invariants, checked after every fault and at the end |
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
-//! | `disks` | two separate runs: one disk hangs, or slow disks must elect a leader |
+//! | `disks` | three separate runs: one disk hangs, disks are slow, or disks are rolled back |
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
 //! | `health` | a separate random run, in which sick nodes must not be called healthy |
@@ -107,6 +107,14 @@ pub fn run_hanging_disk(seed: u64, lasts: Duration) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_slow_disks(seed: u64, lasts: Duration) -> Result<Trace, Trace> {
     verdict(simulated(seed, disks::slow::play(seed, lasts)))
+}
+
+/// Runs one seed in which disks are rolled back to snapshots for `lasts`.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_rolled_back_disks(seed: u64, lasts: Duration) -> Result<Trace, Trace> {
+    verdict(simulated(seed, disks::rolled_back::play(seed, lasts)))
 }
 
 /// Runs one seed of a cluster with a primary data centre.

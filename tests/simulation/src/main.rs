@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use qiang_simulation::{
     RunConfig, Trace, run, run_founding, run_generations, run_hanging_disk, run_health,
-    run_primary, run_slow_disks, run_uplink,
+    run_primary, run_rolled_back_disks, run_slow_disks, run_uplink,
 };
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
@@ -40,6 +40,15 @@ struct Arguments {
         conflicts_with_all = ["founding", "generations", "primary", "uplink", "health", "hanging_disk"]
     )]
     slow_disks: bool,
+    /// Simulate disks that are rolled back to snapshots for `--seconds`, and power cuts with a
+    /// diverged node; 30 consecutive seeds cover all cases
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "founding", "generations", "primary", "uplink", "health", "hanging_disk", "slow_disks"
+        ]
+    )]
+    rolled_back_disks: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -80,6 +89,8 @@ impl Arguments {
             run_hanging_disk(seed, faults_last)
         } else if self.slow_disks {
             run_slow_disks(seed, faults_last)
+        } else if self.rolled_back_disks {
+            run_rolled_back_disks(seed, faults_last)
         } else if self.primary {
             run_primary(seed)
         } else if self.uplink {

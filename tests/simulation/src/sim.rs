@@ -19,7 +19,9 @@ use crate::checks::restore::BackupFile;
 use crate::checks::sold_out::StockBounds;
 use crate::environment::binaries::Binaries;
 use crate::environment::clocks::Clocks;
-use crate::environment::machine::{Machine, Process, StartResult, any_speed, true_clock};
+use crate::environment::machine::{
+    DiskSnapshot, Machine, Process, StartResult, any_speed, true_clock,
+};
 use crate::environment::net::Net;
 use crate::environment::retention::Retention;
 use crate::trace::Trace;
@@ -164,6 +166,18 @@ impl Sim {
     pub fn fill_disk(&self, id: u64) {
         if let Some(machine) = lock(&self.machines).get_mut(&id) {
             machine.fill_disk();
+        }
+    }
+
+    /// Copies the disk of a machine that is not starting right now.
+    pub fn snapshot_disk(&self, id: u64) -> DiskSnapshot {
+        lock(&self.machines)[&id].snapshot_disk()
+    }
+
+    /// Crashes a machine, and resets its disk to `snapshot`.
+    pub fn roll_back_disk(&self, id: u64, snapshot: &DiskSnapshot) {
+        if let Some(machine) = lock(&self.machines).get_mut(&id) {
+            machine.roll_back_disk(&self.net, snapshot);
         }
     }
 

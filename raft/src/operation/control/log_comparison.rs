@@ -21,6 +21,18 @@ pub(crate) fn last_committed(groups: &Groups, group: GroupId, index_max: u64) ->
     LastCommitted { log_id: groups.last_committed(group, index_max), history: groups.history() }
 }
 
+/// Sends [`ShardRequest::LastCommitted`] to `node`. It needs protocol 14.
+pub(super) async fn fetch_last_committed(
+    groups: &Groups,
+    node: u64,
+    group: GroupId,
+    index_max: u64,
+    timeout: Duration,
+) -> Result<LastCommitted, RpcError> {
+    let request = ShardRequest::LastCommitted { group: group.0, index_max };
+    groups.peers.request(node, MessageKind::Shard, &request, timeout).await
+}
+
 /// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
 /// entry contradicts the entries committed on this node. Older nodes do not support the
 /// request, so before protocol 14 the result is always `None`.
@@ -38,10 +50,8 @@ pub(super) async fn find_contradiction(
         return Ok(None);
     };
 
-    let request =
-        ShardRequest::LastCommitted { group: group.0, index_max: index_max.min(own_last.index) };
-    let response: LastCommitted =
-        groups.peers.request(node, MessageKind::Shard, &request, timeout).await?;
+    let index_max = index_max.min(own_last.index);
+    let response = fetch_last_committed(groups, node, group, index_max, timeout).await?;
 
     let differs = response.log_id.is_some_and(|log_id| groups.contradicts(group, &log_id));
     Ok(differs.then_some(response))

@@ -7,6 +7,7 @@ mod add_node;
 pub mod admin;
 mod admission;
 pub mod audit;
+pub mod commit_survey;
 pub mod disk_monitor;
 mod divergence_monitor;
 mod first_revision;

@@ -31,6 +31,7 @@ use crate::replication::group::shard_group::ShardGroup;
 use crate::replication::group::snapshot_progress::SnapshotProgress;
 use crate::replication::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::replication::group::sync_progress::SyncProgress;
+use crate::replication::group::vote_guard::VoteGuard;
 use crate::replication::lease::liveness::{Lease, Liveness};
 use crate::replication::log::election_hold::ElectionHold;
 use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
@@ -54,6 +55,8 @@ pub struct Groups {
     pub(super) lags: ReplicationLags,
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
+    sales_vote_guard: VoteGuard,
+    meta_vote_guard: VoteGuard,
     config: Arc<Config>,
     pub timing: Timing,
     /// When the last message from each group's leader arrived. Unlike openraft's metric, this time
@@ -129,6 +132,8 @@ impl Groups {
             lags: ReplicationLags::default(),
             sales_divergence: DivergenceState::default(),
             meta_divergence: DivergenceState::default(),
+            sales_vote_guard: VoteGuard::new(SALES_GROUP),
+            meta_vote_guard: VoteGuard::new(META_GROUP),
             config,
             timing,
             leader_contacts: Mutex::default(),
@@ -149,6 +154,14 @@ impl Groups {
         match group {
             META_GROUP => &self.meta_divergence,
             _ => &self.sales_divergence,
+        }
+    }
+
+    /// Which logs of `group` this node may help to elect after its start.
+    pub fn vote_guard(&self, group: GroupId) -> &VoteGuard {
+        match group {
+            META_GROUP => &self.meta_vote_guard,
+            _ => &self.sales_vote_guard,
         }
     }
 
@@ -356,6 +369,7 @@ impl Groups {
             peers: self.peers.clone(),
             sites: shards.map(|shards| shards.sites.clone()),
             election_hold: election_hold.clone(),
+            vote_guard: self.vote_guard(group).clone(),
         };
 
         let config = self.config.clone();

@@ -24,3 +24,4 @@ pub mod status;
 #[cfg(test)]
 pub mod storage_suite;
 pub mod sync_progress;
+pub mod vote_guard;

@@ -80,6 +80,11 @@ pub(super) async fn vote(
     }
     node.groups().check_vote(GroupId(group), &request)?;
 
+    // The target of a transfer has the whole log of an elected leader.
+    if request.leadership_transfer_from.is_none() {
+        node.groups().vote_guard(GroupId(group)).check(request.last_log_id).map_err(error_text)?;
+    }
+
     let response = if pre {
         raft.election_hold.check_released().map_err(error_text)?;
         raft.pre_vote(request).await

@@ -3,11 +3,13 @@
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
-//! mistake. `first_entry` starts the logs of a cluster that discovery has founded.
+//! mistake, and `running_twin` a copy of a running node. `first_entry` starts the logs of a cluster
+//! that discovery has founded.
 
 mod first_entry;
 mod join;
 mod listener;
+mod running_twin;
 mod second_cluster;
 mod store;
 
@@ -23,6 +25,7 @@ use qiang_storage::Store;
 use tokio::task::JoinHandle;
 
 use self::first_entry::write_first_entries;
+use self::running_twin::check_no_twin_runs;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
 use self::store::{known_founding, known_state, migrate_old_logs, open_store};
 use crate::base::cluster::desired_state::Cluster;
@@ -38,6 +41,7 @@ use crate::operation::across_nodes::redis_addresses::RedisAddresses;
 use crate::operation::across_nodes::stale_reads::ReplicaReads;
 use crate::operation::across_nodes::timeline::Timelines;
 use crate::operation::control::acknowledged::run_acknowledgement_recorder;
+use crate::operation::control::commit_survey::CommitSurvey;
 use crate::operation::control::disk_monitor::run_disk_monitor;
 use crate::operation::control::{ControlContext, ControlPlane, ControlTasks};
 use crate::operation::discovery::{Founding, MemberDiscovery};
@@ -105,6 +109,7 @@ impl Node {
         let store = open_store(&options, &environment).await?;
         migrate_old_logs(&store).await?;
         let meta = known_state(&store, &options).await?;
+        check_no_twin_runs(&store, &meta.cluster, &options, &environment).await?;
         let founding = known_founding(&store).await?;
 
         let is_restored = meta.cluster.restored_from.0.is_some();
@@ -260,6 +265,9 @@ impl Node {
         tasks.reconciler.apply_meta_state(&self.meta_state().borrow());
         self.add_task(spawn(tasks.reconciler.run()));
         self.add_task(spawn(control.heartbeats.clone().run()));
+        for group in GROUPS {
+            self.add_task(spawn(CommitSurvey::new(self.groups().clone(), group).run()));
+        }
 
         let uptime = self.inner.uptime.clone();
         self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));

@@ -35,6 +35,7 @@ struct Results {
     sent_at: Instant,
     /// The node of each grab that was not granted.
     failed_on: Vec<u64>,
+    is_paused: bool,
 }
 
 impl Buyers {
@@ -58,10 +59,26 @@ impl Buyers {
                 granted: 0,
                 sent_at: Instant::now(),
                 failed_on: Vec::new(),
+                is_paused: false,
             })),
         };
         tokio::spawn(buyers.clone().run());
         Ok(buyers)
+    }
+
+    /// Stops or resumes the sending of new orders.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.results().is_paused = is_paused;
+    }
+
+    /// How many orders were granted.
+    pub fn granted(&self) -> u64 {
+        self.results().granted
+    }
+
+    /// Expects only the first `count` grants so far to be kept.
+    pub fn forget_grants_beyond(&self, count: u64) {
+        self.results().granted = count;
     }
 
     /// When the newest granted order was sent.
@@ -92,7 +109,8 @@ impl Buyers {
     async fn run(self) {
         for number in (0..).take_while(|_| !self.sim.is_stopping()) {
             let mut processes = self.sim.processes();
-            if let Some(turn) = usize::checked_rem(number, processes.len()) {
+            let is_paused = self.results().is_paused;
+            if !is_paused && let Some(turn) = usize::checked_rem(number, processes.len()) {
                 let (id, process) = processes.swap_remove(turn);
                 tokio::spawn(self.clone().buy(id, process, format!("order-{number}")));
             }

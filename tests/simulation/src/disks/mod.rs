@@ -1,11 +1,13 @@
-//! Two runs in which only disks fail, in every layout: `hanging` stops one disk, and `slow` holds
-//! elections on slow ones. Buyers are active throughout.
+//! Three runs in which disks fail, in every layout: `hanging` stops one disk, `slow` holds
+//! elections on slow ones, and `rolled_back` resets disks to snapshots. Buyers are active
+//! meanwhile.
 //!
 //! Invariant: at most one node has a lease, and after the repair all replicas agree and have every
 //! granted order.
 
 mod buyers;
 pub mod hanging;
+pub mod rolled_back;
 pub mod slow;
 #[cfg(test)]
 mod tests;

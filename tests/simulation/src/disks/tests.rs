@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{run_hanging_disk, run_slow_disks};
+use crate::{run_hanging_disk, run_rolled_back_disks, run_slow_disks};
 
 #[test]
 fn a_hanging_disk_costs_no_more_than_a_dead_node_in_every_layout() {
@@ -22,5 +22,27 @@ fn a_learner_with_a_delayed_read_view_has_every_order_after_the_repair() {
 fn slow_disks_elect_a_leader_in_every_layout() {
     for seed in 1..=5 {
         run_slow_disks(seed, Duration::from_secs(10)).unwrap_or_else(|trace| panic!("{trace}"));
+    }
+}
+
+#[test]
+fn rolled_back_disks_lose_no_order_beside_a_voter_that_has_them() {
+    // Three zones, four nodes, and a primary.
+    for seed in [1, 2, 8] {
+        run_rolled_back_disks(seed, Duration::ZERO).unwrap_or_else(|trace| panic!("{trace}"));
+    }
+}
+
+#[test]
+fn sales_resume_after_a_power_cut_with_a_diverged_node_in_either_group() {
+    for seed in [3, 6] {
+        run_rolled_back_disks(seed, Duration::ZERO).unwrap_or_else(|trace| panic!("{trace}"));
+    }
+}
+
+#[test]
+fn a_removed_or_stopped_voter_does_not_hold_up_rolled_back_nodes() {
+    for seed in [5, 11] {
+        run_rolled_back_disks(seed, Duration::ZERO).unwrap_or_else(|trace| panic!("{trace}"));
     }
 }

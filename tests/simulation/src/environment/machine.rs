@@ -1,5 +1,7 @@
 //! A simulated machine: a disk and a clock that outlive restarts, and the process that runs on it.
 
+use std::fs;
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use qiang_server::sale::Sale;
 use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, GroupId, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
+use tempfile::TempDir;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -78,6 +81,12 @@ pub struct Machine {
     /// The older binary, if the last start used it.
     release: Option<&'static Release>,
     process: Option<Process>,
+}
+
+/// A copy of a machine's disk and data directory at one moment.
+pub struct DiskSnapshot {
+    image: DiskImage,
+    files: TempDir,
 }
 
 /// The result of starting a process.
@@ -286,6 +295,24 @@ impl Machine {
         self.is_full
     }
 
+    /// Copies the disk, even while a process writes to it.
+    pub fn snapshot_disk(&self) -> DiskSnapshot {
+        let home = self.dir.parent().expect("the directory is in the run's home");
+        let files = TempDir::new_in(home).expect("a directory");
+        copy_files(&self.dir, files.path()).expect("the data directory can be copied");
+        DiskSnapshot { image: self.disk.image(), files }
+    }
+
+    /// Crashes the machine, and resets its disk to `snapshot`.
+    pub fn roll_back_disk(&mut self, net: &Net, snapshot: &DiskSnapshot) {
+        self.crash(net);
+        self.earlier = None;
+
+        self.disk.restore(&snapshot.image);
+        fs::remove_dir_all(&self.dir).expect("the data directory can be deleted");
+        copy_files(snapshot.files.path(), &self.dir).expect("the snapshot can be copied");
+    }
+
     /// Simulates `kill -9` or a power failure. A random prefix of the unsynced writes survives.
     pub fn crash(&mut self, net: &Net) {
         net.stop_listening(self.id);
@@ -300,6 +327,20 @@ impl Machine {
         }
         self.disk.crash(|unsynced| Random.random_range(0..=unsynced));
     }
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_files(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
 }
 
 /// Restores a backup into an empty store, and closes the store.

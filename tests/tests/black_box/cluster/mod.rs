@@ -9,6 +9,7 @@ mod audit;
 mod batches;
 mod changes;
 mod clocks;
+mod copied_disks;
 mod discovery;
 mod divergence;
 mod erasure;

@@ -116,6 +116,11 @@ impl Survivor {
         let running = self.running();
         groups.stop_all().await;
 
+        // The recovery chooses the log, and a forced one may give up committed entries.
+        for group in GROUPS {
+            groups.vote_guard(group).lift();
+        }
+
         // For a running group, use its latest voters. If an earlier attempt stopped the group, use
         // the voters that were recorded by that attempt.
         let mut voters =

@@ -177,6 +177,7 @@ mod tests {
     use crate::base::cluster::member::NodeInfo;
     use crate::base::peer::{Credentials, Peers, Tcp, TrafficClass};
     use crate::replication::group::network::Network;
+    use crate::replication::group::vote_guard::VoteGuard;
     use crate::replication::log::election_hold::ElectionHold;
     use crate::replication::log::group_id::SALES_GROUP;
     use crate::replication::log::types::{Entry, LogId};
@@ -231,6 +232,7 @@ mod tests {
             peers: Peers::new(credentials, Arc::new(Tcp::default())),
             sites: Some(group.sites.clone()),
             election_hold: ElectionHold::default(),
+            vote_guard: VoteGuard::new(SALES_GROUP),
         };
         let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
         group.read_view_index.store(4, Ordering::Release);

@@ -36,6 +36,7 @@ use crate::base::peer::{Call, CallError, Peers, TrafficClass};
 use crate::base::runtime::yield_to_others;
 use crate::replication::group::messages::RequestVote;
 use crate::replication::group::site_gate::SiteGate;
+use crate::replication::group::vote_guard::VoteGuard;
 use crate::replication::log::election_hold::{ElectionHold, VOTE_STORED_WITHIN};
 use crate::replication::log::types::TypeConfig;
 use crate::replication::snapshot::SnapshotFile;
@@ -63,6 +64,7 @@ pub struct Network {
     /// Decides which commit index the followers get. Only the sales group has one.
     pub sites: Option<Arc<SiteGate>>,
     pub election_hold: ElectionHold,
+    pub vote_guard: VoteGuard,
 }
 
 /// One group's connection to one peer, on one traffic class. A traffic class is a separate
@@ -72,6 +74,7 @@ pub struct RaftConnection {
     peers: Peers,
     sites: Option<Arc<SiteGate>>,
     election_hold: ElectionHold,
+    vote_guard: VoteGuard,
     target: u64,
     class: TrafficClass,
     /// When the last heartbeat that got no response was sent.
@@ -86,6 +89,7 @@ impl Network {
             peers: self.peers.clone(),
             sites: self.sites.clone(),
             election_hold: self.election_hold.clone(),
+            vote_guard: self.vote_guard.clone(),
             target,
             class,
             heartbeat_missed_at: None,
@@ -237,7 +241,13 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.election_hold.check_released().map_err(|error| unreachable(&error))?;
-        self.request_vote(MessageKind::PreVote, &request, option.soft_ttl()).await
+        let response = self.request_vote(MessageKind::PreVote, &request, option.soft_ttl()).await?;
+
+        // Discard the grant, and not the request. From that, a witness learns that it must lead.
+        if response.vote_granted {
+            self.vote_guard.check(request.last_log_id).map_err(|error| unreachable(&error))?;
+        }
+        Ok(response)
     }
 
     async fn transfer_leader(

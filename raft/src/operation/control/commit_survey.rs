@@ -1,0 +1,163 @@
+//! After a start, asks the other voters of a group what they have committed, and passes the newest
+//! commit to the group's [`VoteGuard`](crate::replication::group::vote_guard::VoteGuard). It ends
+//! once this node has caught up with a leader, because Raft's own rules then protect the entries.
+//!
+//! Invariant: the guard waits only for a node that responds, is a voter, and is not known to have
+//! diverged. Any other node could never be elected, and would stop the sales for ever.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use qiang_engine::protocol;
+use qiang_storage::GroupId;
+use tokio::time::{Instant, timeout};
+
+use crate::base::peer::rpc::MessageKind;
+use crate::base::runtime::sleep_to_tick;
+use crate::operation::control::log_comparison::fetch_last_committed;
+use crate::operation::messages::{Members, ShardRequest};
+use crate::replication::group::groups::Groups;
+use crate::replication::group::vote_guard::Commit;
+use crate::replication::log::types::LogId;
+
+/// The pause between two rounds. It is shorter than an election timeout.
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a node has to respond. A silent one delays the first election by at most this much.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a voter's commit counts after its last response. One lost request must not give up its
+/// orders. With intact disks, a remembered commit delays no election.
+const REMEMBERED_FOR: Duration = Duration::from_secs(3);
+
+/// The task that sets one group's guard.
+pub struct CommitSurvey {
+    groups: Arc<Groups>,
+    group: GroupId,
+    /// For each other voter: its last committed entry, and when it reported that.
+    responses: BTreeMap<u64, (LogId, Instant)>,
+}
+
+impl CommitSurvey {
+    pub fn new(groups: Arc<Groups>, group: GroupId) -> Self {
+        CommitSurvey { groups, group, responses: BTreeMap::new() }
+    }
+
+    /// Runs until the guard is lifted.
+    pub async fn run(mut self) {
+        let guard = self.groups.vote_guard(self.group).clone();
+        while !guard.is_lifted() {
+            self.ask_voters().await;
+
+            // If the logs have diverged, orders are lost already. The side with a quorum must sell.
+            let newest = self.commits().max();
+            if let Some(commit) = newest
+                && self.is_awaited(commit)
+                && self.is_contradicted(commit).await
+            {
+                return guard.lift();
+            }
+            guard.require(newest);
+
+            sleep_to_tick(ROUND_INTERVAL).await;
+            let lacks_entries = newest.is_some_and(|commit| self.lacks(commit));
+            if !lacks_entries && self.groups.has_applied_commits(self.group) {
+                guard.lift();
+            }
+        }
+    }
+
+    async fn ask_voters(&mut self) {
+        // Older nodes do not know the request.
+        if self.groups.protocol_version() < protocol::LOG_COMPARISON {
+            return;
+        }
+
+        let members = self.other_members();
+        let requests = members.iter().map(|node| timeout(RESPONSE_TIMEOUT, self.commit_of(*node)));
+        let responses = join_all(requests).await;
+
+        for (node, response) in members.into_iter().zip(responses) {
+            if let Ok(Some(entry)) = response {
+                self.responses.insert(node, (entry, Instant::now()));
+            }
+        }
+        self.responses.retain(|_, (_, at)| at.elapsed() < REMEMBERED_FOR);
+    }
+
+    /// The last entry that `node` has committed, if it is a voter according to its own log. This
+    /// node's log may be too old to know that a voter was removed, or a learner promoted.
+    async fn commit_of(&self, node: u64) -> Option<LogId> {
+        let request = ShardRequest::Members { group: self.group.0 };
+        let call = self.groups.peers.request(node, MessageKind::Shard, &request, RESPONSE_TIMEOUT);
+        let members: Members = call.await.ok()?;
+        if !members.voters.contains(&node) {
+            return None;
+        }
+
+        self.last_committed_on(node, u64::MAX).await
+    }
+
+    /// The other voters and learners in this node's log. Afterwards, each has an address.
+    fn other_members(&self) -> Vec<u64> {
+        let Some(raft) = self.groups.raft(self.group) else {
+            return Vec::new();
+        };
+        let membership = raft.with_metrics(|metrics| metrics.membership_config.clone());
+
+        // The desired state may lack a member, and Raft sets addresses only when it sends a message.
+        let peers = &self.groups.peers;
+        for (node, info) in membership.nodes() {
+            if peers.addresses().address(*node).is_none() {
+                peers.set_address(*node, &info.peer_address);
+            }
+        }
+
+        membership
+            .nodes()
+            .map(|(node, _)| *node)
+            .filter(|node| *node != self.groups.node_id)
+            .collect()
+    }
+
+    fn commits(&self) -> impl Iterator<Item = Commit> {
+        self.responses.iter().map(|(&voter, &(entry, _))| Commit { entry, voter })
+    }
+
+    /// Whether this node has yet to commit the entry of `commit`.
+    fn lacks(&self, commit: Commit) -> bool {
+        self.groups.last_committed(self.group, u64::MAX) < Some(commit.entry)
+    }
+
+    /// Whether `commit` can hold up an election. It cannot while a leader sends the entries.
+    fn is_awaited(&self, commit: Commit) -> bool {
+        let since_contact = self.groups.since_leader_contact(self.group);
+        let is_led = since_contact.is_some_and(|ago| ago < self.groups.timing.liveness_timeout());
+        !is_led && self.lacks(commit)
+    }
+
+    /// Whether the log with `newest` lacks an entry that this node or another voter has committed.
+    async fn is_contradicted(&self, newest: Commit) -> bool {
+        let rejected = self.groups.divergence(self.group).rejected_leader();
+        if rejected.is_some_and(|leader| leader.node_id == newest.voter) {
+            return true;
+        }
+
+        let own_entry = self.groups.last_committed(self.group, u64::MAX);
+        let entries = self.commits().map(|commit| commit.entry).chain(own_entry);
+        let comparisons = entries.filter(|entry| *entry < newest.entry).map(|entry| async move {
+            let counterpart = self.last_committed_on(newest.voter, entry.index).await;
+            counterpart.is_some_and(|counterpart| counterpart != entry)
+        });
+        let comparisons: Vec<_> = comparisons.collect();
+        join_all(comparisons).await.contains(&true)
+    }
+
+    async fn last_committed_on(&self, voter: u64, index_max: u64) -> Option<LogId> {
+        let response =
+            fetch_last_committed(&self.groups, voter, self.group, index_max, RESPONSE_TIMEOUT);
+        response.await.ok()?.log_id
+    }
+}

@@ -1,0 +1,94 @@
+//! A node starts on a copy of a disk: on a snapshot of its own past, or as a clone beside the
+//! original.
+
+use super::FAILS_OVER_WITHIN;
+use super::founder::copy;
+use qiang_tests::{Cluster, Node, wait_until};
+use std::fs;
+use std::path::PathBuf;
+
+/// The witness is the slowest to start an election.
+fn three_zones() -> Cluster {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "b");
+    cluster.add(3, "witness");
+    cluster.settle();
+    cluster
+}
+
+/// Copies the data directory of a running node, as a snapshot of its machine would.
+fn snapshot(node: &Node) -> PathBuf {
+    let copied = node.scratch("snapshot");
+    node.pause();
+    copy(node.data_dir(), &copied);
+    node.resume();
+    copied
+}
+
+#[track_caller]
+fn wait_until_registered(observer: &Node, id: u64, address: &str) {
+    wait_until(FAILS_OVER_WITHIN, "the peer address is registered", || {
+        let shown = observer.get("/v1/cluster").expect(200);
+        let mut nodes = shown["nodes"].as_array().expect("nodes").iter();
+        let is_registered = nodes.any(|node| node["id"] == id && node["peer_address"] == address);
+        is_registered.then_some(()).ok_or_else(|| shown["nodes"].to_string())
+    });
+}
+
+#[test]
+fn two_rolled_back_voters_elect_the_third_which_has_the_orders() {
+    let mut cluster = three_zones();
+    cluster.node(1).promotion("tea").quantity(3).create();
+    let snapshots = [1, 2].map(|id| (id, snapshot(cluster.node(id))));
+    let orders = ["ann", "bob", "cai"];
+    for order in orders {
+        cluster.node(1).grab(order, order).of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+    }
+    cluster.settle();
+
+    for (id, snapshot) in snapshots {
+        let node = cluster.node_mut(id);
+        node.kill();
+        fs::remove_dir_all(node.data_dir()).expect("deleted");
+        fs::rename(snapshot, node.data_dir()).expect("rolled back");
+    }
+    for id in [1, 2] {
+        cluster.node_mut(id).launch(false);
+    }
+    cluster.node_mut(1).wait_ready();
+
+    for order in orders {
+        cluster.node(1).get(&format!("/v1/orders/{order}")).expect(200);
+    }
+    cluster.node(1).grab("dan", "dan").of("tea", 1).refused(409, "sold_out");
+    cluster.settle();
+}
+
+#[test]
+fn a_clone_exits_beside_its_original_which_can_still_move() {
+    let mut cluster = three_zones();
+    let old_address = cluster.node(2).peer_address();
+    let copied = snapshot(cluster.node(2));
+    let clone = Node::builder().node_id(2, "b").without_node_id().data_dir(&copied).prepare();
+
+    let refused = clone.serve_and_fail(false);
+    refused.fails_naming(5, &["already running", &old_address, &clone.peer_address()]);
+
+    let original = cluster.node_mut(2);
+    original.stop_gracefully();
+    original.change_peer_port();
+    original.restart();
+    wait_until_registered(cluster.node(1), 2, &cluster.node(2).peer_address());
+}
+
+#[test]
+fn a_node_moves_although_another_node_answers_at_its_old_address() {
+    let other = Node::start();
+    let mut before = Node::builder().env("QIANG_PEER__ADVERTISE", &other.peer_address()).start();
+    wait_until_registered(&before, 1, &other.peer_address());
+    before.stop_gracefully();
+
+    let mut moved = Node::builder().data_dir(before.data_dir()).prepare();
+    moved.restart();
+    wait_until_registered(&moved, 1, &moved.peer_address());
+}
