@@ -34,7 +34,7 @@ CREATE TABLE IF NOT EXISTS carts (cart_id TEXT PRIMARY KEY, pin TEXT, order_id T
 CREATE TABLE IF NOT EXISTS cart_lines (
     cart_id TEXT, sku TEXT, quantity INT, promotion_id TEXT, total_cents INT, has_sale_price INT,
     is_declined INT, PRIMARY KEY (cart_id, sku));
--- A payment is `started`, then `queued` until its settle has a result, then `settled`. Or it is a `duplicate`.
+-- A payment is `started`, then `queued` while its sale lines wait for qiang, then `settled`. Or it is a `duplicate`.
 CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY, cart_id TEXT, order_id TEXT, state TEXT, card TEXT);
 -- `charged_cents` is after coupons and tax. Once the payment is settled, ship the `kept` units.
 CREATE TABLE IF NOT EXISTS lines (
@@ -87,16 +87,16 @@ class Shop:
 
     def offer(self, db: Db, sku: str, is_declined: bool = False) -> Offer:
         product = one(db, "SELECT * FROM products WHERE sku = ?", sku)
-        sale = self.view.best_offer(sku, CURRENCY)
-        if product["sale_only"]:
-            sale = next((it for it in self.view.sales(sku) if it.buyable and it.currency in (CURRENCY, None)), None)
+        offers = []
+        for sale in () if is_declined else self.view.sales(sku):
+            applies = sale.buyable if product["sale_only"] else sale.price and sale.price_state == "promotion"
+            if applies and sale.currency in (CURRENCY, None) and units_set_aside(db, sale.promotion_id, sku):
+                cents = sale.price.promotion_cents if sale.price else product["cents"]
+                if cents <= product["cents"]:
+                    offers.append(Offer(sale.promotion_id, cents, bool(sale.price), bool(sale.buyable)))
 
-        with_stock = [row["promotion_id"] for row in rows(db, "SELECT * FROM set_aside WHERE sku = ?", sku)]
-        if sale and sale.promotion_id in with_stock and not is_declined:
-            cents = sale.price.promotion_cents if sale.price else product["cents"]
-            if cents <= product["cents"]:
-                return Offer(sale.promotion_id, cents, bool(sale.price), bool(sale.buyable))
-        return Offer(None, product["cents"], False, not product["sale_only"])
+        usual = Offer(None, product["cents"], False, not product["sale_only"])
+        return min(offers, key=lambda it: (not it.buyable, it.cents), default=usual)
 
     def give_todays_offer(self, db: Db, cart_id: str, sku: str, is_declined: bool = False) -> None:
         offer = self.offer(db, sku, is_declined)
@@ -114,9 +114,7 @@ class Shop:
     def set_quantity(self, cart_id: str, sku: str, quantity: int) -> None:
         """Only a new line gets today's offer. The others keep their promotion and their price."""
         with self.transaction() as db:
-            resize = """UPDATE cart_lines SET quantity = :quantity, total_cents = total_cents / quantity * :quantity
-                WHERE cart_id = :cart_id AND sku = :sku"""
-            if not db.execute(resize, {"cart_id": cart_id, "sku": sku, "quantity": quantity}).rowcount:
+            if not resize(db, cart_id, sku, quantity):
                 db.execute("INSERT INTO cart_lines (cart_id, sku, quantity) VALUES (?, ?, ?)", (cart_id, sku, quantity))
                 self.give_todays_offer(db, cart_id, sku)
             db.execute("DELETE FROM cart_lines WHERE cart_id = ? AND quantity <= 0", (cart_id,))
@@ -175,14 +173,27 @@ class Shop:
             product = one(db, "SELECT * FROM products WHERE sku = ?", line["sku"])
             if not line["promotion_id"] and (product["sale_only"] or product["units"] < line["quantity"]):
                 return "out_of_stock"
-            if line["total_cents"] > line["quantity"] * product["cents"]:
-                self.give_todays_offer(db, cart["cart_id"], line["sku"], line["is_declined"])
+
+            left = units_set_aside(db, line["promotion_id"], line["sku"])
+            if line["promotion_id"] and left < line["quantity"]:
+                if left:
+                    resize(db, cart["cart_id"], line["sku"], left)
+                else:
+                    self.give_todays_offer(db, cart["cart_id"], line["sku"])
+                return "sold_out"
+
+            usual_total = line["quantity"] * product["cents"]
+            if not line["has_sale_price"] and line["total_cents"] != usual_total:
+                set_total(db, line, usual_total)
+                return "price_changed"
+            if line["total_cents"] > usual_total:
+                self.give_todays_offer(db, cart["cart_id"], line["sku"])
                 return "price_changed"
         return None if lines else "empty_cart"
 
     def handle_refusal(self, cart: Row, refusal: qiang.Refusal) -> str:
         order = refusal.order
-        held = {item.promotion_id for item in order.items} if order and order.state == "held" else set()
+        held = {it.promotion_id: it.quantity for it in order.items} if order and order.state == "held" else {}
         with self.transaction() as db:
             if is_final(db, cart["order_id"]):
                 return "order_confirmed"
@@ -190,11 +201,14 @@ class Shop:
                 db.execute("UPDATE carts SET order_id = ? WHERE order_id = ?", (new_id(), cart["order_id"]))
 
             for line in cart_lines(db, cart["cart_id"]):
-                if line["promotion_id"] not in held or line["sku"] == refusal.sku_id:
+                is_refused = line["promotion_id"] and line["promotion_id"] == refusal.promotion_id
+                left = held.get(line["promotion_id"], 0) + (refusal.remaining or 0)
+                if is_refused and refusal.code == "sold_out" and 0 < left < line["quantity"]:
+                    resize(db, cart["cart_id"], line["sku"], left)
+                elif line["promotion_id"] not in held or line["sku"] == refusal.sku_id:
                     self.give_todays_offer(db, cart["cart_id"], line["sku"], line["is_declined"])
-                elif line["promotion_id"] == refusal.promotion_id and refusal.total_cents is not None:
-                    update = "UPDATE cart_lines SET total_cents = ? WHERE cart_id = ? AND sku = ?"
-                    db.execute(update, (refusal.total_cents, cart["cart_id"], line["sku"]))
+                elif is_refused and refusal.total_cents is not None:
+                    set_total(db, line, refusal.total_cents)
         return refusal.code
 
     def start_payment(self, cart: Row, lines: list[Row], percent_off: int, deadline: datetime) -> PaymentPage | str:
@@ -233,10 +247,13 @@ class Shop:
             payment = one(db, "SELECT * FROM payments WHERE payment_id = ?", payment_id)
             if payment["state"] != "started":
                 return
-            state = "duplicate" if is_final(db, payment["order_id"]) else "queued"
+            lines = rows(db, "SELECT * FROM lines WHERE payment_id = ?", payment_id)
+            state = "queued" if any(line["promotion_id"] for line in lines) else "settled"
+            if is_final(db, payment["order_id"]):
+                state = "duplicate"
             db.execute("UPDATE payments SET state = ?, card = ? WHERE payment_id = ?", (state, card, payment_id))
 
-            for line in rows(db, "SELECT * FROM lines WHERE payment_id = ?", payment_id):
+            for line in lines:
                 if state == "duplicate":
                     refund(db, line, 0, line["charged_cents"], "second_payment")
                 elif not take_stock(db, line):
@@ -249,6 +266,8 @@ class Shop:
         paid = {line["promotion_id"]: line for line in lines if line["promotion_id"]}
         items = [sale_line(line) for line in paid.values()]
         result = self.qiang.settle(payment["order_id"], items, keys={"card": payment["card"]}) if items else None
+        if not items:
+            self.qiang.cancel(payment["order_id"], reason="stock")
 
         with self.transaction() as db:
             update = "UPDATE payments SET state = 'settled' WHERE payment_id = ? AND state = 'queued'"
@@ -259,7 +278,7 @@ class Shop:
                     reason = result.unsold_reasons.get(unsold.promotion_id, "unsold")
                     refund(db, line, unsold.quantity, paid_for(line, unsold), reason)
 
-    def run_jobs(self) -> None:
+    def settle_payments(self) -> None:
         """Call it several times a second, from one worker. A job that fails stays in its table."""
         with self.transaction() as db:
             queued = rows(db, "SELECT * FROM payments WHERE state = 'queued'")
@@ -271,6 +290,8 @@ class Shop:
                 level = logging.ERROR if isinstance(error, qiang.ApiError) else logging.WARNING
                 logging.log(level, "cannot settle order %s yet: %s", payment["order_id"], error)
 
+    def pay_refunds(self) -> None:
+        """Call it in the same way from a second worker, so that refunds never wait for qiang."""
         with self.transaction() as db:
             due = rows(db, "SELECT * FROM refunds WHERE NOT paid")
         for it in due:
@@ -368,6 +389,22 @@ def cart_lines(db: Db, cart_id: str) -> list[Row]:
     return rows(db, "SELECT * FROM cart_lines WHERE cart_id = ?", cart_id)
 
 
+def resize(db: Db, cart_id: str, sku: str, quantity: int) -> bool:
+    """Keeps the line's price for each unit. Returns False if the cart has no such line."""
+    update = """UPDATE cart_lines SET quantity = ?, total_cents = total_cents / quantity * ?
+        WHERE cart_id = ? AND sku = ?"""
+    return bool(db.execute(update, (quantity, quantity, cart_id, sku)).rowcount)
+
+
+def set_total(db: Db, line: Row, cents: int) -> None:
+    update = "UPDATE cart_lines SET total_cents = ? WHERE cart_id = ? AND sku = ?"
+    db.execute(update, (cents, line["cart_id"], line["sku"]))
+
+
+def units_set_aside(db: Db, promotion_id: str | None, sku: str) -> int:
+    return int(one(db, "SELECT total(units) FROM set_aside WHERE promotion_id = ? AND sku = ?", promotion_id, sku)[0])
+
+
 def is_final(db: Db, order_id: str) -> bool:
     return bool(rows(db, "SELECT 1 FROM payments WHERE order_id = ? AND state != 'started'", order_id))
 
@@ -412,8 +449,9 @@ def main(node: str, database: str) -> None:
 
         shop.record_payment(page.payment_id, card=new_id())
         while shop.has_queued("watch"):
-            shop.run_jobs()
+            shop.settle_payments()
             time.sleep(0.1)
+        shop.pay_refunds()
         with shop.transaction() as db:
             line = one(db, "SELECT * FROM lines WHERE payment_id = ?", page.payment_id)
         print(f"charged {page.cents}, ship {line['kept']} of {line['sku']}")

@@ -3,14 +3,15 @@
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 
-from qiang import Limits
+from qiang import Limits, Price
 
 import scenarios
-from minimal_shop import SETTLE_MARGIN, TIME_TO_PAY_MIN
+from minimal_shop import SETTLE_MARGIN, TIME_TO_PAY_MIN, TIMEOUT_S
 from minimal_site import CRASHES
 from minimal_stage import MinimalBuyer, MinimalStage
 from scenarios import CABLE, MUG, SNEAKERS
-from stage import SALE
+from shop.catalogue import CURRENCY
+from stage import SALE, WITHIN_S
 
 Scenario = Callable[[MinimalStage], Awaitable[None]]
 
@@ -120,8 +121,21 @@ async def staff_add_units_in_qiang_only(s: MinimalStage) -> None:
     await s.pays(ann, 4 * SALE, mug=4)
     await s.pays(bob, CABLE, cable=1)
     assert reasons(s, bob) == ["out_of_stock"]
-    # The shop has left his line out of the settle.
-    await s.qiang.call_off_promotion(sale)
+    await s.holds(sale, 0)
+
+
+@scenario
+async def nobody_is_charged_for_units_that_only_qiang_has(s: MinimalStage) -> None:
+    sale, ann, bob = await s.sale("mug", 2), s.buyer(), s.buyer()
+    await s.qiang.merge_promotion(sale, add_quantity=5)
+    await ann.choose(mug=3)
+    await bob.choose(mug=1)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), 2 * SALE, mug=2)
+
+    assert await s.checks_out(bob) == "sold_out"
+    assert await bob.totals() == {"mug": MUG}
+    await s.pays(await s.reserves(bob), MUG, mug=1)
 
 
 @scenario
@@ -279,7 +293,86 @@ async def a_payment_arrives_after_the_buyer_has_given_up(s: MinimalStage) -> Non
     assert reasons(s, ann) == ["order_cancelled"]
 
 
+@scenario
+async def ordinary_orders_and_refunds_do_not_wait_for_queued_settles(s: MinimalStage) -> None:
+    # Each settle waits for its timeout. Together, they take longer than a scenario waits for a result.
+    crowd = WITHIN_S // TIMEOUT_S + 5
+    await s.sale("mug", crowd)
+    buyers = [await s.reserves(mug=1) for _ in range(crowd)]
+    s.network.loses_settles = True
+    for buyer in buyers:
+        assert await buyer.pay() is None
+        s.expect(buyer, SALE)
+
+    await s.pays(ann := await s.reserves(cable=1), CABLE, cable=1)
+    await ann.get_refund("cable")
+    await s.gets(ann, 0)
+
+    s.network.loses_settles = False
+    for buyer in buyers:
+        s.expect(buyer, SALE, mug=1)
+    await s.has_money_right()
+
+
 # The cart and the checkout.
+
+
+@scenario
+async def a_buyer_wants_more_units_than_are_left(s: MinimalStage) -> None:
+    await s.sale("mug", 2)
+    ann, bob = await s.reserves(mug=1), s.buyer()
+    await bob.choose(mug=2)
+    assert await s.checks_out(bob) == "sold_out"
+    assert await bob.totals() == {"mug": SALE}
+    await s.reserves(bob)
+
+    # Now nothing remains, but she holds a unit.
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) == "sold_out"
+    for buyer in (ann, bob):
+        await s.pays(await s.reserves(buyer), SALE, mug=1)
+
+
+@scenario
+async def a_holder_adds_more_units_than_are_left(s: MinimalStage) -> None:
+    await s.sale("mug", 3)
+    ann, bob = await s.reserves(mug=1), await s.reserves(mug=1)
+    await ann.choose(mug=3)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), 2 * SALE, mug=2)
+    await s.pays(bob, SALE, mug=1)
+
+
+@scenario
+async def a_cheaper_sale_has_no_units_set_aside(s: MinimalStage) -> None:
+    price = Price(original_cents=MUG, promotion_cents=SALE // 2, currency=CURRENCY)
+    await s.qiang.create_promotion("not-set-aside", quantity=5, sku_ids=["mug"], price=price)
+    await s.sale("mug", 5)
+    await s.pays(await s.reserves(mug=1), SALE, mug=1)
+    await s.qiang.delete_promotion("not-set-aside")
+
+
+@scenario
+async def ordinary_goods_ignore_a_sale_without_a_price(s: MinimalStage) -> None:
+    await s.sale("mug", 1, is_shown=False, price=None)
+    # Once the shop shows this sale, it has also read the earlier one.
+    await s.sale("cable", 1)
+    await s.pays(await s.reserves(mug=2), 2 * MUG, mug=2)
+
+
+@scenario
+async def the_catalogue_rises_for_lines_without_a_sale_price(s: MinimalStage) -> None:
+    await s.sale("sneakers", 1, is_shown=False, price=None)
+    await s.shows_buy_button("sneakers")
+    ann, bob = await s.reserves(sneakers=1), await s.reserves(cable=1)
+    # She holds the last pair, so today's offer would take it from her.
+    await s.shows_buy_button("sneakers", False)
+
+    s.query("UPDATE products SET cents = cents + 100")
+    assert [await s.checks_out(it) for it in (ann, bob)] == ["price_changed"] * 2
+    await s.pays(await s.reserves(ann), SNEAKERS + 100, sneakers=1)
+    await s.pays(await s.reserves(bob), CABLE + 100, cable=1)
+    s.query("UPDATE products SET cents = cents - 100")
 
 
 @scenario

@@ -11,7 +11,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -95,15 +95,16 @@ class Site:
             planned_crash.point = None
 
 
-def run_jobs(shop: Shop) -> None:
+def repeat(work: Callable[[], None]) -> None:
     while True:
-        shop.run_jobs()
+        work()
         time.sleep(0.05)
 
 
 def main(arguments: argparse.Namespace) -> None:
     site, threads = Site(arguments), ThreadPoolExecutor(max_workers=32)
-    threading.Thread(target=run_jobs, args=(site.shop,), daemon=True).start()
+    for work in (site.shop.settle_payments, site.shop.pay_refunds):
+        threading.Thread(target=repeat, args=(work,), daemon=True).start()
 
     async def call(request: web.Request) -> web.Response:
         name, values = request.match_info["name"], await request.json()
