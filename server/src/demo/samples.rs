@@ -29,7 +29,10 @@ fn samples() -> Vec<Value> {
             "promotion_id": "later", "title": "Tablet 11-inch, 256 GB", "quantity": 10,
             "starts_at": later(SignedDuration::from_mins(10)), "price": price
         }),
-        json!({"promotion_id": "phone", "title": "Smartphone Pro, 256 GB", "quantity": 100, "price": price}),
+        json!({
+            "promotion_id": "phone", "title": "Smartphone Pro, 256 GB", "quantity": 100,
+            "sku_ids": ["phone-256"], "price": price
+        }),
         json!({"promotion_id": "case", "title": "Leather phone case", "quantity": 100}),
     ]
 }

@@ -446,6 +446,8 @@ final class Adapter {
                 fields.forEach((name, nested) -> set(patch, path + "." + name, nested));
             } else if (value instanceof Long number) {
                 patch.set(path, number);
+            } else if (value instanceof List<?> values) {
+                patch.set(path, values.stream().map(String.class::cast).toList());
             } else if (value == null) {
                 patch.remove(path);
             } else if (!path.equals("id")) {
