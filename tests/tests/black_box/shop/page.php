@@ -53,12 +53,11 @@ function product_after_start(string $sku): array
     return product($sku, false);
 }
 
-/** The checkout of a new order just after a start, while another request fails to read the first list. */
-function over_hold_without_list(array $cart): array
+/** The refund of each unsold line, for a buyer with a coupon of 10 %. The catalogue price is 900. */
+function refunds(string $orderId, array $paid): array
 {
-    restart();
-    apcu_add('qiang:refreshing', true, 60);
-    return lines_over_hold('new', $cart, []);
+    $adjust = fn (int $cents): int => intdiv($cents * 9, 10);
+    return array_map(fn (array $line): int => refund_cents($line, 900, $adjust), settle($orderId, $paid, [])['unsold']);
 }
 
 function cache_bytes(): int

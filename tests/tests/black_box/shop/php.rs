@@ -211,7 +211,7 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
     let on_sale = json!(["A", 500, true, true]);
     php.shows("kettle", false, &on_sale);
     let items = json!([{"promotion_id": "A", "quantity": 1}]);
-    let checkout = |id: &str| json!([id, id, "203.0.113.9", items, []]);
+    let checkout = |id: &str| json!([id, id, "203.0.113.9", {"kettle": items[0]}, []]);
 
     cluster.nodes[0].signal(Signal::STOP);
     let attempts_on_first = |output: &Value| output.to_string().matches(&cluster.urls[0]).count();
@@ -349,33 +349,59 @@ fn the_php_page_cancels_with_restocking() {
 }
 
 #[test]
-fn the_php_page_leaves_a_removed_sku_only_its_held_units() {
+fn the_php_page_takes_a_removed_sku_out_of_its_sale() {
     if !has_php() {
         return;
     }
     let node = Node::start();
-    let sale = node.promotion("A").quantity(9).price(900, 500);
-    let sale = sale.with("sku_ids", json!(["cable", "watch"])).create();
-    node.grab("holder", "holder").of("A", 3).granted();
-    node.grab("released", "released").of("A", 3).granted();
-    node.order("released").cancel("user").expect(200);
-    sale.patch(&json!({"sku_ids": ["cable"]})).expect(200);
+    // PHP reads the key `1001` as an integer.
+    let sale = node.promotion("A").quantity(9).with("sku_ids", json!(["cable", "1001"])).create();
     let php = php_for(&node);
-    php.shows("cable", false, &json!(["A", 500, true, true]));
+    let reserve =
+        |id: &str, cart: &Value| php.result("reserve", &json!([id, id, "203.0.113.9", cart, []]));
+    let line = json!({"promotion_id": "A", "quantity": 1});
+    let cart = json!({"cable": line, "1001": line});
+    for id in ["holder", "payer"] {
+        assert_eq!(reserve(id, &cart)["outcome"], "granted");
+    }
+    sale.patch(&json!({"sku_ids": ["cable"]})).expect(200);
 
-    let line = |units: u32| json!({"promotion_id": "A", "quantity": units});
-    let over_hold = |id: &str, cart: Value| {
-        let granted = json!({"cable": line(2), "watch": line(1)});
-        php.result("lines_over_hold", &json!([id, cart, granted]))
+    let kept_after_refusal = |id: &str| {
+        let refusal = reserve(id, &cart);
+        assert_eq!(refusal["code"], "sku_mismatch");
+        php.result("kept_lines", &json!([cart, refusal]))
     };
-    assert_eq!(over_hold("holder", json!({"cable": line(5), "watch": line(1)})), json!([]));
-    assert_eq!(over_hold("holder", json!({"watch": line(3)})), json!({"watch": 1}));
-    for id in ["released", "unknown"] {
-        assert_eq!(over_hold(id, json!({"watch": line(1)})), json!({"watch": 0}));
+    assert_eq!(kept_after_refusal("new"), json!([]));
+    let kept = kept_after_refusal("holder");
+    assert_eq!(kept, json!({"cable": line}));
+    assert_eq!(reserve("holder", &kept)["outcome"], "granted");
+
+    let settled = php.result("settle", &json!(["payer", cart, []]));
+    assert_eq!(settled["sold"], json!([{"promotion_id": "A", "quantity": 2}]));
+}
+
+#[test]
+fn the_php_page_refunds_what_was_paid_for_an_unsold_line() {
+    if !has_php() {
+        return;
+    }
+    let node = Node::start();
+    node.promotion("priced").price(900, 500).create();
+    node.promotion("unpriced").create();
+    for (id, sale) in [("ann", "priced"), ("bob", "unpriced"), ("cai", "priced")] {
+        node.grab(id, id).of(sale, 2).granted();
+    }
+    for id in ["ann", "bob"] {
+        node.order(id).cancel("user").expect(200);
     }
 
-    let without_list = call("over_hold_without_list", &json!([{"cable": line(1)}]));
-    php.until(&without_list, |output| output["error"].to_string().contains("stale"));
+    let php = php_for(&node);
+    let refunds = |id: &str, line: Value| php.result("refunds", &json!([id, [line]]));
+    let priced = |cents: u32| json!({"promotion_id": "priced", "quantity": 2, "total_cents": cents, "currency": "CNY"});
+    assert_eq!(refunds("ann", priced(1000)), json!([900]));
+    assert_eq!(refunds("bob", json!({"promotion_id": "unpriced", "quantity": 2})), json!([1620]));
+    // Both units are sold, and she has paid 100 too much.
+    assert_eq!(refunds("cai", priced(1100)), json!([90]));
 }
 
 #[test]
@@ -394,19 +420,20 @@ fn the_php_page_reserves_and_settles() {
     };
     let line = |id: &str, units: u32| json!({"promotion_id": id, "quantity": units, "total_cents": 500 * units, "currency": "CNY"});
     node.promotion("pool").quantity(2).create();
-    node.promotion("A").quantity(5).price(900, 500).create();
-    let member = node.promotion("7").pools(&["pool"]).price(900, 500);
+    let sale = |id: &str, skus: &[&str]| node.promotion(id).with("sku_ids", json!(skus));
+    sale("A", &["M", "L"]).quantity(5).price(900, 500).create();
+    let member = sale("7", &["mug"]).pools(&["pool"]).price(900, 500);
     member.with("payment_timeout_ms", json!(1000)).create();
-    let limited = node.promotion("B").price(900, 500);
+    let limited = sale("B", &["lamp"]).price(900, 500);
     limited.with("limits", json!({"per_key": {"card": 1}})).create();
 
-    let refusal = reserve("ann", &json!([line("A", 6)]), json!([]));
+    let refusal = reserve("ann", &json!({"M": line("A", 6)}), json!([]));
     assert_eq!(refusal["code"], "sold_out");
     // A saved cart may outlive its sale. After an error, the buyer would try again for ever.
-    let refusal = reserve("ann", &json!([line("purged", 1)]), json!([]));
+    let refusal = reserve("ann", &json!({"M": line("purged", 1)}), json!([]));
     assert_eq!(refusal["code"], "promotion_not_found");
     // Two lines of a cart may share a promotion.
-    let anns = json!([line("A", 1), line("7", 1), line("A", 1)]);
+    let anns = json!({"M": line("A", 1), "mug": line("7", 1), "L": line("A", 1)});
     assert!(reserve("ann", &anns, json!([]))["pay_by"].is_string());
     wait_until(WITHIN, "the order expires", || {
         let state = node.order("ann").state();
@@ -422,7 +449,10 @@ fn the_php_page_reserves_and_settles() {
 
     let one = json!([line("B", 1)]);
     for (id, result) in [("dan", json!([one, []])), ("eve", json!([[], one]))] {
-        assert_eq!(reserve(id, &one, json!({"card": id}))["outcome"], "granted");
+        assert_eq!(
+            reserve(id, &json!({"lamp": one[0]}), json!({"card": id}))["outcome"],
+            "granted"
+        );
         assert_eq!(settle(id, &one, json!({"card": "shared"})), result);
     }
     php.until(&call("settle", &json!(["lost", one, []])), |output| {
@@ -433,10 +463,10 @@ fn the_php_page_reserves_and_settles() {
     let large: Value = (0..33).map(|n| line(&format!("p{n}"), 1)).collect();
     assert_eq!(reserve("fay", &large, json!([]))["field"], "items");
     let rate = json!({"window_ms": 3_600_000, "attempts": 1});
-    node.promotion("C").quantity(1).with("rate", rate).create();
+    sale("C", &["cup"]).quantity(1).with("rate", rate).create();
     node.grab("gus", "gus").of("C", 1).granted();
     wait_until(WITHIN, "the window is used up", || {
-        let refusal = reserve("fay", &json!([line("C", 1)]), json!([]));
+        let refusal = reserve("fay", &json!({"cup": line("C", 1)}), json!([]));
         (refusal["code"] == "rate_limited" && refusal["sold_out"] == true)
             .then_some(())
             .ok_or(refusal.to_string())
