@@ -108,12 +108,14 @@ fn main() -> ExitCode {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
+
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let threads = if arguments.threads == 0 { cores } else { arguments.threads };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
     let (seeds, draws) = (AtomicU64::new(0), AtomicU64::new(0));
     let began = Instant::now();
+
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
@@ -123,12 +125,14 @@ fn main() -> ExitCode {
                     if must_stop || seed >= arguments.from + arguments.seeds {
                         return;
                     }
+
                     let played = arguments.play(seed);
                     seeds.fetch_add(1, Ordering::Relaxed);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
                     draws.fetch_add(trace.draws().with_winners, Ordering::Relaxed);
                     events.fetch_add(trace.events() as u64, Ordering::Relaxed);
+
                     if arguments.verbose {
                         println!("{}", trace.lines().join("\n"));
                     }
@@ -136,6 +140,7 @@ fn main() -> ExitCode {
                         failed.store(true, Ordering::Relaxed);
                         println!("{trace}");
                     }
+
                     if arguments.twice {
                         let (Ok(again) | Err(again)) = arguments.play(seed);
                         if again.hash() != trace.hash() {
@@ -151,6 +156,7 @@ fn main() -> ExitCode {
             });
         }
     });
+
     let verdict = if failed.load(Ordering::Relaxed) { "FAILED" } else { "passed" };
     println!(
         "{} seeds {verdict} in {:.1} s: {} orders granted, {} draws with winners, {} events",

@@ -124,6 +124,8 @@ fn memory() -> PathBuf {
 async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Result<(), String> {
     let (machines, upgrades) = form_layout(sim, has_three_zones).await?;
     create_offers(sim).await?;
+
+    // Start the workloads. They run until the faults have ended.
     let mut users: Vec<_> =
         (0..config.buyers).map(|number| tokio::spawn(buyers::run(sim.clone(), number))).collect();
     users.push(tokio::spawn(buyers::watch(sim.clone())));
@@ -154,6 +156,7 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Re
             .map(|team| tokio::spawn(concurrent_edits::run(sim.clone(), team))),
     );
     users.extend((0..SHARDS).map(|shard| tokio::spawn(flow_readers::follow(sim.clone(), shard))));
+
     let mut faults = Faults::new(machines);
     faults.upgrades = upgrades;
     let mut checker = InvariantChecker::default();
@@ -163,6 +166,7 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Re
     if Random.random_range(0..GROWS_ONE_IN) == 0 {
         faults.grow(sim, &mut checker, vec!["a", "b", "a", "b"]).await?;
     }
+
     // In three zones, a site that is lost for good is a lost disk.
     if !has_three_zones && Random.random_range(0..LOSES_CENTRE_ONE_IN) == 0 {
         faults.inject(sim, &mut checker, config.faults_last / 2).await;
@@ -178,21 +182,26 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Re
         }
         faults.inject(sim, &mut checker, config.faults_last / 2).await;
     }
+
     sim.set_stopping(true);
     faults.heal(sim).await;
     for user in users {
         user.await.map_err(|error| format!("a workload panicked: {error}"))?;
     }
     faults.join_tasks().await?;
+
+    // Bring the cluster to rest, so that its final state can be checked.
     shrink(sim).await?;
     settle(sim, &mut checker).await?;
     resolve(sim).await?;
     wait_for_newer_protocol(sim).await?;
     settle(sim, &mut checker).await?;
+
     check_all(sim).await;
     if sim.trace.violation().is_none() {
         restore::check(sim).await?;
     }
+
     sim.trace.note("the end");
     Ok(())
 }
@@ -372,6 +381,7 @@ fn unsettled(sim: &Sim) -> Option<String> {
                     group.group
                 ));
             }
+
             let state = (group.applied_index, group.term, group.leader);
             let other = *seen.entry(group.group.clone()).or_insert(state);
             if other != state {

@@ -28,6 +28,7 @@ fn variable(name: &str, default: u64) -> u64 {
 fn play(from: u64, count: u64) -> Vec<DrawCounts> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
+
     let results: Vec<Result<DrawCounts, String>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..cores)
             .map(|_| {
@@ -51,6 +52,7 @@ fn play(from: u64, count: u64) -> Vec<DrawCounts> {
             .flat_map(|thread| thread.join().expect("a run does not panic"))
             .collect()
     });
+
     let failed: Vec<String> = results.iter().cloned().filter_map(Result::err).collect();
     assert!(failed.is_empty(), "{} of {count} seeds failed:\n{}", failed.len(), failed.join("\n"));
     results.into_iter().flatten().collect()

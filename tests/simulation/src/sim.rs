@@ -95,6 +95,7 @@ impl Sim {
             let machine = Machine::new(id, dc, retention, speed(id), home, began);
             (id, machine)
         };
+
         Arc::new(Sim {
             net: Net::new(trace.clone()),
             trace,
@@ -391,6 +392,7 @@ impl Sim {
             lock(&self.machines).insert(id, machine);
             return;
         }
+
         loop {
             let protocols = self.binaries().of(id);
             match machine.start(&self.net, bootstrap, protocols).await {
@@ -406,6 +408,7 @@ impl Sim {
             }
             break;
         }
+
         lock(&self.machines).insert(id, machine);
     }
 

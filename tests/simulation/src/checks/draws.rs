@@ -79,6 +79,7 @@ impl DrawChecker {
     fn apply_order(&mut self, event: &OrderEvent, counts: &mut DrawCounts) -> Result<(), String> {
         let order_id = &event.order_id;
         let is_grant = matches!(event.kind, OrderEventKind::Granted { .. });
+
         if let OrderEventKind::WaitingChanged { is_moved } = event.kind {
             let list = self.waiting.get(order_id);
             if let Some(followed) = list.and_then(|id| self.draws.get_mut(id)) {
@@ -86,6 +87,7 @@ impl DrawChecker {
             }
             return Ok(());
         }
+
         let list = self.waiting.remove(order_id);
         for item in &event.items {
             let id = &item.promotion_id;
@@ -104,6 +106,7 @@ impl DrawChecker {
                 self.waiting.insert(order_id.clone(), id.clone());
             }
         }
+
         match list.and_then(|id| self.draws.get_mut(&id)) {
             Some(followed) if is_grant => followed.serve(order_id, counts)?,
             Some(followed) => followed.line.retain(|entry| entry.order_id != *order_id),
@@ -200,6 +203,7 @@ pub fn check_entries(shards: &[Shard], entries: &DrawEntries) -> Result<(), Stri
 
 fn check_draw(shard: &Shard, id: &PromotionId, entries: &[Acknowledged]) -> Result<(), String> {
     let promotion = shard.promotion(id).ok_or("has lost its promotion")?;
+
     let mut orders = Vec::new();
     for (number, acknowledged) in entries.iter().enumerate() {
         let order = shard.order(&entry_id(id, number));
@@ -211,16 +215,19 @@ fn check_draw(shard: &Shard, id: &PromotionId, entries: &[Acknowledged]) -> Resu
         }
         orders.extend(order);
     }
+
     let held = orders.iter().filter(|order| order.state.holds_units());
     let (held, counters) = (held.count() as u64, promotion.counters);
     if held + counters.remaining != counters.original {
         return Err(format!("has {held} units in orders, and {counters:?}"));
     }
+
     let has_won = |order: &&SubOrder| stage_of(order) >= Acknowledged::Granted;
     let Some(seed) = checked_seed(&promotion.terms.draw.ok_or("was removed")?)? else {
         let winner = orders.iter().find(has_won);
         return winner.map_or(Ok(()), |won| Err(format!("is pending, but has {won:?}")));
     };
+
     // No entry is cancelled and all have the same size, so the winners are the first in the line.
     orders.sort_by_cached_key(|order| {
         let is_in_draw = order.extras().listing.is_some_and(|entry| entry.in_draw);

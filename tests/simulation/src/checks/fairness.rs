@@ -69,15 +69,18 @@ impl FairnessChecker {
                 _ => self.apply_promotion(event),
             }
         }
+
         // Lists are served last. But the event that stopped or closed a list may come after those
         // of other shards, so only the final state shows which lists could be served.
         let mut passed_over = grants.passed_over.iter();
         if let Some((_, why)) = passed_over.find(|(list, _)| self.is_selling(list)) {
             return Err(why.clone());
         }
+
         if let Some(event) = events.first() {
             self.check_nothing_is_due(event.at())?;
         }
+
         for (order_id, later) in &grants.overtaken {
             // A later release in the log entry may have let an older entry of another list fit.
             let is_explained = |entry: &WaitingEntry| {
@@ -126,6 +129,7 @@ impl FairnessChecker {
         let mut entries = self.entries.iter();
         let waited = entries.position(|entry| entry.order_id == event.order_id);
         let is_grant = matches!(event.kind, OrderEventKind::Granted { .. });
+
         if let OrderEventKind::WaitingChanged { is_moved } = event.kind {
             if let Some(entry) = waited.map(|position| &mut self.entries[position]) {
                 entry.size = event.items[0].quantity.unwrap_or_default().into();
@@ -138,6 +142,7 @@ impl FairnessChecker {
             }
             return Ok(());
         }
+
         if let Some(position) = waited {
             if let OrderEventKind::Granted { pay_by, .. } = event.kind {
                 let terms = &self.promotions[&self.entries[position].list].terms;
@@ -150,6 +155,7 @@ impl FairnessChecker {
             }
             self.entries.remove(position);
         }
+
         // The pools come from the terms, not from the event.
         let mut taken: BTreeMap<PromotionId, i64> = BTreeMap::new();
         for item in &event.items {
@@ -157,6 +163,7 @@ impl FairnessChecker {
             let Some(promotion) = self.promotions.get(id) else {
                 continue;
             };
+
             let size = i64::from(item.quantity.unwrap_or_default());
             let units = match event.kind {
                 OrderEventKind::Waiting { .. } => {
@@ -173,6 +180,7 @@ impl FairnessChecker {
                 OrderEventKind::Granted { .. } => size,
                 _ => i64::from(item.taken) - i64::from(item.released),
             };
+
             if is_grant && waited.is_none() {
                 let entries = self.entries.iter().filter(|entry| entry.list == *id);
                 let overtaken = entries
@@ -181,10 +189,12 @@ impl FairnessChecker {
                 let by_this = overtaken.map(|order_id| (order_id, event.order_id.clone()));
                 grants.overtaken.extend(by_this);
             }
+
             for source in promotion.terms.pools.iter().chain([id]) {
                 *taken.entry(source.clone()).or_default() += units;
             }
         }
+
         for (id, units) in taken {
             if let Some(promotion) = self.promotions.get_mut(&id) {
                 promotion.remaining -= units;
@@ -203,6 +213,7 @@ impl FairnessChecker {
         if self.sources(&served.list).is_some() && !self.is_selling(&served.list) {
             return Err(format!("{served:?} was served while it was not on sale"));
         }
+
         let terms = |entry: &WaitingEntry| &self.promotions[&entry.list].terms;
         // Moved entries come first, and then those of a draw, by rank.
         let place = |entry: &WaitingEntry, arrival: usize| {
@@ -210,12 +221,14 @@ impl FairnessChecker {
             let rank = draw.and_then(|draw| draw.revealed_rank(&entry.order_id));
             (Reverse(entry.moved), !entry.is_in_draw, rank, arrival)
         };
+
         for (arrival, other) in self.entries.iter().enumerate() {
             let mut pools = terms(other).pools.iter();
             let shares_pool = pools.any(|pool| terms(served).pools.contains(pool));
             // Between lists, the age of a draw depends on clocks, which jump here.
             let competes =
                 other.list == served.list || shares_pool && !other.is_in_draw && !served.is_in_draw;
+
             let is_older = place(other, arrival) < place(served, position);
             let is_kept_for = other.list == served.list && self.is_strict(&other.list);
             if competes

@@ -59,6 +59,7 @@ impl InvariantChecker {
                     sim.trace
                         .violate(format_args!("node {id} stopped group {}: {why}", group.group));
                 }
+
                 // The meta group is exempt, because it never relies on its lease alone. It
                 // transfers leadership without a pause, so two nodes may briefly both act as its
                 // leader. The log accepts entries from only one of them.
@@ -73,6 +74,7 @@ impl InvariantChecker {
                     }
                     deciding.insert(group.group.clone(), (id, group.clone()));
                 }
+
                 if let Some((index, digest)) = group.digest {
                     let known =
                         self.digests.entry((group.group.clone(), index)).or_insert((digest, id));
@@ -84,6 +86,7 @@ impl InvariantChecker {
                     }
                 }
             }
+
             process.node.read_view().for_each(|promotion| {
                 let counters = &promotion.counters;
                 let given = counters.remaining + counters.held + counters.confirmed;
@@ -162,6 +165,7 @@ async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
         sleep(AGAIN_AFTER).await;
         saved = backups::of_settled(sim).await?;
     }
+
     let BackupContents { shards, end } = saved;
     let mut known = Vec::new();
     for number in 0..SHARDS {
@@ -178,6 +182,7 @@ async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
         }
         known.push(flows);
     }
+
     check_flows(sim, &known, &shards)?;
     Ok(shards)
 }
@@ -243,11 +248,13 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
     for flow in known.iter().flatten().flatten() {
         entries.entry(flow.index).or_default().push(flow);
     }
+
     for flows in entries.values() {
         let is_early = |flow: &&&Flow| !sim.retention.allows(&flow.record, &replayed);
         if let Some(flow) = flows.iter().find(is_early) {
             return Err(format!("{flow:?} purges before the retention period has passed"));
         }
+
         for flow in flows {
             let shard = replayed[usize::from(flow.shard.0)].as_mut();
             let shard = shard.expect("the flows of this shard are known");
@@ -256,6 +263,7 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
                     "{flow:?} is invalid at its timestamp or in its promotion's state"
                 ));
             }
+
             let Some(record) = as_decided(&flow.record, shard) else {
                 continue;
             };
@@ -266,6 +274,7 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
             concurrent_edits::note_applied(sim, shard, &flow.record);
         }
     }
+
     for (number, (replayed, is)) in replayed.iter().zip(shards).enumerate() {
         if let Some(replayed) = replayed.as_ref().filter(|replayed| *replayed != is) {
             return Err(format!(
@@ -387,6 +396,7 @@ fn check_order(
     if parts.is_empty() {
         return Ok(());
     }
+
     let live = |part: &&ItemState| matches!(part, ItemState::Held | ItemState::Confirmed);
     let lives = parts.iter().filter(live).count();
     if parts.contains(&ItemState::Tentative) {
@@ -395,9 +405,11 @@ fn check_order(
     if lives > 0 && parts.iter().any(|part| *part != parts[0]) {
         return Err(format!("is not all or nothing: {parts:?}"));
     }
+
     if sim.may_be_purged(observed) {
         return Ok(());
     }
+
     let is_returned = observed.may_be_returned() && parts.contains(&ItemState::Returned);
     if observed.granted.is_some() && lives == 0 && !is_returned {
         return Err(format!("was granted and is lost: {parts:?}"));
@@ -405,19 +417,23 @@ fn check_order(
     if observed.granted.is_none() && !observed.in_doubt && lives > 0 {
         return Err(format!("was never granted and holds units: {parts:?}"));
     }
+
     if !observed.confirm.may_be_done() && parts.contains(&ItemState::Confirmed) {
         return Err(format!("is paid although no confirm can have succeeded: {parts:?}"));
     }
     if !observed.expires && !observed.may_be_cancelled() && parts.contains(&ItemState::Returned) {
         return Err(format!("is returned although no cancel can have succeeded: {parts:?}"));
     }
+
     if observed.is_cancelled() && lives > 0 {
         return Err(format!("was cancelled but holds units: {parts:?}"));
     }
+
     if observed.keep_one.is_done() {
         let id = &observed.items[0].0;
         part(shards, order, id, 1, RequestStatus::default())?;
     }
+
     if observed.confirm.is_done() && !observed.refund.may_be_done() {
         if observed.cancel.is_done() {
             return Err("was both cancelled and paid".to_owned());
@@ -454,6 +470,7 @@ fn check_backed_up(
     let Some(decided) = parts.first().filter(|part| **part != ItemState::Forgotten) else {
         return Ok(());
     };
+
     let is_sealed = |part: &ItemState| matches!(part, ItemState::Held | ItemState::Confirmed);
     let lives = parts.iter().filter(|part| is_sealed(part)).count();
     match decided {
@@ -469,9 +486,11 @@ fn check_backed_up(
         }
         _ => {}
     }
+
     if sim.may_be_purged(now) {
         return Ok(());
     }
+
     let is_granted = is_sealed(decided);
     if before.granted.is_some() && !now.may_be_returned() && !is_granted {
         return Err(format!("was granted and is lost: {parts:?}"));

@@ -314,10 +314,12 @@ impl History {
                 in_doubt.push((call, change));
             }
         }
+
         for version in 1..=last {
             let Some(is) = self.versions.get(&version) else {
                 continue;
             };
+
             let observed = observed.remove(&version).unwrap_or_default();
             let is_no_op =
                 |change: &Change| change.after(Some(is), self.units).as_ref() == Some(is);
@@ -328,9 +330,11 @@ impl History {
                     "version {version} was acknowledged to several effective changes: {made:?}"
                 ));
             }
+
             if !self.is_known(version - 1) {
                 continue;
             }
+
             let before = self.versions.get(&(version - 1));
             let can_make = |(call, change): &(usize, &Change)| {
                 floors[*call] < version && change.after(before, self.units).as_ref() == Some(is)
@@ -344,6 +348,7 @@ impl History {
                     }
                 }
             };
+
             if !is_made {
                 return Err(format!(
                     "version {version} is {is:?}, which no change can have made from {before:?}; acknowledged changes: {observed:?}"

@@ -83,10 +83,12 @@ impl Run {
     async fn hang(&mut self, case: Case, lasts: Duration) -> Result<(), String> {
         self.sim.trace.note(format_args!("{case:?}"));
         self.pass(Duration::from_secs(2)).await?;
+
         self.sim.stall_disk(case.sick, Duration::MAX);
         if let Some(next) = case.next_leader {
             self.move_leader(next).await?;
         }
+
         let began = Instant::now();
         let (mut meta_led_at, mut tasks_max) = (began, 0);
         while began.elapsed() < lasts {
@@ -102,6 +104,7 @@ impl Run {
         }
         let note = format_args!("the sick node had up to {tasks_max} tasks");
         self.sim.trace.note(note);
+
         if case.layout == Three {
             self.check_removal_is_refused(case.sick).await?;
         }

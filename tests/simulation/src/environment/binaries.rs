@@ -176,6 +176,7 @@ impl Release {
         type LogId = (u64, u64, u64);
         type Vote = (u64, u64, bool);
         type Append = (u16, Vote, Option<LogId>, Option<LogId>, u64, Vec<Vec<u8>>);
+
         match (kind, payload) {
             _ if kind > self.last_kind => Err(format!("a message of kind {kind}")),
             (_, [version, ..]) if u16::from(*version) > self.protocol => {

@@ -152,6 +152,7 @@ async fn run(
     let now = || Instant::now().into_std();
     let mut submission = Submission::new(&sale, now());
     let mut connections: BTreeMap<usize, Accepted<'_>> = BTreeMap::new();
+
     loop {
         let first = if connections.is_empty() {
             messages.recv().await
@@ -160,16 +161,19 @@ async fn run(
         } else {
             timeout(TICK, messages.recv()).await.ok().flatten()
         };
+
         let others = std::iter::from_fn(|| messages.try_recv().ok());
         for message in first.into_iter().chain(others) {
             receive(&sale, &mut connections, message);
         }
+
         submission.begin(now());
         for connection in connections.values_mut() {
             connection.read_requests(&mut submission);
         }
         let inbox = inbox.clone();
         submission.submit(move |results| drop(inbox.send(Message::Results(Box::new(results)))));
+
         for connection in connections.values_mut() {
             connection.pipeline.check_timeouts(now());
             connection.write_responses();

@@ -230,6 +230,7 @@ impl Machine {
     ) -> Result<StartResult, String> {
         self.check_refuses_lost_data()?;
         let store = self.open(!bootstrap)?;
+
         let release = Release::supporting(&protocols);
         // This start is an upgrade or a rollback.
         if let Some(older) = std::mem::replace(&mut self.release, release).xor(release) {
@@ -237,8 +238,10 @@ impl Machine {
             older.check_log(&store).map_err(unread)?;
         }
         self.earlier = Some(self.disk.image());
+
         let life = SimProcess::default();
         life.spawn(run_disk(store.clone(), self.stall_us.clone()));
+
         let options = NodeOptions {
             node_id: node_number(self.id),
             info: self.info(),
@@ -260,6 +263,7 @@ impl Machine {
             tls: None,
             store: Some(store),
         };
+
         let policy = policy_of(&self.retention.config());
         let own_life = life.clone();
         let starting = life.spawn(async move {
@@ -267,11 +271,13 @@ impl Machine {
             Ok::<_, StartError>(Process::serve(own_life, node))
         });
         let started = starting.await.map_err(|error| format!("machine {}: {error}", self.id))?;
+
         if release.is_some() && matches!(started, Err(StartError::OlderProgram { .. })) {
             life.kill();
             self.crash(net);
             return Ok(StartResult::TooOld);
         }
+
         let process = started.map_err(|error| format!("machine {}: {error}", self.id))?;
         net.listen(self.id, life, process.node.clone());
         self.process = Some(process);

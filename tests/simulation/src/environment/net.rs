@@ -249,21 +249,25 @@ impl Dial for Dialer {
         let number = address.strip_prefix("node-").and_then(|rest| rest.split(':').next());
         let to: Option<u64> = number.and_then(|number| number.parse().ok());
         let address = address.to_owned();
+
         Box::pin(async move {
             let to = to.ok_or_else(|| io::Error::other("no such address"))?;
             sleep(net.quality().delay() * 2).await;
             if net.is_cut(from, to) || net.is_cut(to, from) {
                 return std::future::pending().await;
             }
+
             let listening = net.lock().listening.get(&to).cloned();
             let listening = listening.filter(|_| address == net.current_address(to));
             let Some((life, listener)) = listening.filter(|(life, _)| life.is_alive()) else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
+
             let (client, near) = duplex(BUFFER_BYTES);
             let (far, server) = duplex(BUFFER_BYTES);
             let (near_read, near_write) = split(near);
             let (far_read, far_write) = split(far);
+
             // The forwarding tasks belong to no process, because the network outlives processes.
             let may_duplicate = class != TrafficClass::Forward;
             let requests = Direction {
@@ -280,6 +284,7 @@ impl Dial for Dialer {
                 Direction { from: to, to: from, may_duplicate: true, receiver_release: release };
             tokio::spawn(carry(net.clone(), requests, near_read, far_write));
             tokio::spawn(carry(net, responses, far_read, near_write));
+
             let server = Box::new(server);
             match listener {
                 Listener::Member(node, handler) => life.spawn(node.serve_peer(server, handler)),
@@ -310,6 +315,7 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
 ) {
     let (sender, frames) = mpsc::unbounded_channel();
     tokio::spawn(deliver(net.clone(), direction, frames, write));
+
     let mut last = Instant::now();
     while let Ok(frame) = read_frame(&mut read).await {
         if let Some(release) = direction.receiver_release
@@ -319,10 +325,12 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
             let trace = net.lock().trace.clone();
             trace.violate(format_args!("{from} sends {what} to the older binary on {to}"));
         }
+
         let quality = net.quality();
         if chance(quality.lost_ppm) {
             continue;
         }
+
         let is_duplicated = chance(quality.duplicated_ppm) && direction.may_duplicate;
         let copies = if is_duplicated { 2 } else { 1 };
         for _ in 0..copies {
@@ -357,6 +365,7 @@ async fn deliver<T: tokio::io::AsyncWrite>(
     let mut under_way: BTreeMap<(Instant, u64), Vec<u8>> = BTreeMap::new();
     let mut number = 0;
     let mut open = true;
+
     while open || !under_way.is_empty() {
         let next = under_way.keys().next().map(|(at, _)| *at);
         tokio::select! {
@@ -376,6 +385,7 @@ async fn deliver<T: tokio::io::AsyncWrite>(
             }
         }
     }
+
     // A close does not cross a cut link either.
     while net.is_cut(from, to) {
         sleep(POLL_INTERVAL).await;

@@ -83,16 +83,19 @@ impl Faults {
         if coin() && self.extra_node.is_none() {
             self.join_while_one_is_down(sim, checker, left).await;
         }
+
         // If there is a witness, the data centre that will be lost keeps selling during the
         // partition. Only that data centre and the witness store those sales.
         if coin() || self.has_witness() {
             self.cut_off(sim, checker, left).await;
         }
+
         let mut lost = self.lose(sim, dc);
         // No node can join a cluster without a quorum.
         self.others_join = false;
         let unnoticed = Duration::from_millis(Random.random_range(1..NOTICED_WITHIN_MS));
         self.inject(sim, checker, unnoticed).await;
+
         let is_witness = |(_, dc): &(u64, &str)| *dc == WITNESS_DC;
         if let Some(at) = lost.iter().position(is_witness) {
             let witness = lost.remove(at);
@@ -104,6 +107,7 @@ impl Faults {
             sim.start(witness.0, false).await;
             self.machines.push(witness);
         }
+
         let ids: Vec<u64> = lost.iter().map(|(id, _)| *id).collect();
         match self.continue_without(sim, checker, left, &ids).await? {
             LossResult::CameBack => self.machines.extend(lost),
@@ -118,6 +122,7 @@ impl Faults {
                 self.grow(sim, checker, vec![dc, dc]).await?;
             }
         }
+
         self.others_join = true;
         Ok(())
     }
@@ -338,12 +343,14 @@ async fn recover(
 ) -> Result<LossResult, String> {
     let until = Instant::now() + RECOVERED_WITHIN;
     let before = sim.incarnation();
+
     loop {
         let (now, attempt) = recover_once(sim, dc, lost, power).await;
         power = now;
         let Err(why) = attempt else {
             return Ok(LossResult::Alone);
         };
+
         // The recovery may have succeeded although its response was lost.
         let nodes = sim.newest_cluster().map(|cluster| cluster.nodes);
         let nodes = nodes.unwrap_or_default();
@@ -353,6 +360,7 @@ async fn recover(
         if is_recorded && !nodes.keys().any(|id| runs_no_group(sim, *id)) {
             return Ok(LossResult::Alone);
         }
+
         if power == Power::Stays && sim.all_have_incarnation(before) {
             // A paused node may not have processed the recovery request yet.
             sleep(DELIVERED_WITHIN).await;
@@ -360,6 +368,7 @@ async fn recover(
                 return Ok(LossResult::CameBack);
             }
         }
+
         if Instant::now() >= until {
             return Err(format!("the recovery of {dc} timed out: {why}"));
         }
@@ -388,12 +397,14 @@ async fn recover_once(
     if there.is_empty() {
         return (power, Err("no node runs in that data centre".to_owned()));
     }
+
     let any = || there[Random.random_range(0..there.len())].clone();
     let ((_, target), (killed, _)) = (any(), any());
     let node = target.node.clone();
     let recovering = target.life.spawn(async move {
         node.admin().recover(dc, &[], false).await.map_err(|error| error.to_string())
     });
+
     let within = |ms: u64| sleep(Duration::from_millis(Random.random_range(0..ms)));
     let mut power = power;
     match Random.random_range(0..4) {
@@ -421,6 +432,7 @@ async fn recover_once(
         }
         _ => {}
     }
+
     // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let recovered = recovering.await.map_err(|_| "the node is gone".to_owned());
     sim.trace.note(format_args!("recover {dc} -> {recovered:?}"));

@@ -40,6 +40,7 @@ impl Faults {
     ) -> Result<(), String> {
         let mut sites = self.machines.clone();
         sites.shuffle(&mut Random);
+
         for (lost, dc) in sites {
             let mut others = self.machines.clone();
             others.retain(|(id, _)| *id != lost);
@@ -48,12 +49,14 @@ impl Faults {
                 sleep(Duration::from_millis(Random.random_range(1..BEHIND_MS_MAX))).await;
                 sim.net.heal();
             }
+
             sim.trace.note(format_args!("site {dc} is lost"));
             if Random.random() {
                 sim.crash(lost);
             } else {
                 self.cut_site(sim, lost);
             }
+
             others.retain(|(_, dc)| *dc != WITNESS_DC);
             let (lost_at, mut first) = (Instant::now(), None);
             let sells = || {
@@ -68,6 +71,7 @@ impl Faults {
             }
             let took = lost_at.elapsed();
             sim.trace.note(format_args!("sales have resumed after {took:?}"));
+
             sim.net.heal();
             sim.start(lost, false).await;
             let applied = |id: u64| sales_status(sim, id).map_or(0, |it| it.applied_index);

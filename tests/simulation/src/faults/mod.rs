@@ -161,6 +161,7 @@ impl Faults {
         if self.upgrades {
             self.upgrade_step(sim);
         }
+
         let (id, dc) = self.any_machine();
         let (other, _) = self.any_machine();
         match Random.random_range(0..100) {
@@ -358,20 +359,24 @@ impl Faults {
                 self.send_bursts(sim);
             }
         }
+
         for id in take_expired(&mut self.stalled, now) {
             self.crash_for(sim, id, Random.random_range(10..100));
         }
         for id in take_expired(&mut self.full, now) {
             self.crash_for(sim, id, Random.random_range(10..100));
         }
+
         let ended = self.stopping.extract_if(.., |_, stopping| stopping.is_finished());
         for (id, _) in ended.collect::<Vec<_>>() {
             self.crash_for(sim, id, mostly_short_ms(10));
         }
+
         for id in take_expired(&mut self.down, now) {
             sim.trace.note(format_args!("{id} starts"));
             sim.start(id, false).await;
         }
+
         if self.healed_at <= now && sim.net.heal() {
             self.send_bursts(sim);
         }
@@ -415,14 +420,17 @@ impl Faults {
     /// Ends all faults.
     pub async fn heal(&mut self, sim: &Arc<Sim>) {
         sim.trace.note("all faults are healed");
+
         // Remove the lost machines, because requests to them would only time out.
         for id in self.lost.drain(..) {
             sim.remove_machine(id);
         }
+
         self.upgrade_all(sim);
         for id in std::mem::take(&mut self.stopping).into_keys() {
             self.crash_for(sim, id, 0);
         }
+
         let now = Instant::now();
         self.healed_at = now;
         self.paused.values_mut().for_each(|until| *until = now);
@@ -430,9 +438,12 @@ impl Faults {
         self.full.values_mut().for_each(|until| *until = now);
         self.down.values_mut().for_each(|until| *until = now);
         sim.net.set_quality(Quality::GOOD);
+
+        // Ending a fault can crash its machine. The second pass starts those machines again.
         self.end_expired_faults(sim).await;
         self.down.values_mut().for_each(|until| *until = now);
         self.end_expired_faults(sim).await;
+
         if self.others_join {
             // Set all clocks to the one that is furthest ahead. Setting them back to true time
             // would delay the deadlines that were computed from that clock.

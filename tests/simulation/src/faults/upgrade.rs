@@ -98,6 +98,7 @@ impl Faults {
         }
         let leaving = create_and_delete(sim.clone(), self.operators.len());
         self.operators.push(tokio::spawn(leaving));
+
         let mut processes = sim.processes().into_iter();
         let is_newer_in_use =
             processes.any(|(_, process)| process.node.protocol_version() == protocol::NEWEST);
@@ -108,6 +109,7 @@ impl Faults {
             let trace = &sim.trace;
             trace.violate(format_args!("rollback became impossible before {id} was upgraded"));
         }
+
         let older: Vec<u64> = ids().filter(|id| sim.binaries().older.contains(id)).collect();
         let id = match Random.random_range(0..10) {
             0..=4 if !older.is_empty() => {
@@ -125,6 +127,7 @@ impl Faults {
             }
             _ => return,
         };
+
         self.stop_gracefully(sim, id);
     }
 

@@ -150,12 +150,14 @@ impl Run {
                 host.settings.protocols = protocol::OLDEST..=release.protocol;
             }
         }
+
         self.deployment.settle().await?;
         self.deployment.create(&self.promotion, 1 << 20).await?;
         // Both sides have these orders, so they must count for neither.
         self.sell(0, MANY_ORDERS).await?;
         let backup = self.back_up().await?;
         let rebuilt = self.rebuild_from(&backup)?;
+
         let old = any(&[OldCluster::Down, OldCluster::Scattered, OldCluster::Running]);
         let is_used = !one_in(4);
         let purpose = match birth {
@@ -166,6 +168,7 @@ impl Run {
         };
         self.note(format!("{birth:?}, {purpose:?}, {old:?}, used: {is_used}"));
         self.expected = Some(usize::from(is_used && old != OldCluster::Running));
+
         match birth {
             Birth::Restore | Birth::Rebuild => {
                 self.disturb(old).await;
@@ -175,22 +178,26 @@ impl Run {
             Birth::ForcedRecovery => self.recover_one_node(old, is_used).await?,
             Birth::RecoveryOnBothSides => self.recover_both_sides(is_used).await?,
         }
+
         let is_replacement = purpose == RestorePurpose::Replacement;
         if is_directed || is_replacement && birth != Birth::RecoveryOnBothSides && one_in(3) {
             self.take_over_early(old).await?;
         } else if is_replacement && is_used && self.expected == Some(0) {
             self.send_buyers_to(any(&[0, 1])).await?;
         }
+
         if one_in(4) {
             self.expected = None;
             self.restore(any(&[&backup, &rebuilt]), purpose, one_in(2)).await?;
         }
+
         sleep(QUORUM_TIMES_PRECISION).await;
         self.reunite().await?;
         let winner = self.check_one_grants().await?;
         if self.expected.is_some_and(|expected| expected != winner) {
             return Err(format!("generation {winner} has won, against the rule"));
         }
+
         if one_in(2) { self.lose_winner(winner).await } else { self.reverse(winner).await }
     }
 
@@ -212,6 +219,7 @@ impl Run {
             replacement.is_some_and(|it| it.old_side_can_win)
         };
         wait_until("the replacement warns", || can_old_side_win(&node)).await?;
+
         let admin = node.admin().clone();
         let done = life.spawn(async move { admin.take_over().await }).await;
         let done = done.map_err(|_| "the node is gone")?;
@@ -220,6 +228,7 @@ impl Run {
             return Err("the replacement still warns after its take-over".to_owned());
         }
         self.expected = Some(1);
+
         if old == OldCluster::Running {
             self.sell(0, MANY_ORDERS).await?;
             // A running cluster sells until the verdict arrives. After a restart, it must not sell.
@@ -228,6 +237,7 @@ impl Run {
                 self.crash_side(0);
             }
         }
+
         if one_in(2) {
             self.crash_side(1);
             sleep(STEP).await;
@@ -321,6 +331,7 @@ impl Run {
             clock.set_ahead_ms(Random.random_range(-SKEW_MS_MAX..SKEW_MS_MAX));
             clock
         });
+
         let settings = |number, peers| HostSettings {
             peers,
             clock: clock.clone(),
@@ -332,6 +343,7 @@ impl Run {
             let peers = Some(vec![Net::name(number)]);
             hosts.push(Host::with(number + 1, &site, settings(number + 1, peers)));
         }
+
         let places: Vec<usize> = (first..first + hosts.len()).collect();
         self.isolate(&places);
         for mut host in hosts {
@@ -339,6 +351,7 @@ impl Run {
             host.start();
             self.deployment.hosts.push(host);
         }
+
         let voters = places.len();
         let is_complete = |group: &GroupStatus| group.voters.len() == voters && !group.changing;
         for place in &places {
@@ -346,6 +359,7 @@ impl Run {
             let has_grown = || self.process(*place).is_ok_and(is_ready);
             wait_until("a restored cluster has its nodes", has_grown).await?;
         }
+
         self.add_side(places, is_used).await
     }
 
@@ -435,6 +449,7 @@ impl Run {
         if !has_faults {
             self.deployment.site.net.heal();
         }
+
         let mut of_old = Vec::new();
         let lasts = Duration::from_millis(Random.random_range(0..RETURN_LASTS_MS_MAX));
         let until = Instant::now() + lasts;
@@ -450,6 +465,7 @@ impl Run {
                 of_old.extend(grabs.into_iter().flatten().filter(|_| side == 0));
             }
         }
+
         self.deployment.site.net.heal();
         self.deployment.start_all().await;
         let has_sold = join_all(of_old).await.contains(&true);

@@ -220,6 +220,7 @@ impl HostProcess {
             tls: None,
             store: None,
         };
+
         let identity = if let Some(identity) = Identity::read(&self.dir)? {
             identity
         } else {
@@ -229,16 +230,19 @@ impl HostProcess {
             *lock(&self.stage) = HostStage::Waiting(waiting.clone());
             let identity = waiting.wait().await;
             net.stop_listening(self.number);
+
             if self.settings.peers.is_none() {
                 self.check_one_cluster(&identity);
             }
             sleep(Duration::from_millis(Random.random_range(0..START_DELAY_MS_MAX))).await;
             identity
         };
+
         let store = Store::open_simulated(&self.dir, &self.disk, &identity, &storage())?;
         self.life.spawn(run_disk(store.clone(), Arc::default()));
         // The disk must be waiting for work before the first write.
         sleep(Duration::from_millis(1)).await;
+
         environment.store = Some(store);
         options.node_id = node_number(identity.node_id);
         let node = Node::start(options, initial_policy(), environment).await?;

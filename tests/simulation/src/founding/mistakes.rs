@@ -59,6 +59,7 @@ impl Deployment {
         let voters = self.hosts.iter_mut().filter(|host| host.process().is_some_and(votes));
         let rebooting = voters.choose(&mut Random).ok_or("no voter runs")?;
         let process = rebooting.process().ok_or("a member does not run")?;
+
         let (number, own) = (node_number(process.node.node_id()), &rebooting.settings);
         let dc = own.dc;
         let mut settings = HostSettings { dc: if dc == "a" { "b" } else { "a" }, ..own.clone() };
@@ -66,11 +67,13 @@ impl Deployment {
             (settings.name, settings.node_number) = ("stray".to_owned(), Some(number));
         }
         self.site.trace.note(format_args!("a stray {settings:?}"));
+
         rebooting.crash();
         let mut stray = Host::with(self.free_number(), &self.site, settings);
         stray.start();
         sleep(STRAY_RUNS_FOR).await;
         stray.crash();
+
         for process in self.hosts.iter().filter_map(Host::process) {
             let cluster = process.node.cluster();
             let is = cluster.find(number).map(|id| &cluster.nodes[&id].info.dc);
@@ -80,6 +83,7 @@ impl Deployment {
                 ));
             }
         }
+
         self.settle().await
     }
 
@@ -91,9 +95,11 @@ impl Deployment {
         let backup = self.site.home.join("backup");
         let file = backups::take(&source).await?;
         std::fs::write(&backup, file).map_err(|error| error.to_string())?;
+
         if !grab(source, promotion, "in the cluster").await {
             return Err("the cluster does not sell".to_owned());
         }
+
         let contacts = [Contact::ListsMembers, Contact::IsCalled, Contact::None];
         let contact = contacts[Random.random_range(0..contacts.len())];
         self.site.trace.note(format_args!("a restore: {contact:?}"));
@@ -105,6 +111,7 @@ impl Deployment {
         } else {
             self.free_number()
         };
+
         let settings = HostSettings {
             name: "restored".to_owned(),
             peers: (contact != Contact::ListsMembers).then(Vec::new),
@@ -112,6 +119,7 @@ impl Deployment {
         };
         let mut restored = Host::with(number, &self.site, settings);
         restored.restore(&backup, RestorePurpose::Replacement)?;
+
         let until_crash = Duration::from_millis(Random.random_range(0..RESTORED_CRASHES_WITHIN_MS));
         let mut has_sold = sells_within(&mut restored, promotion, until_crash).await;
         has_sold |= sells_within(&mut restored, promotion, RESTORED_RUNS_FOR).await;

@@ -144,12 +144,14 @@ impl Deployment {
         let empty_after_loss = self.hosts.len() - self.quorum + 1;
         let mut may_lose_volume = self.quorum >= 3 && empty_after_loss < self.quorum;
         let mut files = vec![Vec::new(); self.hosts.len()];
+
         if Random.random_range(0..2) == 0 {
             self.partition_randomly();
         }
         if Random.random_range(0..2) == 0 {
             self.start_all().await;
         }
+
         let mut isolates_first_founder = Random.random_range(0..3) > 0;
         let until = Instant::now() + FAULTS_LAST;
         while Instant::now() < until {
@@ -157,6 +159,7 @@ impl Deployment {
             if Random.random_range(0..EVENT_ONE_IN) == 0 {
                 self.random_event();
             }
+
             for (place, known) in files.iter_mut().enumerate() {
                 let file = self.hosts[place].founding_file();
                 let has_stepped = std::mem::replace(known, file) != *known;
@@ -169,6 +172,7 @@ impl Deployment {
                     self.start_all().await;
                     sleep(SECOND_FOUNDING_WITHIN).await;
                 }
+
                 if !has_stepped || Random.random_range(0..STEP_FAULT_ONE_IN) > 0 {
                     continue;
                 }

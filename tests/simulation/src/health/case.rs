@@ -127,6 +127,7 @@ impl Case {
             2 => Layout::Five,
             _ => Layout::Three,
         };
+
         let mut nodes = layout.nodes().to_vec();
         nodes.shuffle(&mut Random);
         let any = |count| {
@@ -145,6 +146,7 @@ impl Case {
                 slow.map(|id| Fault::Slow(*id, by)).collect()
             }
         };
+
         Case {
             layout,
             is_loaded: seed & 4 != 0,

@@ -104,6 +104,7 @@ impl Run {
         if self.case.is_loaded {
             tokio::spawn(self.buyers.clone().run());
         }
+
         // The faults begin at any point between two tests of a disk.
         sleep(Duration::from_millis(Random.random_range(0..2_000))).await;
         let journal = Journal::open();
@@ -111,17 +112,20 @@ impl Run {
             fault.inject(&self.sim);
         }
         self.sim.trace.note("the faults begin");
+
         sleep(KNOWN_AFTER).await;
         let sight = self.look().await;
         let logged = journal.as_ref().map(Journal::text);
         if sight.is_restart_safe() {
             self.restart_each_node().await?;
         }
+
         let has_stopped = self.check_stop_is_reported(&sight).await?;
         if let Some(logged) = logged {
             self.check_log(&logged, has_stopped && sight.selling_leader().is_none())?;
         }
         self.check_stalled_nodes(&sight, has_stopped)?;
+
         if self.case.repairs {
             self.repair(has_stopped).await?;
         }
@@ -141,6 +145,7 @@ impl Run {
         }
         settle(sim, &mut InvariantChecker::default()).await?;
         create_offers(sim).await?;
+
         let Process { life, node, .. } = sim.process(1).ok_or("node 1 does not run")?;
         if let Layout::Primary { timeout_ms } = self.case.layout {
             let (node, dc) = (node.clone(), Some("a".to_owned()));
@@ -148,6 +153,7 @@ impl Run {
             let set = life.spawn(set).await.expect("it is not killed");
             set.map_err(|why| format!("no primary was set: {why:?}"))?;
         }
+
         if self.case.drains {
             let (node_id, drain) = (self.case.faults[0].node(), true);
             let drain = ClusterChange::Drain { node_id, drain };
@@ -155,6 +161,7 @@ impl Run {
             let drained = life.spawn(drain).await.expect("it is not killed");
             drained.map_err(|why| format!("no node was drained: {why:?}"))?;
         }
+
         sleep(2 * POLL_INTERVAL).await;
         self.wait_until_safe().await?;
         // An outage holds expiry only if there is an unpaid order.
@@ -262,9 +269,11 @@ impl Run {
         for id in &hanging {
             sight.check_reports_stall(*id)?;
         }
+
         if !case.has_only_hanging_disks() {
             return Ok(());
         }
+
         let mut serving = case.layout.nodes().iter().filter(|id| **id != WITNESS);
         let has_healthy_node = serving.any(|id| !hanging.contains(id));
         for answer in sight.0.iter().filter(|it| hanging.contains(&it.id)) {
@@ -273,6 +282,7 @@ impl Run {
                 return Err(format!("the stalled node {id} is ready: {is_ready}"));
             }
         }
+
         if hanging.len() == 1 && !case.drains {
             if has_stopped {
                 return Err("one hanging disk stops sales".to_owned());
@@ -323,6 +333,7 @@ impl Run {
             fault.repair(&self.sim).await;
         }
         self.sim.trace.note("the faults are repaired");
+
         let repaired_at = Instant::now();
         let is_alone = |(_, it): &(u64, Process)| {
             let sites = it.node.status().site_status();
@@ -333,6 +344,7 @@ impl Run {
         if has_stopped && stopped_for >= KNOWN_AFTER && !was_alone {
             self.check_expiry_is_held().await?;
         }
+
         let hanging = self.case.hanging();
         if !hanging.is_empty() {
             sleep_until(repaired_at + STILL_STALLED).await;
@@ -344,6 +356,7 @@ impl Run {
                 self.check_leader(&sight)?;
             }
         }
+
         self.wait_until_safe().await
     }
 }

@@ -40,6 +40,7 @@ async fn sell_while_starved(run: &Run) -> Result<(), String> {
     let sim = &run.sim;
     let process = |id| sim.process(id).expect("it runs");
     let leader = run.look().await.selling_leader().ok_or("no node leads")?;
+
     for node in run.case.layout.nodes() {
         sim.net.add_delay(leader, *node, LEADER_DELAY);
     }
@@ -52,6 +53,7 @@ async fn sell_while_starved(run: &Run) -> Result<(), String> {
             sleep(RUNNING).await;
         }
     });
+
     let buy = async |(number, node): (u32, &u64)| {
         sleep(GRAB_INTERVAL * number).await;
         let order = format!("starved-{number}");
@@ -59,6 +61,7 @@ async fn sell_while_starved(run: &Run) -> Result<(), String> {
     };
     let nodes = run.case.layout.nodes().iter().cycle();
     let results = join_all((0..GRABS).zip(nodes).map(buy)).await;
+
     let failures: Vec<String> = results.into_iter().flatten().collect();
     if failures.is_empty() {
         return Ok(());

@@ -103,6 +103,7 @@ impl Run {
                 self.cut_link();
             }
         }
+
         let [first, second] = machines_in(self.primary);
         let leader = if self.leader() == Some(second) { second } else { first };
         if coin() {
@@ -117,6 +118,7 @@ impl Run {
             self.heal_links();
             self.cut_link();
         }
+
         self.expect_sale_within(self.primary, DONE_WITHIN).await
     }
 
@@ -127,19 +129,23 @@ impl Run {
             self.crash_site(self.other);
             self.wait_until_alone().await?;
         }
+
         self.crash_site(self.primary);
         self.crash_site(self.other);
         // A response to a buyer may still be in flight.
         sleep(POLL_INTERVAL).await;
+
         let first = if Random.random_range(0..3) == 0 { self.other } else { self.primary };
         self.start_site(first).await;
         if was_alone && first == self.primary {
             return self.expect_sale_within(first, DONE_WITHIN).await;
         }
+
         let pause = self.pause_max() + Duration::from_secs(1);
         if self.expect_sale_within(first, pause).await.is_ok() {
             return Err(format!("{first} sold alone after a power cut"));
         }
+
         if first == self.other || coin() {
             return Ok(());
         }

@@ -25,6 +25,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         let promotion = &sim.offers[1].id;
         let leader = Leader::of(sim, promotion).await?;
         let followers = leader.followers(sim);
+
         // Deliver the responses just before the election. The election starts after the followers'
         // timeout plus a random delay.
         let wait = Duration::from_millis(Random.random_range(100..300));
@@ -34,20 +35,24 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             sim.net.add_delay(*follower, leader.id, late);
             earliest = earliest.min(late);
         }
+
         let shortest_lease = followers
             .iter()
             .map(|(_, process)| process.timing.lease())
             .fold(leader.process.timing.lease(), Duration::min);
         let wrong_lease_until = Instant::now() + earliest + shortest_lease;
+
         for order in ["second", "third"] {
             let (process, promotion) = (leader.process.clone(), promotion.clone());
             tokio::spawn(async move { grab(&process, &promotion, order).await });
             sleep(APART).await;
         }
+
         sleep(DELIVERED_WITHIN).await;
         for (follower, _) in &followers {
             sim.net.cut(leader.id, *follower);
         }
+
         let mut was_at_risk = false;
         let on_poll = |succeeded| {
             was_at_risk |= succeeded && leader.status().leads && Instant::now() < wrong_lease_until;
@@ -55,5 +60,6 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         leader.check_after_failover(sim, on_poll).await?;
         Ok(was_at_risk)
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

@@ -21,12 +21,14 @@ pub async fn play(seed: u64) -> Result<(), String> {
         let leader = Leader::of(sim, promotion).await?;
         let followers = leader.followers(sim);
         let (_, follower) = &followers[0];
+
         // This grab opens the connection that the next one is forwarded on.
         grab(follower, promotion, "before").await?;
         for (follower, _) in &followers {
             sim.net.cut(*follower, leader.id);
             sim.net.cut(leader.id, *follower);
         }
+
         let granted = async {
             let granted = grab(follower, promotion, "waiting").await;
             granted.map(|_| Instant::now())
@@ -40,11 +42,13 @@ pub async fn play(seed: u64) -> Result<(), String> {
             Instant::now()
         };
         let (granted_at, replaced_at) = tokio::join!(biased; granted, replaced);
+
         let waited = granted_at?.saturating_duration_since(replaced_at);
         if waited > RETRIED_WITHIN {
             return Err(format!("a grab waited {waited:?} longer than the election"));
         }
         Ok(())
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

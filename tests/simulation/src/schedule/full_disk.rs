@@ -24,6 +24,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         if !is_sale {
             sleep(IDLE_FOR).await;
         }
+
         let come = |number: u32| {
             let (process, promotion) = (leader.process.clone(), promotion.clone());
             let order = format!("amid-{number}");
@@ -35,11 +36,13 @@ pub async fn play(seed: u64) -> Result<bool, String> {
                 sleep(Duration::from_micros(Random.random_range(0..2_000))).await;
             }
         }
+
         sim.fill_disk(leader.id);
         // The next write makes the leader notice the full disk.
         come(0);
         leader.check_after_failover(sim, |_| {}).await?;
         Ok(is_sale)
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

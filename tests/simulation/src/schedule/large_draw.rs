@@ -48,20 +48,24 @@ async fn crash_during_draw(sim: &Arc<Sim>) -> Result<bool, String> {
     let sale = DrawSale { sim: sim.clone(), id: id.clone() };
     sale.create(WINNERS, ENTRIES, PAYMENT_TIMEOUT_MS).await;
     sale.enter(0..ENTRIES).await;
+
     let leader = Leader::of(sim, &sim.offers[1].id).await?;
     draw_on(&leader, &id).await;
     sleep(Duration::from_millis(Random.random_range(0..CRASH_WITHIN_MS))).await;
     let crashed_at = sim.clocks().now();
     sim.crash(leader.id);
+
     sale.move_draw().await;
     sim.start(leader.id, false).await;
     sleep(SOLD_WITHIN).await;
+
     // This also compares the digests of all replicas.
     settle(sim, &mut InvariantChecker::default()).await?;
     sim.set_stopping(true);
     feed_reader::follow(sim.clone()).await;
     let shards = backups::of_settled(sim).await?.shards;
     check_entries(&shards, &sim.draw_entries())?;
+
     let orders = shards[usize::from(shard_of(&id).0)].orders();
     let winners =
         orders.filter(|order| order.state.holds_units() && order.items[0].promotion_id == id);

@@ -21,11 +21,13 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         let promotion = &sim.offers[1].id;
         let leader = Leader::of(sim, promotion).await?;
         let followers = leader.followers(sim);
+
         // Delay the successor's vote request, so that it is still in transit when the links are
         // cut.
         for (follower, _) in &followers {
             sim.net.add_delay(*follower, leader.id, DELIVERED_WITHIN);
         }
+
         let (successor, process) = &followers[Random.random_range(0..followers.len())];
         let (term, until) = (leader.status().term, Instant::now() + SOLD_WITHIN);
         transfer_leadership(&leader.process, *successor).await?;
@@ -35,9 +37,11 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             }
             sleep(Duration::from_millis(1)).await;
         }
+
         for (follower, _) in &followers {
             sim.net.cut(*follower, leader.id);
         }
+
         let lease_lasts_until = Instant::now() + leader.process.timing.lease() / 4;
         let (mut checker, mut was_at_risk) = (InvariantChecker::default(), false);
         let on_poll = |succeeded| {
@@ -48,5 +52,6 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         leader.check_after_failover(sim, on_poll).await?;
         Ok(was_at_risk)
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

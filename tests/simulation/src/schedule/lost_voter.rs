@@ -27,6 +27,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         sim.add_machine(FOLLOWER.0, FOLLOWER.1);
         join(sim, 1, FOLLOWER).await?;
         settle(sim, &mut InvariantChecker::default()).await?;
+
         sim.crash(LOST[0]);
         let lost_at = Instant::now();
         let votes = || {
@@ -42,11 +43,13 @@ pub async fn play(seed: u64) -> Result<(), String> {
         if lost_at.elapsed() < REPLACED_WITHIN[0] {
             return Err("the lost voter was replaced too early".to_owned());
         }
+
         settle(sim, &mut InvariantChecker::default()).await?;
         sim.crash(LOST[1]);
         let promotion = &sim.offers[1].id;
         let leader = Leader::of(sim, promotion).await?;
         grab(&leader.process, promotion, "later").await.map(drop)
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

@@ -125,17 +125,20 @@ impl<'a> Leader<'a> {
             if Instant::now() >= until {
                 break;
             }
+
             let successor = active_leader(sim, self.promotion, Some(self.id));
             on_poll(successor.is_some());
             let Some((_, successor)) = successor else {
                 sleep(Duration::from_millis(1)).await;
                 continue;
             };
+
             let order = format!("later-{number}");
             let Ok(sold) = grab(&successor, self.promotion, &order).await else {
                 continue;
             };
             on_poll(true);
+
             let (remaining, id) = (sold.items[0].remaining, self.id);
             let observed = remaining_by(&self.process, self.promotion).await;
             if observed.is_some_and(|observed| observed > remaining) {
@@ -144,6 +147,7 @@ impl<'a> Leader<'a> {
                 ));
             }
         }
+
         let succeeded = active_leader(sim, self.promotion, Some(self.id)).is_some();
         succeeded.then_some(()).ok_or("no successor was elected".to_owned())
     }

@@ -70,6 +70,7 @@ async fn interrupt(sim: &Arc<Sim>, seed: u64, leader: u64) {
     // Nodes 1 and 2 are in one data centre.
     let is_near = |id: &u64| (*id <= 2) == (leader <= 2);
     let (near, far): (Vec<u64>, Vec<u64>) = all.iter().copied().partition(is_near);
+
     match seed % 5 {
         0 => restart_after_outage(sim, &all).await,
         1 => restart_after_outage(sim, &far).await,

@@ -29,6 +29,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
     let schedule = async |sim: &Arc<Sim>| {
         let promotion = &sim.offers[1].id;
         let leader = Leader::of(sim, promotion).await?;
+
         leader.process.life.pause();
         let begun = Instant::now();
         let successor = loop {
@@ -38,6 +39,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
                 None => sleep(Duration::from_millis(5)).await,
             }
         };
+
         let mut left = leader.followers(sim);
         left.retain(|(id, _)| *id != successor);
         for (id, dc) in NEWCOMERS {
@@ -48,6 +50,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             leave(sim, *id).await?;
         }
         leave(sim, leader.id).await?;
+
         leader.process.life.resume();
         let (mut checker, mut led) = (InvariantChecker::default(), false);
         let begun = Instant::now();
@@ -59,10 +62,12 @@ pub async fn play(seed: u64) -> Result<bool, String> {
             led |= leader.status().leads;
             sleep(Duration::from_millis(1)).await;
         }
+
         let (_, last) =
             active_leader(sim, promotion, Some(leader.id)).ok_or("no leader accepts writes")?;
         grab(&last, promotion, "last").await?;
         Ok(led)
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }

@@ -30,16 +30,19 @@ const CUT_OFF_MS: Range<u64> = 800..1_200;
 /// would still have been valid when the new leader took over.
 pub async fn play(seed: u64) -> Result<bool, String> {
     let speed = |id| if id == SLOW { SLOWEST } else { FASTEST };
+
     let schedule = async |sim: &Arc<Sim>| {
         let promotion = &sim.offers[1].id;
         lead(sim, promotion).await?;
         let leader = Leader::of(sim, promotion).await?;
         sleep(DELIVERED_WITHIN).await;
+
         sim.net.cut(leader.id, CUT_OFF);
         sleep(Duration::from_millis(Random.random_range(CUT_OFF_MS))).await;
         for (follower, _) in leader.followers(sim) {
             sim.net.cut(leader.id, follower);
         }
+
         let timing = leader.process.timing;
         let margin = timing.liveness_timeout().saturating_sub(timing.lease());
         let (mut had_quorum_at, mut was_at_risk) = (Instant::now(), false);
@@ -55,6 +58,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
         leader.check_after_failover(sim, on_poll).await?;
         Ok(was_at_risk)
     };
+
     super::play(seed, speed, schedule).await
 }
 

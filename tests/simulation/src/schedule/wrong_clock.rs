@@ -32,6 +32,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         let later = create(sim, "later", now.0 + DAY_MS, now.0 + 9 * DAY_MS).await?;
         let leader = Leader::of(sim, &today).await?;
         disable_outage_hold(&leader.process).await?;
+
         let days = if seed.is_multiple_of(4) { -4 } else { 4 };
         sim.set_clock(leader.id, days * DAY_MS.cast_signed());
         sleep(CLOCK_JUMP_ACCEPTED_AFTER + Duration::from_secs(1)).await;
@@ -42,6 +43,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         }
         sim.start(leader.id, false).await;
         sleep(Duration::from_secs(3)).await;
+
         // The others can reach only the old leader, so no other node can be elected.
         let mut others = sim.machines();
         others.retain(|id| *id != leader.id);
@@ -51,6 +53,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
             }
             sim.start(id, false).await;
         }
+
         let until = Instant::now() + 3 * SOLD_WITHIN;
         let (_, process) = loop {
             match active_leader(sim, &today, None) {
@@ -60,9 +63,11 @@ pub async fn play(seed: u64) -> Result<(), String> {
             }
         };
         check_uses_true_time(sim, &process, [&today, &later], "after").await?;
+
         sim.net.heal();
         settle(sim, &mut InvariantChecker::default()).await
     };
+
     super::play(seed, |_| any_speed(), schedule).await
 }
 

@@ -148,6 +148,7 @@ impl Run {
         let case = self.case;
         self.set_up().await?;
         let unpaid = self.shop.order().await?;
+
         self.cut_during_payments().await?;
         let cut_at = Instant::now();
         let jobs = (!case.ends_within_timeout)
@@ -156,6 +157,7 @@ impl Run {
         if case.layout != Layout::Witness && !case.ends_within_timeout && Random.random() {
             self.restart_any_node().await;
         }
+
         if case.tries_recovery {
             self.recover().await?;
         }
@@ -165,15 +167,19 @@ impl Run {
             }
             self.expect_expiry(&unpaid, true).await?;
         }
+
         sleep_until(cut_at + CUT_LASTS).await;
         self.sim.net.heal();
         self.sim.trace.note("the link is back");
         if let Some(jobs) = jobs {
             jobs.abort();
         }
+
         if case.recovers() {
             self.check_one_side_sells().await?;
         }
+
+        // Every payment must have been confirmed, despite the cut.
         for payment in std::mem::take(&mut self.payments) {
             let order = payment.await.map_err(|error| error.to_string())??;
             match self.shop.state(&order).await? {
@@ -182,6 +188,7 @@ impl Run {
             }
         }
         self.expect_expiry(&unpaid, false).await?;
+
         if case.recovers() {
             return Ok(());
         }

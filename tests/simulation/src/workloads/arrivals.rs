@@ -45,6 +45,7 @@ pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
             observed.expires |= offer.expires;
         });
     }
+
     let together = Random.random_range(0..BATCH_ONE_IN) == 0;
     let place = |orders: &[String]| {
         let (sim, orders) = (sim.clone(), orders.to_vec());
@@ -57,6 +58,7 @@ pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
             tokio::join!(grab_all(&sim, &orders), join_all(send_follow_up));
         })
     };
+
     let placed: Vec<_> =
         if together { vec![place(&orders)] } else { orders.chunks(1).map(place).collect() };
     for placed in placed {

@@ -43,16 +43,19 @@ pub async fn run(sim: Arc<Sim>) {
         let Some(process) = sim.any_process() else {
             continue;
         };
+
         let before = sim.observations();
         let draw_entries = sim.draw_entries().clone();
         let reads = concurrent_edits::begin_reads(&sim);
         let taken = timeout(TIMEOUT, take(&process)).await;
         let taken = taken.unwrap_or_else(|_| Err("no response".to_owned()));
+
         let what = match &taken {
             Ok(file) => format!("{} bytes", file.len()),
             Err(why) => why.clone(),
         };
         sim.trace.note(format_args!("backup -> {what}"));
+
         let Ok(file) = taken else { continue };
         match read(&file) {
             Ok(saved) => {

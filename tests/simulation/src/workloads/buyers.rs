@@ -134,6 +134,7 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
             return;
         }
         sleep(Duration::from_millis(Random.random_range(1..60))).await;
+
         let old = (!mine.is_empty()).then(|| mine[Random.random_range(0..mine.len())].clone());
         match (Random.random_range(0..10), old) {
             (0, Some(order)) => {
@@ -167,6 +168,7 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
                 for order in &new {
                     sim.update_observed(order, |observed| choose_items(&sim.offers, observed));
                 }
+
                 let mut batch = new.clone();
                 batch.insert(Random.random_range(0..=batch.len()), old);
                 grab_all(&sim, &batch).await;
@@ -175,6 +177,7 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
             _ => {
                 let order = format!("o-{number}-{step}");
                 sim.update_observed(&order, |observed| choose_items(&sim.offers, observed));
+
                 // Sometimes send the same grab twice concurrently.
                 let twice = Random.random_range(0..5) == 0;
                 let second = twice.then(|| {
@@ -193,6 +196,7 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
                     // Propagate a panic of that task.
                     let _ = second.await.expect("a grab does not panic");
                 }
+
                 // Cancel orders whose outcome is unknown. The `sold_out` check is stricter when
                 // fewer orders may hold units.
                 let observed = sim.observed(&order);
@@ -401,6 +405,7 @@ impl PendingGrab<'_> {
     fn end(self, sim: &Sim, response: Option<Result<Granted, Refusal>>) {
         let PendingGrab { order, observed, call } = self;
         sim.trace.note(format_args!("grab {order} -> {}", short(response.as_ref())));
+
         let end = match response {
             Some(Err(Refusal::Rejected(_) | Refusal::Unavailable | Refusal::Overloaded)) => {
                 GrabResult::Refused
@@ -413,6 +418,7 @@ impl PendingGrab<'_> {
         {
             check_refusal(sim, order, alone, rejection.code, others);
         }
+
         match response {
             Some(Ok(granted)) => {
                 let requested: Vec<(PromotionId, u32)> = granted
@@ -426,6 +432,7 @@ impl PendingGrab<'_> {
                         observed.items
                     ));
                 }
+
                 let now = sim.observed(order);
                 let may_be_new = sim.may_be_purged(&now);
                 if !may_be_new
@@ -440,6 +447,7 @@ impl PendingGrab<'_> {
                 if observed.is_cancelled() && !may_be_new {
                     sim.trace.violate(format_args!("order {order} was cancelled and then granted"));
                 }
+
                 sim.trace.count_grant();
                 sim.update_observed(order, |observed| {
                     observed.granted.get_or_insert(granted);
@@ -559,6 +567,7 @@ async fn read_order(sim: &Arc<Sim>, order: &str) {
         Command::GetOrder { order_id: order_id(order), promotion_hint: promotion_hint.clone() };
     let response = call_any_process(sim, |process| process.order(read)).await;
     sim.trace.note(format_args!("read {order} -> {}", short(response.as_ref())));
+
     let may_be_returned = observed.may_be_returned() || sim.observed(order).may_be_cancelled();
     let may_be_new = sim.may_be_purged(&sim.observed(order));
     let is_true = match &response {
@@ -579,6 +588,7 @@ async fn read_order(sim: &Arc<Sim>, order: &str) {
         }
         _ => true,
     };
+
     if !is_true {
         sim.trace.violate(format_args!(
             "a read of order {order} returned stale state: {response:?}; {observed:?}"

@@ -132,6 +132,7 @@ impl Shop {
             currency: Currency::new("CNY").expect("a currency"),
         };
         let paid = (item.quantity, total.cents);
+
         let cancel = Command::Cancel {
             order_id: order.clone(),
             reason: ReturnReason::Downstream,
@@ -148,6 +149,7 @@ impl Shop {
             },
             keys: keys(card),
         }));
+
         let mut results = Vec::new();
         while results.len() < 2 {
             results.push(match self.decide(settle.clone()).await? {
@@ -164,6 +166,7 @@ impl Shop {
                 }
             });
         }
+
         if results[0] != results[1] {
             let trace = &self.sim.trace;
             trace.violate(format_args!("{settle:?} has sold {results:?}"));

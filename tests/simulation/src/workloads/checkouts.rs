@@ -62,6 +62,7 @@ impl Shop {
             };
             self.promotion(id, create).await?;
         }
+
         let mut sold: Vec<Item> = Vec::new();
         for number in 0_usize.. {
             let order = order_id(&format!("checkout-{number}"));
@@ -82,9 +83,11 @@ impl Shop {
             };
             let chosen = self.ids.iter().filter(|_| Random.random_bool(0.45));
             carts.push(chosen.map(item).collect::<Items>());
+
             // Sometimes an earlier cart arrives instead.
             let revision = Random.random_range(1..=3 * carts.len()).min(carts.len());
             let result = self.send(replace(order_id, revision, &carts[revision - 1])).await?;
+
             if let Some(order) = order_in(&result) {
                 let checkout = order.extras().checkout.expect("it was created with a revision");
                 let known = usize::try_from(checkout.revision.get()).expect("a small number");
@@ -101,6 +104,7 @@ impl Shop {
                         .violate(format_args!("after revision {highest} of {carts:?}: {result:?}"));
                 }
             }
+
             if result.is_ok() && !carts[revision - 1].is_empty() {
                 highest = highest.max(revision);
             }

@@ -198,6 +198,7 @@ fn command(shared: &SharedPromotion, change: &Change, expected_version: Option<u
             ..PromotionChange::default()
         },
     };
+
     Command::ChangePromotion { promotion_id, change: Box::new(change) }
 }
 

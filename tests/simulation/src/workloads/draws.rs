@@ -161,8 +161,10 @@ impl DrawSale {
         while !has_entries() {
             self.pause(STEP_MS).await?;
         }
+
         self.move_draw().await?;
         self.pause(PAYMENT_TIMEOUT_MS).await?;
+
         // The batch is never empty. The payment of an entry that has not won is refused.
         let mut numbers: Vec<usize> = (0..BATCHES * BATCH_ENTRIES).collect();
         numbers.retain(|number| *number == 0 || Random.random_bool(0.5));
@@ -173,6 +175,7 @@ impl DrawSale {
         };
         let confirms = numbers.iter().map(confirm).collect();
         let results = self.send("is paid", confirms).await;
+
         for (number, result) in numbers.into_iter().zip(results) {
             if result.is_ok() {
                 self.acknowledge(number, Acknowledged::Paid);

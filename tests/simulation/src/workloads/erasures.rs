@@ -88,6 +88,7 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
         options: Since(None),
         flags: Since(None),
     };
+
     let grab = |process: Process| {
         let grab = grab.clone();
         async move { process.grab(grab).await.map(drop) }
@@ -101,6 +102,7 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
         async move { process.order(confirm).await.map(drop) }
     };
     let erase = |process| erase_and_read(process, order.clone());
+
     expect(sim, "the grab", retry(sim, grab).await?, Ok(()))?;
     let refused = retry(sim, erase).await?;
     expect(sim, "an early erasure", refused, Err(Code::OpenOrders))?;

@@ -116,6 +116,7 @@ impl FairSale {
     async fn open(&self) -> Option<()> {
         let [ignores_waiting, strict, offers] =
             [0.4, 0.6, 0.5].map(|chance| self.has_options && Random.random_bool(chance));
+
         let limits = Limits {
             per_key: vec![KeyLimit { name: "card".to_owned(), units: 12 }],
             period_ms: Some(1_000),
@@ -127,6 +128,7 @@ impl FairSale {
         };
         let pool = Terms { limits, ..Terms::default() };
         self.create(&self.pool, POOL_UNITS, pool).await?;
+
         let member = Terms {
             waiting_list: Some(WaitingList::of(WAITING_MAX)),
             pools: vec![self.pool.clone()],
@@ -141,6 +143,7 @@ impl FairSale {
         });
         let first = Terms { waiting_list, ..member.clone() };
         self.create(&self.members[0], MEMBER_UNITS[0], first).await?;
+
         let at = self.sim.clocks().earliest().plus_ms(DRAW_AFTER_MS);
         let draw = Random.random_bool(0.5).then(|| Draw::new(at, Random.random()));
         self.create(&self.members[1], MEMBER_UNITS[1], Terms { draw, ..member }).await
@@ -213,6 +216,7 @@ impl FairSale {
             let requests = 0..Random.random_range(1..=BATCH_MAX);
             let requests = requests.map(|_| self.next_request(buyer, &mut sent));
             let (positions, commands): (Vec<usize>, Vec<Command>) = requests.unzip();
+
             // Requests of one batch are compared only with the responses to earlier batches. A
             // node may retry a part of a batch.
             let before: Vec<Progress> = sent.iter().map(|sent| sent.progress).collect();
@@ -223,6 +227,7 @@ impl FairSale {
                     Some(is) => is,
                     None => continue,
                 };
+
                 // After a purge, a retry of the grab places a new order.
                 if is < was && !self.sim.retention.is_short() {
                     let order = &sent.grab.order_id;
@@ -240,6 +245,7 @@ impl FairSale {
         let member = &self.members[Random.random_range(0..self.members.len())];
         let mut open: Vec<usize> = (0..sent.len()).collect();
         open.retain(|position| sent[*position].progress != Progress::Returned);
+
         if open.is_empty() || Random.random_bool(0.5) {
             let order = order_id(&format!("{} {buyer}-{}", self.pool, sent.len()));
             let (grab, progress) = (new_grab(order, buyer, member), Progress::Unknown);
@@ -247,6 +253,7 @@ impl FairSale {
             sent.push(SentGrab { grab, progress });
             return (sent.len() - 1, command);
         }
+
         let position = open[Random.random_range(0..open.len())];
         let SentGrab { grab, progress } = &sent[position];
         let (order_id, promotion_hint) = (grab.order_id.clone(), None);

@@ -23,6 +23,7 @@ const READ_EVERY_MS: u64 = 400;
 pub async fn follow(sim: Arc<Sim>) {
     let (mut after, mut checker) = (BEGINNING, Checkers::default());
     let mut draws = DrawCounts::default();
+
     loop {
         let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(Random.random_range(1..READ_EVERY_MS))).await;
@@ -31,6 +32,7 @@ pub async fn follow(sim: Arc<Sim>) {
                 &sim,
                 move |service| async move { service.node().feed().chunk(after).await },
             );
+
         match chunk.await {
             Some(Ok(chunk)) if chunk.entries.is_empty() && is_stopping => return,
             Some(Ok(chunk)) => {

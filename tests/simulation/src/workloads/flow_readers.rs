@@ -64,6 +64,7 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
     loop {
         let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(Random.random_range(1..PAGES_EVERY_MS))).await;
+
         let after = sim.flows_read().get(&shard).map_or(BEGINNING, FlowRange::end);
         let query = FlowQuery {
             shard: ShardId(shard),
@@ -79,6 +80,7 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
             page.await.map(|page| (page.history, page.flows))
         })
         .await;
+
         match page {
             Some(Ok((_, page))) if page.is_empty() && is_stopping => return,
             Some(Ok((present, page))) => {

@@ -78,12 +78,14 @@ pub async fn run(sim: Arc<Sim>, limited_buyer: u8) {
             return;
         }
     }
+
     let mut holdings = Holdings::default();
     for number in 0.. {
         if sim.is_stopping() {
             return;
         }
         sleep(Duration::from_millis(Random.random_range(1..REQUEST_EVERY_MS))).await;
+
         let any = |orders: &BTreeMap<String, u32>| {
             let at = Random.random_range(0..orders.len().max(1));
             orders.keys().nth(at).cloned()

@@ -88,6 +88,7 @@ async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
         note(sim.restock_results().additions.entry(admin).or_default(), units);
     };
     known(|additions, units| additions.in_doubt |= units);
+
     let change = PromotionChange {
         add_quantity: Some(i64::try_from(units).expect("less than a promotion may have")),
         ..PromotionChange::default()
@@ -95,6 +96,7 @@ async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
     let change =
         Command::ChangePromotion { promotion_id: promotion(admin), change: Box::new(change) };
     let response = promotion_command(sim, &promotion(admin), change).await;
+
     let observed = match &response {
         Some(Ok(_)) => {
             known(|additions, units| additions.done |= units);
@@ -106,6 +108,7 @@ async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
         }
         Some(Err(Refusal::OutcomeUnknown)) | None => "unknown",
     };
+
     let trace = &sim.trace;
     trace.note(format_args!("admin {admin} adds {units} -> {observed}"));
     check_view(sim, admin, response);

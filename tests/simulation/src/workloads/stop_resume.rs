@@ -113,6 +113,7 @@ async fn create(sim: &Arc<Sim>, tracked: &TrackedPromotion) -> bool {
 async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
     while !sim.is_stopping() {
         sleep(Duration::from_millis(Random.random_range(1..CHANGES_EVERY_MS))).await;
+
         let promotion_id = tracked.promotion.clone();
         let before = tracked.known().state;
         let after = match before {
@@ -127,6 +128,7 @@ async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
                 Command::StopPromotion { promotion_id, stopped: after == PromotionState::Stopped }
             }
         };
+
         if after == PromotionState::Deleted {
             sim.mark_closing(&tracked.promotion);
         }
@@ -140,6 +142,7 @@ async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
             tracked.promotion,
             short(response.as_ref())
         ));
+
         let state = match (status.is_done(), status.may_be_done()) {
             (true, _) => Some(after),
             (false, true) => None,
@@ -147,6 +150,7 @@ async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
         };
         tracked.note(|known| known.state = state);
     }
+
     sleep(Duration::from_millis(LINGER_MS)).await;
     tracked.note(|known| known.is_finished = true);
 }

@@ -163,11 +163,13 @@ impl TicketSale {
             prices: [UnitPrice::of(&price(1)), None].into_iter().collect(),
         };
         self.check("prices", &granted.prices, &expected.prices)?;
+
         let restock = Random.random_range(0..2) == 0;
         let back = OrderAction::OneDrinkBack { restock };
         let mut actions =
             [OrderAction::Pay, OrderAction::ExtendDeadline, OrderAction::Transfer, back];
         actions.shuffle(&mut Random);
+
         let mut is_paid = false;
         for action in actions {
             let mut change = OrderChange {
@@ -182,6 +184,7 @@ impl TicketSale {
                 exchange: Since(None),
                 options: Since(None),
             };
+
             match action {
                 OrderAction::Pay => is_paid = true,
                 OrderAction::ExtendDeadline => {
@@ -200,6 +203,7 @@ impl TicketSale {
                     change.restock = restock;
                 }
             }
+
             let pending = self.retry((action, change), |process, (action, change)| async move {
                 let confirm = Command::Confirm {
                     order_id: change.order_id.clone(),
@@ -214,6 +218,7 @@ impl TicketSale {
             let order = self.expect_ok(pending.await?)?;
             self.check("the order", &Expected::of(&order), &expected)?;
         }
+
         let more = order_id(&format!("{} more", self.order));
         let ticket = [item(&self.tickets, 1)];
         let refused = self.grab(&more, friend(), 1, &ticket).await?;

@@ -168,12 +168,14 @@ async fn end_at(sim: &Arc<Sim>, sale: &Sale, ends_at: UnixMs) {
     let change = PromotionChange { ends_at: Some(Some(ends_at)), ..PromotionChange::default() };
     let change =
         Command::ChangePromotion { promotion_id: sale.promotion.clone(), change: Box::new(change) };
+
     let before = sale.known();
     sale.note(|known| {
         known.ends.push(ends_at);
         known.closed = None;
         known.changes += 1;
     });
+
     let mut status = RequestStatus::default();
     status.begin();
     let response = promotion_command(sim, &sale.promotion, change).await;
@@ -184,6 +186,7 @@ async fn end_at(sim: &Arc<Sim>, sale: &Sale, ends_at: UnixMs) {
         ends_at.0,
         short(response.as_ref())
     ));
+
     let ends = match (status.is_done(), status.may_be_done()) {
         (true, _) => vec![ends_at],
         (false, true) => sale.known().ends,
@@ -244,12 +247,14 @@ async fn visit(sim: Arc<Sim>, sale: Arc<Sale>, order: String) {
     let sent_at = sim.clocks().now();
     let earliest_before = sim.clocks().earliest_in_use();
     let response = send_grab(&sim, &order).await;
+
     // A clock may have been set back during the request.
     let waited_ms = sim.clocks().now().ms_since(sent_at);
     let earliest = UnixMs(sim.clocks().earliest_in_use().0 - waited_ms).min(earliest_before);
     let is_one_end = sale.known().changes == before.changes;
     let may_end_later = before.ends.iter().any(|ends_at| earliest < *ends_at);
     let may_be_open = before.closed.is_none() || !is_one_end || may_end_later;
+
     let is_valid = match &response {
         // A cart's deadline comes from its shortest timeout, so the grant time cannot be derived
         // from it.
@@ -274,12 +279,14 @@ async fn visit(sim: Arc<Sim>, sale: Arc<Sale>, order: String) {
         },
         Some(Err(_)) | None => true,
     };
+
     if !is_valid {
         sim.trace.violate(format_args!(
             "{} starts at {} and was {before:?}, but order {order} got {response:?}",
             sale.promotion, sale.starts_at.0
         ));
     }
+
     if let Some(Ok(_)) = response {
         cancel_or_pay(&sim, &order).await;
     }
