@@ -284,12 +284,12 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     let price = json!({"original_cents": 39_900, "promotion_cents": 24_900, "currency": "CNY"});
     sale.patch(&json!({"price": price})).expect(200);
     let wrong_lines = [
-        line("earbuds", 19_900, Some("earbuds-sale")),
-        line("smartwatch", 24_900, Some("earbuds-sale")),
-        line("mug", 1, None),
+        (line("earbuds", 19_900, Some("earbuds-sale")), "price_changed"),
+        (line("smartwatch", 24_900, Some("earbuds-sale")), "sku_mismatch"),
+        (line("mug", 1, None), "price_changed"),
     ];
-    for (key, wrong) in (1..).zip(wrong_lines) {
-        assert_eq!(shop.buy("ann", key, &[wrong])["code"], "price_changed");
+    for (key, (wrong, code)) in (1..).zip(wrong_lines) {
+        assert_eq!(shop.buy("ann", key, &[wrong])["code"], code);
     }
     assert_eq!(shop.buy("ann", 4, &[json!({})])["code"], "invalid_cart");
     assert_eq!(sale.remaining(), 5);
