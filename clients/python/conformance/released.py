@@ -1,6 +1,7 @@
 """Fails if a program that constructs, matches or compares the released classes would."""
 
 import inspect
+import pickle
 
 import qiang
 
@@ -45,6 +46,14 @@ hash((qiang.WaitingList(1), qiang.Limits(1, 2), qiang.Rate(1000, 5), qiang.Price
 # A line is one too, whatever holds its SKUs. A string is one SKU.
 lines = {qiang.Line("P", 1, sku_ids=sku_ids) for sku_ids in (["watch"], ("watch",), "watch")}
 assert [line.sku_ids for line in lines] == [("watch",)]
+
+# Values that 0.7.1 has pickled, such as a cart in a session, have no SKUs.
+PICKLED = b"ccopy_reg\n_reconstructor\n(cqiang\n%b\nc__builtin__\nobject\nNtR(l%bb."
+old_line = pickle.loads(PICKLED % (b"Line", b"VP\naI2\naI900\naVCNY\na"))
+assert {old_line} == {qiang.Line("P", 2, 900, "CNY")}
+for class_name in (b"Problem", b"Refusal"):
+    assert pickle.loads(PICKLED % (class_name, b"I409\naVsold_out\naV\na" + b"Na" * 15)).sku_id is None
+assert pickle.loads(pickle.dumps(lines)) == lines
 
 # A value that was read equals one that was built from the released fields.
 item = {"promotion_id": "P", "quantity": 1, "refunded_cents": 0, "pools": ["hall"]}

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import datetime
-from typing import ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal, Self
 
 from ._base import Json, Model
 from ._types import Order, Problem
+
+
+def _set_pickled_state(self: Any, values: list[object]) -> None:
+    """A pickle has the values in the order of the fields. An older one lacks the last fields, which have defaults."""
+    for number, one in enumerate(fields(self)):
+        object.__setattr__(self, one.name, values[number] if number < len(values) else one.default)
 
 
 @dataclass(slots=True)
@@ -154,3 +160,8 @@ class FeedPosition:
 
     cursor: str = "0"
     history: str | None = None
+
+
+# These have gained fields since 0.7.1. Python 3.11.2's `dataclass` would replace a `__setstate__` in the class's body.
+for _class in (Line, Problem, Refusal):
+    _class.__setstate__ = _set_pickled_state  # type: ignore[union-attr]
