@@ -219,6 +219,10 @@ public final class FlashSale {
             // Even a held line loses its promotion. Otherwise qiang would refuse this cart at every checkout.
             rest.remove(refusal.skuId());
         }
+        if (Set.of(Codes.NOT_STARTED, Codes.ENDED, Codes.STOPPED, Codes.DELETED).contains(refusal.code())) {
+            // The line asks for more units than the order holds, so it gets today's price.
+            rest.values().removeIf(line -> line.promotionId().equals(refusal.promotionId()));
+        }
         rest.values().removeIf(line -> !held.contains(line.promotionId()));
         return rest.keySet();
     }

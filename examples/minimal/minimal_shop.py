@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -33,7 +33,8 @@ CREATE TABLE IF NOT EXISTS set_aside (promotion_id TEXT PRIMARY KEY, sku TEXT, u
 CREATE TABLE IF NOT EXISTS carts (cart_id TEXT PRIMARY KEY, pin TEXT, order_id TEXT);
 CREATE TABLE IF NOT EXISTS cart_lines (
     cart_id TEXT, sku TEXT, quantity INT, promotion_id TEXT, total_cents INT, has_sale_price INT,
-    is_declined INT, PRIMARY KEY (cart_id, sku));
+    PRIMARY KEY (cart_id, sku));
+CREATE TABLE IF NOT EXISTS lost_sales (cart_id TEXT, sku TEXT, promotion_id TEXT);
 -- A payment is `started`, then `queued` while its sale lines wait for qiang, then `settled`. Or it is a `duplicate`.
 CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY, cart_id TEXT, order_id TEXT, state TEXT, card TEXT);
 -- `charged_cents` is after coupons and tax. Once the payment is settled, ship the `kept` units.
@@ -85,26 +86,34 @@ class Shop:
 
     # Product pages and the cart. They only read the view, so they never wait for qiang.
 
-    def offer(self, db: Db, sku: str, is_declined: bool = False) -> Offer:
+    def offer(self, db: Db, sku: str, skipped: Collection[str] = ()) -> Offer:
         product = one(db, "SELECT * FROM products WHERE sku = ?", sku)
         offers = []
-        for sale in () if is_declined else self.view.sales(sku):
+        for sale in self.view.sales(sku):
             applies = sale.buyable if product["sale_only"] else sale.price and sale.price_state == "promotion"
             if applies and sale.currency in (CURRENCY, None) and units_set_aside(db, sale.promotion_id, sku):
                 cents = sale.price.promotion_cents if sale.price else product["cents"]
-                if cents <= product["cents"]:
+                if cents <= product["cents"] and sale.promotion_id not in skipped:
                     offers.append(Offer(sale.promotion_id, cents, bool(sale.price), bool(sale.buyable)))
 
         usual = Offer(None, product["cents"], False, not product["sale_only"])
         return min(offers, key=lambda it: (not it.buyable, it.cents), default=usual)
 
-    def give_todays_offer(self, db: Db, cart_id: str, sku: str, is_declined: bool = False) -> None:
-        offer = self.offer(db, sku, is_declined)
+    def give_todays_offer(self, db: Db, cart_id: str, sku: str) -> None:
+        lost = rows(db, "SELECT promotion_id FROM lost_sales WHERE cart_id = ? AND sku = ?", cart_id, sku)
+        offer = self.offer(db, sku, skipped=[it["promotion_id"] for it in lost])
         db.execute(
-            """UPDATE cart_lines SET promotion_id = ?, total_cents = quantity * ?, has_sale_price = ?, is_declined = ?
+            """UPDATE cart_lines SET promotion_id = ?, total_cents = quantity * ?, has_sale_price = ?
             WHERE cart_id = ? AND sku = ?""",
-            (offer.promotion_id, offer.cents, offer.has_sale_price, is_declined, cart_id, sku),
+            (offer.promotion_id, offer.cents, offer.has_sale_price, cart_id, sku),
         )
+
+    def correct(self, db: Db, line: Row, units: int) -> None:
+        """The buyer can have only this many units at the line's price."""
+        if 0 < units < line["quantity"]:
+            resize(db, line["cart_id"], line["sku"], units)
+        else:
+            self.give_todays_offer(db, line["cart_id"], line["sku"])
 
     def new_cart(self, pin: str) -> str:
         with self.transaction() as db:
@@ -116,19 +125,21 @@ class Shop:
         with self.transaction() as db:
             if not resize(db, cart_id, sku, quantity):
                 db.execute("INSERT INTO cart_lines (cart_id, sku, quantity) VALUES (?, ?, ?)", (cart_id, sku, quantity))
+                db.execute("DELETE FROM lost_sales WHERE cart_id = ? AND sku = ?", (cart_id, sku))
                 self.give_todays_offer(db, cart_id, sku)
             db.execute("DELETE FROM cart_lines WHERE cart_id = ? AND quantity <= 0", (cart_id,))
 
     def decline_sale(self, cart_id: str, sku: str) -> None:
-        """The buyer has reached a limit, and takes the usual price."""
+        """The buyer has reached a limit, and buys the line without its sale."""
         with self.transaction() as db:
-            self.give_todays_offer(db, cart_id, sku, is_declined=True)
+            lose_sale(db, cart_id, sku)
+            self.give_todays_offer(db, cart_id, sku)
 
     def show_cart(self, cart_id: str) -> list[Row]:
         with self.transaction() as db:
             for line in cart_lines(db, cart_id):
                 if not line["promotion_id"]:
-                    self.give_todays_offer(db, cart_id, line["sku"], line["is_declined"])
+                    self.give_todays_offer(db, cart_id, line["sku"])
             return cart_lines(db, cart_id)
 
     # The checkout.
@@ -147,7 +158,7 @@ class Shop:
             if isinstance(result, str):
                 return result
             if isinstance(result, qiang.Refusal):
-                return self.handle_refusal(cart, result)
+                return self.handle_refusal(cart, ip, result)
             deadline = max(result.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN)
         else:
             # This releases the units of an earlier checkout. Ordinary goods do not wait for it.
@@ -176,24 +187,25 @@ class Shop:
 
             left = units_set_aside(db, line["promotion_id"], line["sku"])
             if line["promotion_id"] and left < line["quantity"]:
-                if left:
-                    resize(db, cart["cart_id"], line["sku"], left)
-                else:
-                    self.give_todays_offer(db, cart["cart_id"], line["sku"])
+                self.correct(db, line, left)
                 return "sold_out"
 
             usual_total = line["quantity"] * product["cents"]
             if not line["has_sale_price"] and line["total_cents"] != usual_total:
-                set_total(db, line, usual_total)
+                update = "UPDATE cart_lines SET total_cents = ? WHERE cart_id = ? AND sku = ?"
+                db.execute(update, (usual_total, cart["cart_id"], line["sku"]))
                 return "price_changed"
             if line["total_cents"] > usual_total:
                 self.give_todays_offer(db, cart["cart_id"], line["sku"])
                 return "price_changed"
         return None if lines else "empty_cart"
 
-    def handle_refusal(self, cart: Row, refusal: qiang.Refusal) -> str:
+    def handle_refusal(self, cart: Row, ip: str, refusal: qiang.Refusal) -> str:
         order = refusal.order
         held = {it.promotion_id: it.quantity for it in order.items} if order and order.state == "held" else {}
+        own_units = held.pop(refusal.promotion_id or "", 0)
+        units = 0 if refusal.code in ("price_changed", "sku_mismatch") else own_units + (refusal.remaining or 0)
+
         with self.transaction() as db:
             if is_final(db, cart["order_id"]):
                 return "order_confirmed"
@@ -201,14 +213,15 @@ class Shop:
                 db.execute("UPDATE carts SET order_id = ? WHERE order_id = ?", (new_id(), cart["order_id"]))
 
             for line in cart_lines(db, cart["cart_id"]):
-                is_refused = line["promotion_id"] and line["promotion_id"] == refusal.promotion_id
-                left = held.get(line["promotion_id"], 0) + (refusal.remaining or 0)
-                if is_refused and refusal.code == "sold_out" and 0 < left < line["quantity"]:
-                    resize(db, cart["cart_id"], line["sku"], left)
-                elif line["promotion_id"] not in held or line["sku"] == refusal.sku_id:
-                    self.give_todays_offer(db, cart["cart_id"], line["sku"], line["is_declined"])
-                elif is_refused and refusal.total_cents is not None:
-                    set_total(db, line, refusal.total_cents)
+                is_refused = line["promotion_id"] == refusal.promotion_id
+                if is_refused and not units and refusal.code in ("sku_mismatch", "ended", "deleted"):
+                    lose_sale(db, cart["cart_id"], line["sku"])
+                if line["promotion_id"] not in held:
+                    self.correct(db, line, units if is_refused else 0)
+
+        if own_units and refusal.code == "price_changed":
+            # Held units keep their old price, so release them. The order keeps its other units.
+            self.reserve(cart, ip, [qiang.Line(*it) for it in held.items()])
         return refusal.code
 
     def start_payment(self, cart: Row, lines: list[Row], percent_off: int, deadline: datetime) -> PaymentPage | str:
@@ -229,15 +242,6 @@ class Shop:
                     dict(line, payment_id=page.payment_id, charged=charged),
                 )
         return page
-
-    def give_up(self, cart_id: str) -> None:
-        """The buyer cancels her unpaid order. If qiang is down, it expires instead."""
-        with self.transaction() as db:
-            order_id = one(db, "SELECT * FROM carts WHERE cart_id = ?", cart_id)["order_id"]
-            if is_final(db, order_id):
-                return
-        with contextlib.suppress(qiang.QiangError):
-            self.qiang.cancel(order_id, reason="user")
 
     # Payments and refunds.
 
@@ -396,9 +400,10 @@ def resize(db: Db, cart_id: str, sku: str, quantity: int) -> bool:
     return bool(db.execute(update, (quantity, quantity, cart_id, sku)).rowcount)
 
 
-def set_total(db: Db, line: Row, cents: int) -> None:
-    update = "UPDATE cart_lines SET total_cents = ? WHERE cart_id = ? AND sku = ?"
-    db.execute(update, (cents, line["cart_id"], line["sku"]))
+def lose_sale(db: Db, cart_id: str, sku: str) -> None:
+    """The line never gets its current sale again, even if the view still shows it."""
+    current = "SELECT cart_id, sku, promotion_id FROM cart_lines WHERE cart_id = ? AND sku = ?"
+    db.execute(f"INSERT INTO lost_sales {current}", (cart_id, sku))
 
 
 def units_set_aside(db: Db, promotion_id: str | None, sku: str) -> int:

@@ -172,8 +172,12 @@ class ShopBuyer(Buyer):
         self._key += refusal in ("order_returned", "stock_taken")
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
-                if line["promotion_id"] not in reply.get("kept", []) or sku in reply.get("repriced", []):
+                sale, is_repriced = line["promotion_id"], sku in reply.get("repriced", [])
+                line["quantity"] = reply.get("reduced", {}).get(sku, line["quantity"])
+                if sale not in reply.get("kept", []) or is_repriced:
                     line.update(await self._product(sku))
+                if refusal == "sku_mismatch" and is_repriced and line["promotion_id"] == sale:
+                    line.update(promotion_id=None, price_cents=line["usual_cents"])
         return refusal
 
     async def pay(self, card: str = "") -> str | None:

@@ -51,6 +51,9 @@ SCENARIOS: list[Scenario] = [
     scenarios.a_release_without_a_price_keeps_its_start_its_limit_and_its_stock,
     scenarios.a_release_is_not_sold_while_qiang_is_down,
     scenarios.the_catalogue_has_fallen_below_the_price_of_the_sale,
+    scenarios.a_holder_adds_a_unit_after_the_end_of_the_sale,
+    scenarios.a_holder_adds_a_unit_after_the_sale_is_stopped,
+    scenarios.a_buyer_pays_for_two_units_and_holds_a_dearer_one,
 ]
 QUICK_SCENARIOS: list[Scenario] = []
 
@@ -220,18 +223,10 @@ async def checks_out_in_another_tab(s: MinimalStage, buyer: MinimalBuyer, **unit
 @scenario
 @quick
 async def an_unsold_line_is_refunded_by_its_total(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 9), await with_coupon(s, mug=1)
-    await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
-    await ann.choose(mug=2)
-    assert await s.checks_out(ann) == "price_changed"
-    assert await ann.totals() == {"mug": SALE + 1_500}
-    await s.reserves(ann)
-
-    # She gives up the dearer unit, so half of her payment would be too little.
-    await ann.choose(mug=1)
-    assert await s.checks_out(ann) == "price_changed"
-    await checks_out_in_another_tab(s, ann)
-    await s.pays(ann, 900, mug=1)
+    sale, ann = await s.sale("mug", 9), await with_coupon(s, mug=2)
+    # She now holds one dearer unit, so half of her payment would be too much.
+    await scenarios.hold_instead(s, sale, 1, cents=1_500)
+    await s.pays(ann, 1_350, mug=1)
     assert reasons(s, ann) == ["not_held"]
 
 
@@ -378,10 +373,12 @@ async def the_catalogue_rises_for_lines_without_a_sale_price(s: MinimalStage) ->
 @scenario
 @quick
 async def a_held_sku_is_removed_from_its_sale(s: MinimalStage) -> None:
-    sale, ann, bob = await s.sale("mug", 9), await s.reserves(mug=1), await s.reserves(mug=1)
+    sale, ann, bob = await s.sale("mug", 9), await holder(s, mug=1), await holder(s, mug=1)
+    s.network.loses_polls = True
     await s.qiang.merge_promotion(sale, sku_ids=["lamp"])
-    await s.shows("mug", MUG)
     assert await s.checks_out(ann) == "sku_mismatch"
+    assert await ann.totals() == {"mug": MUG}
+    s.network.loses_polls = False
     await s.pays(await s.reserves(ann), MUG, mug=1)
     # His payment has started.
     await s.pays(bob, SALE, mug=1)
@@ -391,10 +388,26 @@ async def a_held_sku_is_removed_from_its_sale(s: MinimalStage) -> None:
 async def a_sale_is_deleted_while_its_line_is_in_a_cart(s: MinimalStage) -> None:
     sale, ann = await s.sale("mug", 1), s.buyer()
     await ann.choose(mug=1)
+    s.network.loses_polls = True
     await s.qiang.delete_promotion(sale)
-    await s.shows("mug", MUG)
     assert await s.checks_out(ann) == "deleted"
+    assert await ann.totals() == {"mug": MUG}
+    s.network.loses_polls = False
     await s.pays(await s.reserves(ann), MUG, mug=1)
+
+
+@scenario
+async def a_held_line_is_dearer_than_the_catalogue_and_the_sale(s: MinimalStage) -> None:
+    sale, _ = await s.sale("mug", 9), await s.sale("cable", 1)
+    ann = await s.reserves(mug=1, cable=1)
+    s.query("UPDATE products SET cents = 900 WHERE sku = 'mug'")
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": 800})
+    await s.shows("mug", 800)
+
+    # The shop refuses the line's old price, and then qiang refuses the new one for the held unit.
+    assert [await s.checks_out(ann) for _ in range(2)] == ["price_changed"] * 2
+    await s.pays(await s.reserves(ann), 800 + SALE, mug=1, cable=1)
+    s.query("UPDATE products SET cents = ? WHERE sku = 'mug'", MUG)
 
 
 @scenario

@@ -18,7 +18,7 @@ from typing import Any
 import qiang
 from aiohttp import web
 
-from minimal_shop import TIMEOUT_S, Db, Shop
+from minimal_shop import TIMEOUT_S, Db, Shop, one
 from shop.catalogue import PRODUCTS
 from shop.provider import DeclinedError, Provider
 
@@ -73,6 +73,12 @@ class Site:
     def check_out(self, cart_id: str, ip: str, percent_off: int) -> dict[str, Any] | str:
         page = self.shop.check_out(cart_id, ip, percent_off)
         return page if isinstance(page, str) else dataclasses.asdict(page) | {"deadline": page.deadline.isoformat()}
+
+    def give_up(self, cart_id: str) -> None:
+        """The guide makes this optional, so the program lacks it."""
+        with self.shop.transaction() as db:
+            (order_id,) = one(db, "SELECT order_id FROM carts WHERE cart_id = ?", cart_id)
+        self.shop.qiang.cancel(order_id, reason="user")
 
     def pay(self, payment_id: str, cents: int, card: str) -> str | None:
         try:

@@ -501,9 +501,13 @@ async def remove_watch(s: Stage, sale: str) -> None:
 @scenario
 async def a_removed_sku_loses_its_price_even_if_it_is_held(s: Stage) -> None:
     sale, ann = await mistaken_sale(s), await s.reserves(smartwatch=1)
-    await remove_watch(s, sale)
+    s.network.loses_polls = True
+    await s.qiang.merge_promotion(sale, sku_ids=["cable"])
     assert await s.checks_out(ann) == "sku_mismatch"
-    await s.pays(await s.reserves(ann), WATCH, smartwatch=1)
+    # The view still shows the watch in the sale.
+    await s.reserves(ann)
+    s.network.loses_polls = False
+    await s.pays(ann, WATCH, smartwatch=1)
 
 
 @scenario
@@ -618,6 +622,25 @@ async def an_ended_sale_keeps_its_holder_and_its_late_payer(s: Stage) -> None:
 
 
 @scenario
+async def a_holder_adds_a_unit_after_the_end_of_the_sale(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.qiang.merge_promotion(sale, ends_at=datetime.now(UTC))
+    await s.shows("mug", MUG)
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) == "ended"
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
+async def a_holder_adds_a_unit_after_the_sale_is_stopped(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.qiang.stop_promotion(sale)
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) == "stopped"
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
 async def a_cart_keeps_its_sale_before_the_view_has_loaded(s: Stage) -> None:
     sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
     await s.expire(sale)
@@ -669,6 +692,16 @@ async def an_unsold_line_is_refunded_with_its_total(s: Stage) -> None:
     # The unsold line has one unit, but its total is 1,400.
     await hold_instead(s, sale, 2, cents=800)
     await s.pays(ann, 1_600 + CABLE, mug=2, cable=1)
+    await ann.get_refund("mug")
+    await s.gets(ann, CABLE, cable=1)
+
+
+@scenario
+async def a_buyer_pays_for_two_units_and_holds_a_dearer_one(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=2, cable=1)
+    # The unsold line has one unit, but its total is only 900.
+    await hold_instead(s, sale, 1, cents=1_100)
+    await s.pays(ann, 1_100 + CABLE, mug=1, cable=1)
     await ann.get_refund("mug")
     await s.gets(ann, CABLE, cable=1)
 

@@ -21,13 +21,13 @@ from oscar.apps.basket.middleware import BasketMiddleware
 from oscar.apps.basket.models import Basket
 from oscar.apps.order.models import Order
 from oscar.apps.partner import availability, prices, strategy
-from qiang import ApiError, Client, Granted, Line, QiangError
+from qiang import ApiError, Client, Granted, Item, Line, QiangError
 
 from shop.address import buyer_address
 
 from . import stock
 from .models import SaleOrder
-from .payment import CardPaymentView, keep_only, lower_price, refund_overpayment
+from .payment import CardPaymentView, keep_only, refund_overpayment, reprice
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
 # The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
@@ -38,6 +38,8 @@ STOCK_LEAD = timedelta(seconds=1)
 CHARGE_TIME_MAX = timedelta(seconds=20)
 # The time to pay that a buyer gets at least when she checks out again.
 TIME_TO_PAY_MIN = timedelta(seconds=10)
+# After these refusals, a buyer can have only the units that she holds.
+NOT_ON_SALE = ("not_started", "ended", "stopped", "deleted")
 
 qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN, ssl=settings.QIANG_TLS)
 sales = qiang.sales_view("web")
@@ -66,14 +68,14 @@ def is_sale_only(product: Any) -> bool:
     return bool(product.get_product_class().name == settings.SALE_ONLY_CLASS)
 
 
-def quote_of(product: Any, stockrecord: Any) -> list[Any] | None:
+def quote_of(product: Any, stockrecord: Any, lost_sale: str | None = None) -> list[Any] | None:
     """The sale through which a product goes into a basket now, in the form of `Cart.quotes`."""
     usual_cents = int(stockrecord.price * 100)
     if is_sale_only(product):
         offer = next((it for it in sales.sales(product.upc) if it.buyable and it.currency in (CURRENCY, None)), None)
     else:
         offer = sales.best_offer(product.upc, CURRENCY)
-    if not offer:
+    if not offer or offer.promotion_id == lost_sale:
         return None
     cents = offer.price.promotion_cents if offer.price else usual_cents
     return [offer.promotion_id, cents, bool(offer.price)] if is_sale_only(product) or cents <= usual_cents else None
@@ -94,7 +96,8 @@ class SalePrices(strategy.Default):
         is_undercut = quote and not is_sale_only(product) and quote[1] > usual.stockrecord.price * 100
         # "Place order" is a POST, and must charge the prices of the preview.
         is_shown = self.request and self.request.method == "GET"
-        if is_shown and (not quote or is_undercut) and (new := quote_of(product, usual.stockrecord)) != quote:
+        new = quote_of(product, usual.stockrecord, cart.lost_sales.get(product.upc))
+        if is_shown and (not quote or is_undercut) and new != quote:
             cart.quotes = {sku: it for sku, it in (cart.quotes | {product.upc: new}).items() if it}
             cart.save(update_fields=["quotes"])
         return self.apply(cart.quotes.get(product.upc), product, usual)
@@ -222,12 +225,30 @@ class PreviewView(CardPaymentView):
             held.remove(result.promotion_id)
             self.reserve([item for item in items if item.promotion_id in held])
 
+        if result.code in NOT_ON_SALE and result.order and result.promotion_id in held:
+            self.reduce_to(next(it for it in result.order.items if it.promotion_id == result.promotion_id))
+
         # After `sku_mismatch`, that SKU loses its sale even if it is held, or the basket would be stuck.
+        if result.sku_id:
+            cart.lost_sales[result.sku_id] = result.promotion_id
         cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held and sku != result.sku_id}
-        cart.save(update_fields=["quotes"])
+        cart.save(update_fields=["quotes", "lost_sales"])
         if result.code in ("order_returned", "order_confirmed", "order_mismatch"):
             basket.carts.all().delete()
         return result.code
+
+    def reduce_to(self, held: Item) -> None:
+        """The first lines of a sale share its held units, and the others lose the sale."""
+        quotes, left = cart_of(self.request.basket).quotes, held.quantity
+        for line in self.request.basket.all_lines():
+            if quotes.get(line.product.upc, [None])[0] != held.promotion_id:
+                continue
+            if left:
+                line.quantity = min(line.quantity, left)
+                line.save(update_fields=["quantity"])
+                left -= line.quantity
+            else:
+                del quotes[line.product.upc]
 
     def place_order(self, **details: Any) -> Any:
         """Also runs for an order that is paid on delivery, so the job settles that too."""
@@ -266,14 +287,14 @@ def settle(sale: SaleOrder, order: Any) -> None:
     result = qiang.settle(order.number, sale_lines(sale.quotes, lines), keys={"card": order.sources.get().label})
 
     with transaction.atomic():
-        # The total of an unsold line can exceed the charged price of its units, and the line may have no units. That
-        # excess is what the buyer has paid too much for the sold units.
+        # The sold units can cost more or less than was charged for them. The rest of the payment is the unsold total.
         for sold in result.sold:
             own = [line for line in lines.all() if sale.quotes[line.upc][0] == sold.promotion_id]
-            unit_cents = [sale.quotes[line.upc][1] for line in own for _ in range(line.quantity)]
-            charged_cents = sum(unit_cents[: sold.quantity])
-            if sold.total_cents is not None and sold.total_cents < charged_cents:
-                sale.overpaid_cents += sum(lower_price(line, Fraction(sold.total_cents, charged_cents)) for line in own)
+            sold_units = [line for line in own for _ in range(line.quantity)][: sold.quantity]
+            charged_cents = sum(sale.quotes[line.upc][1] for line in sold_units)
+            if sold.total_cents is not None and charged_cents not in (sold.total_cents, 0):
+                factor = Fraction(sold.total_cents, charged_cents)
+                sale.overpaid_cents += max(sum(reprice(line, sold_units.count(line), factor) for line in own), 0)
 
         sale.sold = {it.promotion_id: it.quantity for it in result.sold}
         sale.save(update_fields=["sold", "overpaid_cents"])

@@ -10,6 +10,8 @@ class Cart(models.Model):
     pin = models.CharField(max_length=64)
     # For each SKU, as it was shown: the promotion, the price in cents, and whether that price is the promotion's.
     quotes = models.JSONField(default=dict)
+    # For each SKU that got `sku_mismatch`, its promotion. The view may still show it, so the line skips it.
+    lost_sales = models.JSONField(default=dict)
     # The sale lines of the last preview with their SKUs, which qiang has granted.
     reserved = models.TextField()
     # The end of the preview page, which is before qiang's `pay_by`, and whether the shop has tried to move that.
@@ -27,7 +29,7 @@ class SaleOrder(models.Model):
     quotes = models.JSONField()
     # The first result of `settle`: the sold units of each promotion.
     sold = models.JSONField(null=True)
-    # What the buyer has paid too much for the sold units. The job refunds it.
+    # The unsold total of the sales whose sold units have another price than was charged. The job refunds it.
     overpaid_cents = models.PositiveBigIntegerField(default=0)
     # The job queue: how many payments and refunds the job has not seen yet.
     pending = models.PositiveIntegerField(default=1, db_index=True)

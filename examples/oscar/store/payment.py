@@ -59,33 +59,42 @@ def refund(order: Any, event_name: str, cents_by_key: dict[str, int]) -> Any:
     return order.payment_events.create(event_type=event_type, amount=amount)
 
 
+def unit_cents(line: Any) -> list[int]:
+    """What the buyer has paid for each unit, after vouchers and with tax. They add up to the line's price exactly."""
+    paid_cents = int(line.line_price_incl_tax * 100)
+    return [(paid_cents + unit) // line.quantity for unit in range(line.quantity)]
+
+
+def take_out(line: Any, units: int, cents_by_key: dict[str, int]) -> None:
+    event = refund(line.order, "Refunded", cents_by_key)
+    event.line_quantities.create(line=line, quantity=units)
+    line.cancel_allocation(units)
+
+
 def keep_only(line: Any, units: int) -> int:
     """Refunds a line's units beyond this number, and restores their stock. Returns the units that the buyer keeps."""
     with transaction.atomic():
         kept = kept_units(line)
         if kept > units:
             line.refresh_from_db(fields=["num_allocated", *PRICE_FIELDS])
-            # This is what the buyer has paid, after vouchers and with tax. The units' shares add up to it exactly.
-            paid_cents = int(line.line_price_incl_tax * 100)
             # Each unit has its own idempotency key, so it is refunded once, even if this transaction is lost.
-            shares = {f"{line.pk}/{unit}": (paid_cents + unit) // line.quantity for unit in range(units, kept)}
-
-            event = refund(line.order, "Refunded", shares)
-            event.line_quantities.create(line=line, quantity=kept - units)
-            line.cancel_allocation(kept - units)
+            shares = {f"{line.pk}/{unit}": cents for unit, cents in enumerate(unit_cents(line)) if units <= unit < kept}
+            take_out(line, kept - units, shares)
     return min(kept, units)
 
 
-def lower_price(line: Any, factor: Fraction) -> int:
-    """Corrects an overpaid line, so that a return does not refund the excess again. Returns that excess in cents."""
-    if not kept_units(line):
+def reprice(line: Any, units: int, factor: Fraction) -> int:
+    """Leaves a line this many units at their real price, and refunds nothing. Returns the cents that it frees."""
+    if not (kept := kept_units(line)):
         return 0
 
-    paid = line.line_price_incl_tax
+    paid_cents = sum(unit_cents(line)[:kept])
     for field in PRICE_FIELDS:
         setattr(line, field, Decimal(round(int(getattr(line, field) * 100) * factor)) / 100)
     line.save(update_fields=PRICE_FIELDS)
-    return int((paid - line.line_price_incl_tax) * 100)
+    if kept > units:
+        take_out(line, kept - units, {})
+    return paid_cents - sum(unit_cents(line)[: min(kept, units)])
 
 
 def refund_overpayment(order: Any, cents: int) -> None:

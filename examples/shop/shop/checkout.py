@@ -9,8 +9,8 @@ the shop crashes.
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Collection
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from weakref import WeakValueDictionary
 
@@ -31,6 +31,8 @@ STOCK_LEAD = timedelta(seconds=1)
 TIME_TO_PAY_MIN = timedelta(seconds=10)
 # The time to pay for a cart without sale lines.
 TIME_TO_PAY_ORDINARY = timedelta(minutes=15)
+# After these refusals, a buyer can have only the units that she holds.
+NOT_ON_SALE = ("not_started", "ended", "stopped", "deleted")
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,21 @@ class CartRefusal:
     kept: Collection[str] = ()
     # The SKUs that get today's prices even if their promotion is in `kept`, because several SKUs can share one.
     repriced: Collection[str] = ()
+    # The new quantities of the SKUs whose sale takes no more orders.
+    reduced: Mapping[str, int] = field(default_factory=dict)
+
+
+def held_units(cart: list[Line], refusal: Refusal) -> dict[str, int]:
+    """By SKU, the units that the order holds of the refused sale. The first lines get them."""
+    items = refusal.order.items if refusal.order else []
+    left = sum(it.quantity for it in items if it.promotion_id == refusal.promotion_id)
+
+    units = {}
+    for line in cart:
+        if line.promotion_id == refusal.promotion_id:
+            units[line.sku] = min(line.quantity, left)
+            left -= units[line.sku]
+    return units
 
 
 class Checkout:
@@ -73,6 +90,10 @@ class Checkout:
                     if result.code == "order_returned":
                         # The cart needs this order's real stock under its next number.
                         self.db.cancel(order_id)
+                    if result.code in NOT_ON_SALE and result.promotion_id in held:
+                        units = held_units(cart, result)
+                        reduced = {sku: quantity for sku, quantity in units.items() if quantity}
+                        return CartRefusal(result.code, held, units.keys() - reduced.keys(), reduced)
                     # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
                     return CartRefusal(result.code, held, repriced=[result.sku_id] if result.sku_id else [])
                 deadline, pay_by = await self.deadlines(result)

@@ -213,9 +213,9 @@ class Database:
 
             units = Counter({line.promotion_id: line.quantity for line in sold})
             self._set_sold(order_id, units)
-            self._keep_only(order_id, units)
             for sold_line in sold:
-                self._refund_overpayment(order_id, sold_line)
+                self._reprice(order_id, sold_line)
+            self._keep_only(order_id, units)
 
             for line in self._lines(order_id):
                 if line["kept"] < line["quantity"]:
@@ -370,22 +370,23 @@ class Database:
         self._owe(line, (line["kept"] - kept) * line["price_cents"])
         self._allocate(line, kept)
 
-    def _refund_overpayment(self, order_id: str, sold: qiang.Line) -> None:
-        """The total of an unsold line can exceed the charged price of its units, and the line may have no units.
-
-        That excess is what the buyer has paid too much for the sold units.
-        """
+    def _reprice(self, order_id: str, sold: qiang.Line) -> None:
+        """Refunds the unsold total of a sale whose sold units cost more or less than the shop has charged for them."""
         lines = [line for line in self._lines(order_id) if line["promotion_id"] == sold.promotion_id and line["kept"]]
-        charged_cents = sum(line["kept"] * line["price_cents"] for line in lines)
-        if sold.total_cents is None or charged_cents <= sold.total_cents:
+        paid_units = [line for line in lines for _ in range(line["kept"])]
+        sold_units = paid_units[: sold.quantity]
+        charged_cents = sum(line["price_cents"] for line in sold_units)
+        if sold.total_cents is None or sold.total_cents == charged_cents or not charged_cents:
             return
-        self._owe(lines[0], charged_cents - sold.total_cents)
+        self._owe(lines[0], sum(line["price_cents"] for line in paid_units) - sold.total_cents)
 
-        # The units get the lower price, so that a return does not refund the excess again.
+        # The units get their real price, so that a return refunds the rest of the payment.
+        reason = "payment_too_high" if sold.total_cents < charged_cents else None
         for line in lines:
+            self._allocate(line, sold_units.count(line))
             self._sql.execute(
-                "UPDATE lines SET price_cents = ?, unsold_reason = 'payment_too_high' WHERE rowid = ?",
-                (line["price_cents"] * sold.total_cents // charged_cents, line["rowid"]),
+                "UPDATE lines SET price_cents = ?, unsold_reason = ? WHERE rowid = ?",
+                (line["price_cents"] * sold.total_cents // charged_cents, reason, line["rowid"]),
             )
 
     def _owe(self, line: sqlite3.Row, cents: int) -> None:

@@ -161,7 +161,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 
 def refusal_response(refusal: CartRefusal) -> web.Response:
     body = {"code": refusal.code, "kept": sorted(refusal.kept), "repriced": sorted(refusal.repriced)}
-    return web.json_response(body, status=409)
+    return web.json_response({**body, "reduced": dict(refusal.reduced)}, status=409)
 
 
 def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:

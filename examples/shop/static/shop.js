@@ -12,7 +12,8 @@ import { drawShelves } from "./shelves.js";
 
 /**
  * The lines of the promotions in `kept` keep their prices, except for the SKUs in `repriced`.
- * @typedef {{ code?: string, kept?: string[], repriced?: string[] }} Refusal
+ * `reduced` has the new quantities of SKUs.
+ * @typedef {{ code?: string, kept?: string[], repriced?: string[], reduced?: Record<string, number> }} Refusal
  */
 
 /**
@@ -78,6 +79,8 @@ const FINAL = ["order_confirmed", "order_returned", "stock_taken"];
 
 /** The quantity of each SKU. */
 const cart = /** @type {Map<string, number>} */ (new Map());
+/** The SKUs and sales that got `sku_mismatch`, because the shop's view may still show them. */
+const lostSales = new Set();
 /** @type {Page | undefined} */
 let page;
 /** How far the server's clock is ahead of this one. */
@@ -128,7 +131,9 @@ function linesOf(products) {
   return products.flatMap((listed) => {
     // The sale may be sold out only because this buyer holds its last unit.
     const own = draft.lines.find((line) => line.sku === listed.sku && line.promotion_id);
-    const product = own ? { ...listed, ...own, buyable: true } : listed;
+    const isLost = lostSales.has(`${listed.sku} ${listed.promotion_id}`);
+    const today = isLost ? { ...listed, promotion_id: null, price_cents: listed.usual_cents } : listed;
+    const product = own ? { ...listed, ...own, buyable: true } : today;
     const limit = (product.promotion_id ? product.sale?.limit : null) ?? QUANTITY_MAX;
     const quantity = Math.min(cart.get(product.sku) ?? 0, limit);
     return quantity ? { ...product, quantity } : [];
@@ -236,10 +241,10 @@ async function act(method, path, body, onResponse) {
   draw();
   try {
     const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
-    const { code, kept, repriced } = await response.json();
+    const { code, kept, repriced, reduced } = await response.json();
     if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
     // After a 503, the grab may still be granted, so a retry must use the same order id.
-    if (response.status !== 503) onResponse?.({ code, kept, repriced });
+    if (response.status !== 503) onResponse?.({ code, kept, repriced, reduced });
   } catch {
     refusal = REFUSALS.unavailable ?? "";
   } finally {
@@ -275,12 +280,18 @@ find("#buy").addEventListener("click", () => {
   }));
   const { key, lines: before } = draft;
   setDraft(key, body);
-  return act("PUT", `orders/${key}`, body, ({ code, kept = [], repriced = [] }) => {
+  return act("PUT", `orders/${key}`, body, ({ code, kept = [], repriced = [], reduced = {} }) => {
     if (!code) {
       cart.clear();
+      lostSales.clear();
       sessionStorage.setItem("ordered", key);
     }
     if (!code || FINAL.includes(code)) return setDraft(newKey(), []);
+    for (const [sku, quantity] of Object.entries(reduced)) cart.set(sku, quantity);
+    for (const line of body) {
+      line.quantity = reduced[line.sku] ?? line.quantity;
+      if (code === "sku_mismatch" && repriced.includes(line.sku)) lostSales.add(`${line.sku} ${line.promotion_id}`);
+    }
     // The order may still hold a line that the buyer has removed.
     const removed = before.filter(({ sku, promotion_id }) => promotion_id && !body.some((line) => line.sku === sku));
     const own = [...body, ...removed].filter(

@@ -55,6 +55,7 @@ public final class Purchases implements FlashSale.Orders {
             purchases.movesTheDeadlineOnce();
             purchases.releasesARepricedLine();
             purchases.takesARemovedSkuOutOfItsSale();
+            purchases.takesAGrownLineOutOfItsEndedSale();
         }
     }
 
@@ -191,6 +192,14 @@ public final class Purchases implements FlashSale.Orders {
 
         shop.settle("payer", List.of(one), "payer");
         is(List.of(one), results.get("payer").sold());
+    }
+
+    private void takesAGrownLineOutOfItsEndedSale() {
+        is(null, checkOut(shop, "grower", Map.of("cable", new Line("mixed", 1))).refusal());
+        qiang.mergePromotion("mixed", new PromotionPatch().set("ends_at", Instant.now().minusSeconds(1).toString()));
+
+        Map<String, Line> grown = Map.of("cable", new Line("mixed", 2));
+        is(FlashSale.Checkout.refused("ended", Set.of()), checkOut(shop, "grower", grown));
     }
 
     private static Line kettles(long quantity, long cents) {
