@@ -159,7 +159,8 @@ export function changePromotion(promotion) {
       const questions = await questionsAboutChanges([current], () => changes);
       const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
       const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : [];
-      return [...repriced(current, changes), ...questions, ...unlisted(current, changes), ...aboutSku];
+      const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes)];
+      return [...repriced(current, changes), ...questions, ...aboutBuyers, ...aboutSku];
     },
     send: async (values) => {
       const edited = changed(values);
@@ -200,6 +201,12 @@ function checkDraw(terms) {
 /** @type {(before: Promotion, changes: Terms) => string[]} */
 const unlisted = ({ waiting }, { waiting_list }) =>
   waiting_list === null ? [t("question.list_removed", { waiting })] : [];
+
+/** @type {(before: Promotion, changes: Terms) => string[]} */
+function newKeys({ limits: before }, { limits }) {
+  const isAdded = Object.entries(limits?.per_key ?? {}).some(([name, units]) => units && !before.per_key?.[name]);
+  return isAdded ? [t("question.key_added")] : [];
+}
 
 /**
  * Each change of a price, from what to what. Units that are reserved meanwhile keep a mistyped price.

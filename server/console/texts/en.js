@@ -239,6 +239,7 @@ export const en = {
   "question.strict_without_per_order":
     "The waiting list is strict and there is no limit per order, so one large order could block the sale.",
   "question.limit_above_quantity": "A purchase limit is higher than the quantity, so it has no effect.",
+  "question.key_added": "The limits have a new key. Every checkout will fail until your shop sends that key.",
   "question.unchecked": "The node could not check these values for common mistakes. Review them before you continue.",
   "question.overlaps": "Another promotion sells the same SKU at the same time, from separate stock.",
   "question.no_end": "There is no end date, so the sale runs until you stop it.",
@@ -276,6 +277,7 @@ export const en = {
   "doubt.no_sku": "No SKU, so no product page finds it",
   "doubt.space_in_sku": "Two numbers in one SKU. Separate SKUs with a comma",
   "doubt.night_after_end_date": "The last night starts on the end date, which may be one night too many",
+  "doubt.key_added": "New key in the limits. Every checkout fails until your shop sends it",
   "doubt.overrides": "Overrides an edit by hand",
   "doubt.unplanned": "Its SKU has a coming sale outside the plan. Discard that one if this replaces it",
   "doubt.adopts": "Not in this plan yet, so this may override an edit by hand",

@@ -73,6 +73,8 @@ pub enum Warning {
          row with one date)"
     )]
     NightAfterEndDate,
+    #[error("limits a new key, so every grab fails until the shop sends that key")]
+    KeyAdded,
     // Only the response to a change has the following.
     #[error("has lost a purchase limit that the change did not name")]
     LimitRemoved,
@@ -90,6 +92,24 @@ impl Warning {
     /// The warnings for a promotion in the API's JSON format.
     pub fn all_of(promotion: &Value, now: Timestamp) -> Vec<Warning> {
         Self::of_changes(promotion, &[], now)
+    }
+
+    /// The warning about a change from `before` to `after` that limits a further key.
+    pub fn of_keys(before: &Value, after: &Value) -> Option<Warning> {
+        let mut limits = after["limits"]["per_key"].as_object()?.iter();
+        let is_added = |(name, limit): (&String, &Value)| {
+            !limit.is_null() && before["limits"]["per_key"][name].is_null()
+        };
+        limits.any(is_added).then_some(Self::KeyAdded)
+    }
+
+    /// The same warning, for the `changes` that an import reports.
+    pub fn of_changed_keys(changes: &[Value]) -> Option<Warning> {
+        let is_added = |change: &Value| {
+            let field = change["field"].as_str().unwrap_or_default();
+            field.starts_with("limits.per_key.") && change["old"].is_null()
+        };
+        changes.iter().any(is_added).then_some(Self::KeyAdded)
     }
 
     /// The warnings about the fields in `changes`. If `changes` is empty, all fields are checked.
@@ -127,6 +147,7 @@ impl Warning {
             .into_iter()
             .filter(|(_, field, applies)| *applies && is_concerned(*field))
             .map(|(warning, ..)| warning)
+            .chain(Self::of_changed_keys(changes))
             .collect()
     }
 }

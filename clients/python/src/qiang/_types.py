@@ -269,8 +269,8 @@ class Promotion(Model):
     kept: Kept | None = dataclasses.field(default=None, compare=False)
     #: Only in the response to a creation or a change: what is valid, but probably not meant. Later versions may
     #: add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`,
-    #: `limit_removed`, `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed` and
-    #: `idempotency_key_ignored`.
+    #: `limit_removed`, `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed`,
+    #: `idempotency_key_ignored` and `key_added`.
     warnings: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: Only in the response to a creation or a change: the pools that keep the promotion from selling, if any
     #: do.

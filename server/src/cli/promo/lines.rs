@@ -17,6 +17,7 @@ use qiang_programs::client::url::with_query;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_sheets::Outcome;
+use qiang_sheets::warnings::Warning;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -48,9 +49,14 @@ pub(super) async fn import(
     }
 
     let print = |result: &LineResult, text: &str| {
-        for warning in &result.pool_warnings {
-            print_warning(result.promotion_id.as_deref().unwrap_or_default(), warning);
+        let id = result.promotion_id.as_deref().unwrap_or_default();
+        if let Some(warning) = Warning::of_changed_keys(&result.changes) {
+            print_warning(id, warning);
         }
+        for warning in &result.pool_warnings {
+            print_warning(id, warning);
+        }
+
         if out.is_json() { out.json_line(text) } else { out.text(&result.row()) }
     };
     send(lines, mode, client, print).await

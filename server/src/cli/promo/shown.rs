@@ -202,6 +202,7 @@ pub(super) fn ask_about(
 
         // A change that ends a sale has its own prompt.
         warnings.retain(|warning| !known.contains(warning) && *warning != Warning::AlreadyOver);
+        warnings.extend(Warning::of_keys(before, promotion));
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
     }
 

@@ -67,6 +67,13 @@ fn a_change_keeps_the_terms_that_it_does_not_edit(page: &Browser, node: &Node) {
     assert_eq!(view["limits"]["count_waiting"], false);
     let list = json!({"max": 10, "strict": true, "payment_timeout_ms": 7_200_000});
     assert_eq!(view["waiting_list"], list);
+
+    page.open(node, "promotion?id=shoe").sees("phone=4").press("Edit");
+    page.fill("Limits per key", "card=3, phone=4, address=1")
+        .press("Save")
+        .sees("Every checkout will fail until your shop sends that key")
+        .press("Close");
+    assert_eq!(shoe.view()["limits"]["per_key"], json!({"card": 3, "phone": 4}));
 }
 
 fn an_exchange_serves_the_waiting_list(page: &Browser, node: &Node) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 fn terms() -> Value {
     json!({
-        "limits": {"per_pin": 1, "per_order": 1, "per_key": {"card": 1}},
+        "limits": {"per_pin": 1, "per_order": 1, "per_key": {"card": 1, "device": 1}},
         "rate": {"window_ms": 1000, "attempts": 9, "per_ip": 2},
         "price": {"original_cents": 900, "promotion_cents": 500, "currency": "EUR"},
         "waiting_list": {"max": 5, "payment_timeout_ms": 60_000},
@@ -40,6 +40,44 @@ fn a_change_warns_of_what_it_removes_without_naming_it() {
         sale.patch(&terms()).expect(200);
         assert_eq!(sale.patch(&named).expect(200).get("warnings"), None, "{named}");
     }
+}
+
+#[test]
+fn only_the_change_that_adds_a_key_warns_of_it() {
+    let node = Node::start();
+    let keys = |keys| json!({"limits": {"per_key": keys}});
+    let created = node.promotion("A").with("limits", json!({"per_key": {"card": 1}})).response();
+    assert_eq!(created.expect(201).get("warnings"), None);
+
+    let sale = node.promotion_by_id("A");
+    let merged = |change| sale.merge(&keys(change)).expect(200)["warnings"].clone();
+    assert_eq!(merged(json!({"card": 2})), Value::Null);
+    assert_eq!(merged(json!({"device": 1})), json!(["key_added"]));
+    assert_eq!(merged(json!({"card": null, "device": null, "phone": null})), Value::Null);
+
+    let replaced = |change| sale.patch(&keys(change)).expect(200)["warnings"].clone();
+    assert_eq!(replaced(json!({"card": 1})), json!(["key_added"]));
+    assert_eq!(replaced(json!({"card": 2})), Value::Null);
+}
+
+#[test]
+fn the_command_line_warns_of_a_new_key_in_an_update_a_sheet_and_a_json_line() {
+    let node = Node::start();
+    node.promotion("A").quantity(5).create();
+    let file = node.scratch("import").display().to_string();
+    let warns = |arguments: &[&str]| {
+        let run = node.cli(arguments);
+        format!("{}{}", run.ok(), run.stderr).contains("limits a new key")
+    };
+    let import_warns = |content: &str| {
+        std::fs::write(&file, content).expect("room for a file");
+        warns(&["promo", "import", &file, "--update"])
+    };
+
+    assert!(warns(&["promo", "update", "A", "--per-key", "card=1"]));
+    assert!(!import_warns("id,qty,per_key\nA,5,card=2\n"));
+    assert!(import_warns("id,qty,per_key\nA,5,device=1\n"));
+    assert!(import_warns(r#"{"promotion_id":"A","quantity":5,"limits":{"per_key":{"card":1}}}"#));
 }
 
 #[test]

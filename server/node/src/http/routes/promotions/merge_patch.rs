@@ -25,13 +25,13 @@ pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";
 /// Maximum number of read-merge-write attempts under concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
 
-/// Applies the merge patch in `body` to a promotion.
+/// Applies the merge patch in `body` to a promotion. Returns the promotion before and after.
 pub(super) async fn change(
     context: &ServerContext,
     promotion_id: &PromotionId,
     body: &[u8],
     by: Option<&str>,
-) -> Result<PromotionView, Problem> {
+) -> Result<(PromotionView, PromotionView), Problem> {
     let patch = parse_patch(body)?;
     // If the client sent its own expected version, a conflict is not retried.
     let is_expected = patch.contains_key("expected_version");
@@ -55,7 +55,7 @@ pub(super) async fn change(
 
         let command = command.audited(by);
         match context.service.promotion(promotion_id, command).await {
-            Ok((view, _)) => return Ok(view),
+            Ok((changed, _)) => return Ok((view, changed)),
             Err(Refusal::Rejected(rejection))
                 if matches!(rejection.code, Code::VersionConflict { .. })
                     && !is_expected

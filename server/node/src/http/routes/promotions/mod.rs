@@ -168,8 +168,10 @@ pub(crate) async fn change(
         request.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     let media = content_type.split(';').next().unwrap_or("").trim();
 
-    let (view, before) = if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
-        (merge_patch::change(context, &promotion_id, request.body, by).await?, None)
+    let is_merge_patch = media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE);
+    let (view, before) = if is_merge_patch {
+        let (before, view) = merge_patch::change(context, &promotion_id, request.body, by).await?;
+        (view, Some(before))
     } else {
         replace_fields(context, &promotion_id, request.body, by).await?
     };
@@ -178,14 +180,18 @@ pub(crate) async fn change(
     let terms = &view.promotion.terms;
     let mut warnings = warnings::of_terms(terms, body["price"].is_object());
     if let Some(before) = before {
-        warnings.extend(warnings::of_removals(&before.promotion.terms, terms, &body));
+        let before = &before.promotion.terms;
+        if !is_merge_patch {
+            warnings.extend(warnings::of_removals(before, terms, &body));
+        }
+        warnings.extend(warnings::of_keys(before, terms));
     }
     warnings.extend(warnings::of_headers(request.headers));
     Ok(show_written(context, 200, &view, warnings).await)
 }
 
 /// Applies a change whose objects replace the current ones. Returns the changed promotion, and the
-/// promotion just before the change if it may have lost a field.
+/// promotion just before the change if it may have lost a field or gained a key.
 async fn replace_fields(
     context: &ServerContext,
     promotion_id: &PromotionId,

@@ -25,6 +25,11 @@ pub(super) fn of_terms(terms: &Terms, sets_price: bool) -> Vec<Warning> {
     warnings
 }
 
+/// The warning about a new key. A creation has none, because no checkout depends on it yet.
+pub(super) fn of_keys(before: &Terms, after: &Terms) -> Option<Warning> {
+    Warning::of_keys(&view(before, 0), &view(after, 0))
+}
+
 /// A client that sends this header expects that a retry is harmless.
 pub(super) fn of_headers(headers: &HeaderMap) -> Option<Warning> {
     let has_key = headers.contains_key("idempotency-key");

@@ -1230,8 +1230,8 @@ public final class Details {
          * Only in the response to a creation or a change: what is valid, but probably not meant. Later versions
          * may add codes to these: <code>price_above_original</code>, <code>price_near_zero</code>,
          * <code>strict_without_per_order</code>, <code>limit_removed</code>, <code>rate_limit_removed</code>,
-         * <code>original_price_removed</code>, <code>waiting_list_option_removed</code> and
-         * <code>idempotency_key_ignored</code>.
+         * <code>original_price_removed</code>, <code>waiting_list_option_removed</code>,
+         * <code>idempotency_key_ignored</code> and <code>key_added</code>.
          */
         public List<String> warnings() {
             return json.strings("warnings");
