@@ -91,7 +91,7 @@ const makeFinal = ({ order_id: id }, among) =>
 const confirm = ({ order_id: id }, among) =>
   openDialog({
     title: t("confirm.title", { id }),
-    about: [t("confirm.about")],
+    about: [t("confirm.about_shop"), t("confirm.about")],
     action: t("confirm.action"),
     send: () => api.confirmOrder(id, among),
     done: () => t("confirm.done", { id }),

@@ -690,6 +690,8 @@ export const en = {
   "confirm.button": "Confirm payment",
   "confirm.title": "Confirm the payment of {id}?",
   "confirm.about": "The reservation will no longer expire. To undo this, refund the order.",
+  "confirm.about_shop":
+    "qiang takes no money and starts no shipment. Unless your shop reads qiang's change feed, it never learns of this sale, so confirm the payment in the shop instead.",
   "confirm.action": "Confirm payment",
   "confirm.done": "Payment of {id} confirmed.",
   "cancel.button": "Cancel order",

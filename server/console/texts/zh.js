@@ -668,6 +668,8 @@ export const zh = {
   "confirm.button": "确认支付",
   "confirm.title": "确认订单 {id} 已支付？",
   "confirm.about": "确认后资格不再过期，只能通过退单收回。",
+  "confirm.about_shop":
+    "qiang 不会收款，也不会发货。如果商城没有订阅变更流，它不会知道这笔成交，请改在商城里确认支付。",
   "confirm.action": "确认支付",
   "confirm.done": "订单 {id} 已支付。",
   "cancel.button": "取消订单",

@@ -30,6 +30,8 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
     for (view, english, _) in views {
         page.open(&node, view).sees(english);
     }
+    page.open(&node, "orders?order=o-1").sees("Customer ID alice").press("Confirm payment");
+    page.sees("it never learns of this sale").press("Close");
     page.press("中文").reload();
     for (view, _, chinese) in views {
         page.open(&node, view).sees(chinese);
