@@ -89,6 +89,11 @@ pub(super) fn print_advice(sheet: &Sheet) {
         (exists, &correct_or_add),
         (!exists && any("promotion_exists"), &correct),
         (
+            sheet.is_export && any("promotion_exists"),
+            "--update applies every cell, so an old export undoes later edits and creates discarded \
+             sales again: edit a new export, and check it with --dry-run",
+        ),
+        (
             dated().any(|row| moves(row) || has(row, &["already_started", "ended"])),
             "a new start moves the sale that exists; to add another sale, add --id-from sku,start",
         ),

@@ -90,6 +90,19 @@ fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
 }
 
 #[test]
+fn the_advice_to_update_from_an_export_says_that_this_undoes_later_edits() {
+    let node = Node::start();
+    let sale = node.promotion("A").price(900, 500).create();
+    let export = node.cli(&["promo", "list", "-o", "csv"]);
+    let edited = saved(&node, export.ok().replace("5.00", "6.00"));
+    node.cli(&["promo", "update", "A", "--price", "4"]).ok();
+
+    let refused = node.cli(&["promo", "import", &edited]);
+    refused.fails_naming(1, &["add --update", "an old export undoes later edits"]);
+    assert_eq!(sale.view()["price"]["promotion_cents"], 400);
+}
+
+#[test]
 fn a_correction_does_not_move_a_price_to_the_default_currency() {
     let node = Node::start();
     let file = saved(&node, "id,qty,price\nA,5,49\n");
