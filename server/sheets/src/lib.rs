@@ -39,9 +39,8 @@ pub use error::SheetError;
 pub use fuzz_tests::check_sheet;
 pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
-pub use row::is_pool_of_slots;
+pub use row::{Currency, is_pool_of_slots};
 
-use cell::money;
 use cell::time::DateOrder;
 use error::{Result, check_count};
 use file::{FileBounds, Grid, Opened};
@@ -56,8 +55,7 @@ pub struct SheetOptions {
     pub time_zone: Option<TimeZone>,
     /// The currency that the user states for the file. Only a column of currencies overrides it.
     pub currency: Option<String>,
-    /// Replaces CNY as the currency of a price for which neither the file nor the user states one.
-    /// It never changes the currency of an existing promotion.
+    /// Replaces CNY as the guess for a price without a currency sign. See `row/currency.rs`.
     pub default_currency: Option<String>,
     /// The sheet of a workbook to import.
     pub sheet: Option<String>,
@@ -156,18 +154,6 @@ pub struct Sheet {
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
-    match read_with(bytes, options) {
-        // A note or an unread column may name CNY. The file then names its currency, and the user's
-        // default does not apply. One that names a third currency stops this reading too.
-        Err(SheetError::MappingNeeded(_)) if options.default_currency.is_some() => {
-            let default_currency = Some(money::CURRENCY_DEFAULT.to_owned());
-            read_with(bytes, &SheetOptions { default_currency, ..options.clone() })
-        }
-        result => result,
-    }
-}
-
-fn read_with(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let assignments = options
         .mapping
         .columns

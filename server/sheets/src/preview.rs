@@ -15,6 +15,7 @@ use super::cell::time::time_of;
 use super::cell::{CellError, shortened};
 use super::file::cell_name;
 use super::headings::Heading;
+use super::row::Currency;
 use super::warnings::Warning;
 
 /// A row and the result of importing it.
@@ -54,12 +55,9 @@ pub struct Row {
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub cell_warnings: Vec<Warning>,
-    /// The price uses the default currency, because neither the file nor the user states one.
+    /// How the currency of the price was decided.
     #[serde(skip)]
-    pub has_default_currency: bool,
-    /// The user's default currency, if the price has taken it.
-    #[serde(skip)]
-    pub chosen_default: Option<String>,
+    pub currency: Currency,
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
@@ -187,20 +185,25 @@ impl Row {
     }
 
     /// Records the node's result for this row. For a dry run, it also computes the warnings. The
-    /// dry run refuses the row if the row states no currency, and the default currency would
-    /// replace the promotion's current one.
+    /// dry run refuses the row if its currency is a guess that would replace the promotion's
+    /// current one.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         self.outcome = outcome;
         self.changes = changes;
 
-        let converts = self
+        let converted_from = self
             .changes
             .iter()
-            .any(|change| change["field"] == "price.currency" && !change["old"].is_null());
-        if converts && self.has_default_currency && outcome == Outcome::Changed {
-            let default = self.term("price")["currency"].as_str().unwrap_or_default();
+            .find(|change| change["field"] == "price.currency")
+            .and_then(|change| change["old"].as_str());
+        if let Some(current) = converted_from
+            && self.currency.is_guess
+            && outcome == Outcome::Changed
+        {
+            let guess = &self.currency.code;
             let detail = format!(
-                "the promotion is not in {default}, and the row states no currency: state one"
+                "the promotion is not in {guess}, and the row states no currency: state one with \
+                 its code, such as {current}"
             );
             return self.refuse("unclear_currency", &detail);
         }

@@ -11,6 +11,9 @@ use super::{CellError, Parsed, Unit, is_one_of, normalized};
 /// The currency of prices that do not name one.
 pub const CURRENCY_DEFAULT: &str = "CNY";
 
+/// The currency codes that one sign or name can stand for, separated by `|`.
+pub(crate) type Codes = &'static str;
+
 /// Maps currency signs and names to the currency codes that they can stand for. The first code is
 /// the default. `$` has no default, so its list starts with an empty entry.
 #[rustfmt::skip]
@@ -46,17 +49,16 @@ pub fn amount(cents: u64, currency: &str) -> String {
     }
 }
 
-/// The codes that a sign or code can stand for, separated by `|`.
-pub(super) fn codes_of(sign: &str) -> Option<&'static str> {
+/// The codes that a sign or code can stand for.
+pub(super) fn codes_of(sign: &str) -> Option<Codes> {
     let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
     let code = || CODES.split('|').find(|code| code.eq_ignore_ascii_case(sign));
     known.map(|(_, currencies)| *currencies).or_else(code)
 }
 
 /// The default among `codes`, if there is one.
-pub(crate) fn default_code(codes: &str) -> Option<String> {
-    let first = codes.split('|').next()?;
-    (!first.is_empty()).then(|| first.to_owned())
+pub(crate) fn default_code(codes: Codes) -> Option<&'static str> {
+    codes.split('|').next().filter(|first| !first.is_empty())
 }
 
 /// Parses the code, sign or name of a currency into its code.
@@ -65,6 +67,7 @@ pub fn currency(cell: &str) -> Parsed<String> {
     let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
     codes_of(&text)
         .and_then(default_code)
+        .map(str::to_owned)
         .or_else(|| is_code.then(|| text.to_ascii_uppercase()))
         .ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))
 }
@@ -77,20 +80,19 @@ fn parts(text: &str) -> (&str, &str, &str) {
     (before.trim(), number, after)
 }
 
-/// The currency codes that the sign in an amount can stand for. `None` if the amount has no
-/// currency sign.
-pub(crate) fn codes_in(cell: &str) -> Option<&'static str> {
+/// What the currency signs after and before an amount can stand for.
+pub(crate) fn signs_in(cell: &str) -> Vec<Codes> {
     let text = normalized(cell);
     let (before, number, after) = parts(&text);
     if number.is_empty() {
-        return None;
+        return Vec::new();
     }
-    codes_of(split_factor(after).1).or_else(|| codes_of(before))
+    [split_factor(after).1, before].into_iter().filter_map(codes_of).collect()
 }
 
-/// The currency that the column's heading or the amount itself names.
-pub(crate) fn currency_in(cell: &str, column: &Unit) -> Option<String> {
-    column.currencies.iter().copied().chain(codes_in(cell)).find_map(default_code)
+/// What the currency sign in an amount can stand for. `None` if the amount has no currency sign.
+pub(crate) fn codes_in(cell: &str) -> Option<Codes> {
+    signs_in(cell).first().copied()
 }
 
 /// Parses an amount into minor units of `currency`.

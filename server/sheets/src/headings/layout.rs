@@ -156,11 +156,9 @@ impl Table<'_> {
         let applied = Applied::new(self, rows);
         let mut layout = self.report(|heading| {
             let example = self.values(heading.at).next();
-            let cell = cell_name(heading.at, self.heading_row);
             match self.columns.iter().find(|column| column.at == heading.at) {
                 Some(column) => example.and_then(|_| self.problem_of(column)),
-                None if self.ignores_note(&cell, &heading.text) => None,
-                None if !self.is_unread(heading.at) => None,
+                None if !self.may_be_note(heading) => None,
                 None => applied.lacks_column(heading, example).then_some(ColumnProblem::Unread),
             }
         });
@@ -177,6 +175,12 @@ impl Table<'_> {
             return Ok(layout);
         }
         Err(SheetError::MappingNeeded(Box::new(layout)))
+    }
+
+    /// Whether a column is unread, and the user has excluded it neither as a column nor as a note.
+    pub(super) fn may_be_note(&self, heading: &Heading) -> bool {
+        let cell = cell_name(heading.at, self.heading_row);
+        self.is_unread(heading.at) && !self.ignores_note(&cell, &heading.text)
     }
 
     fn report(&self, problem_of: impl Fn(&Heading) -> Option<ColumnProblem>) -> Layout {
@@ -236,6 +240,11 @@ impl Table<'_> {
     /// title, category row, footnote or comment. A heading also counts if some of its words are not
     /// understood.
     pub(super) fn notes(&self) -> impl Iterator<Item = (Warning, String, &str)> {
+        self.placed_notes().map(|(code, (row, at), text)| (code, cell_name(at, row), text))
+    }
+
+    /// The same notes, each with its row and column.
+    pub(super) fn placed_notes(&self) -> impl Iterator<Item = (Warning, (u32, u32), &str)> {
         let is_outside = |row: u32| {
             [&self.rows, &self.filtered_rows]
                 .into_iter()
@@ -257,7 +266,7 @@ impl Table<'_> {
             .iter()
             .filter(move |((row, _), _)| is_outside(*row))
             .map(|(cell, text)| (Warning::UnreadComment, *cell, text));
-        notes.chain(comments).map(|(code, (row, at), text)| (code, cell_name(at, row), &**text))
+        notes.chain(comments).map(|(code, place, text)| (code, place, &**text))
     }
 
     fn is_note(&self, row: u32, at: u32, text: &str) -> bool {

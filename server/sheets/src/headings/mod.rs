@@ -3,11 +3,12 @@
 //! `locate` finds the heading rows. `meaning` parses a heading, and `name` looks up its field.
 //! `select` chooses a column for each field, following the user's `mapping`. `suggest` proposes
 //! fields for the other columns. `notes` searches the unread text for units that the import would
-//! ignore. `layout` builds the report.
+//! ignore, and `currency_notes` collects the currencies that it names. `layout` builds the report.
 //!
 //! Invariant: every non-empty cell is either read or reported as unread, unless the user has
 //! excluded it.
 
+mod currency_notes;
 mod id_from;
 mod layout;
 mod locate;
@@ -37,6 +38,7 @@ use super::cell::time::DateOrders;
 use super::cell::{is_none, is_one_of, normalized, number, shortened, trimmed, unguarded};
 use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
+use currency_notes::CurrencyNotes;
 use locate::Candidate;
 use mapping::{is_same, matches};
 use meaning::Meaning;
@@ -76,6 +78,9 @@ pub(super) struct Table<'a> {
     /// Empty if each id is the text of its cell.
     pub(super) id_parts: Vec<IdPart>,
     pub(super) date_orders: DateOrders,
+    pub(super) currency_notes: CurrencyNotes,
+    /// Whether any row has an original price.
+    pub(super) has_original_prices: bool,
     /// See [`Mapping::current_stock`].
     pub(super) is_current_stock: bool,
     pub(super) is_export: bool,
@@ -132,6 +137,8 @@ impl<'a> Table<'a> {
             suggestions: Vec::new(),
             id_parts: Vec::new(),
             date_orders: DateOrders::default(),
+            currency_notes: CurrencyNotes::default(),
+            has_original_prices: false,
             is_current_stock: options.mapping.current_stock,
             is_export,
             lookups: RefCell::default(),
@@ -143,6 +150,11 @@ impl<'a> Table<'a> {
         let is_time = |column: &&Column| column.meaning.field.measure() == Some(Measure::Time);
         let cells = table.columns.iter().filter(is_time).flat_map(|column| table.values(column.at));
         table.date_orders = DateOrders::of(options.date_order(), cells);
+
+        table.currency_notes = CurrencyNotes::of(&table);
+        table.has_original_prices = table
+            .column(Field::OriginalPrice)
+            .is_some_and(|column| table.values(column.at).next().is_some());
         Ok(table)
     }
 

@@ -13,6 +13,7 @@ use qiang_api::fields::{Field, Measure};
 
 use super::meaning::PUNCTUATION;
 use super::{Heading, Table};
+use crate::cell::money::Codes;
 use crate::cell::unit::{OTHER_UNITS, Unit, without_introduction};
 use crate::cell::{is_one_of, mentions, money, normalized, time};
 use crate::preview::Row;
@@ -41,8 +42,8 @@ const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|sec
 pub(super) struct Applied<'a> {
     table: &'a Table<'a>,
     currencies: HashSet<&'a str>,
-    /// The user's default currency, if a price has taken it.
-    chosen_default: Option<&'a str>,
+    /// What the notes say that contradict a price's currency.
+    contradicted: HashSet<Codes>,
     /// The sale prices as whole percentages of the original prices.
     percentages: HashSet<u64>,
     /// The differences between the two prices, in minor units.
@@ -51,6 +52,7 @@ pub(super) struct Applied<'a> {
 
 impl<'a> Applied<'a> {
     pub(super) fn new(table: &'a Table<'a>, rows: &'a [Row]) -> Self {
+        let valid_rows = rows.iter().filter(|row| row.promotion.is_some());
         let prices = rows.iter().filter_map(|row| row.promotion.as_ref()?.get("price"));
         let amounts = prices.clone().filter_map(|price| {
             let sale = price["promotion_cents"].as_u64()?;
@@ -60,7 +62,7 @@ impl<'a> Applied<'a> {
         Applied {
             table,
             currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
-            chosen_default: rows.iter().find_map(|row| row.chosen_default.as_deref()),
+            contradicted: valid_rows.flat_map(|row| &row.currency.contradicted).copied().collect(),
             percentages: amounts
                 .clone()
                 .map(|(sale, original)| sale * 100 / original.max(1))
@@ -71,44 +73,29 @@ impl<'a> Applied<'a> {
 
     /// Whether a note states a unit, currency, discount or time zone that the import does not use.
     pub(super) fn lacks(&self, note: &str) -> bool {
-        let text = normalized(note).replace(" +", "+").replace(" -", "-");
-
-        // A colon separates phrases, except in an offset such as +05:30.
-        let separated = MARKERS
-            .split('|')
-            .fold(text.replace(':', ","), |text, word| text.replace(word, ","))
-            .replace(",30", ":30")
-            .replace(",45", ":45");
-
-        // In Chinese, a space separates phrases too.
-        let mut phrases = separated
-            .split(PUNCTUATION)
-            .flat_map(|phrase| {
-                let is_chinese = !phrase.is_ascii();
-                phrase.split(move |c| is_chinese && c == ' ')
-            })
-            .map(|phrase| without_introduction(phrase.trim_end_matches('.')));
+        let text = normalized_note(note);
 
         // "Spring in Europe/Paris" names a place, and "Times in Europe/Paris" a time zone.
         let has_place = text.contains(" in ") && !mentions(&text, TIME_WORDS);
-        phrases.any(|phrase| !(has_place && phrase.contains('/')) && self.lacks_unit(phrase))
+        let is_place = |phrase: &str| has_place && phrase.contains('/');
+        phrases(&text).iter().any(|phrase| !is_place(phrase) && self.lacks_unit(phrase))
             || discount(&text).is_some_and(|figure| self.lacks_discount(figure))
     }
 
     /// Whether an unread column, such as 结算货币 (currency) or 折扣 (discount), states a unit,
     /// currency, discount or time zone that the import does not use.
     pub(super) fn lacks_column(&self, heading: &Heading, example: Option<&str>) -> bool {
-        let name = normalized(&heading.text);
-        match example {
-            // A department's name may look like a currency, such as CAD.
-            Some(_) if is_one_of(&name, DEPARTMENTS) => false,
-            Some(value) if UNIT_HEADINGS.split('|').any(|word| name.ends_with(word)) => {
-                self.lacks(&format!("{name}:{value}"))
-            }
-            // The column has no values, so its heading may really be a note.
-            None => !name.contains(PUNCTUATION) && self.lacks(&name),
-            Some(_) => false,
-        }
+        let Some(note) = column_note(heading, example) else {
+            return false;
+        };
+
+        // A later row may name another currency than the first one.
+        let is_contradicted = |value| {
+            let note = column_note(heading, Some(value)).unwrap_or_default();
+            currencies_in(&note).iter().any(|codes| self.contradicted.contains(codes))
+        };
+        self.lacks(&note)
+            || !self.contradicted.is_empty() && self.table.values(heading.at).any(is_contradicted)
     }
 
     fn lacks_unit(&self, phrase: &str) -> bool {
@@ -138,16 +125,10 @@ impl<'a> Applied<'a> {
             || is_money && money.currencies.iter().any(|codes| self.lacks_currency(codes))
     }
 
-    /// Whether the prices contradict a note whose sign or name stands for one of `codes`.
-    fn lacks_currency(&self, codes: &str) -> bool {
-        // The note describes the prices that name no currency, whatever the other rows have. The
-        // user's default does not choose what an ambiguous sign stands for.
-        if let Some(default) = self.chosen_default {
-            return money::default_code(codes).as_deref() != Some(default);
-        }
-
-        !self.currencies.is_empty()
-            && !self.currencies.iter().any(|currency| is_one_of(currency, codes))
+    /// Whether a note with these `codes` contradicts a price, or fits none.
+    fn lacks_currency(&self, codes: Codes) -> bool {
+        let fits_any = self.currencies.iter().any(|currency| is_one_of(currency, codes));
+        self.contradicted.contains(codes) || !self.currencies.is_empty() && !fits_any
     }
 
     /// Whether some times are read in the default zone, although a note states a different zone.
@@ -189,6 +170,58 @@ impl<'a> Applied<'a> {
         let is_applied = is_reduced && (is_saving || percentages.any(is_near));
         !self.savings.is_empty() && !is_applied
     }
+}
+
+/// An unread column with this `value` as a note. `None` if the column cannot state a unit.
+pub(super) fn column_note(heading: &Heading, value: Option<&str>) -> Option<String> {
+    let name = normalized(&heading.text);
+    match value {
+        // A department's name may look like a currency, such as CAD.
+        Some(_) if is_one_of(&name, DEPARTMENTS) => None,
+        Some(value) if UNIT_HEADINGS.split('|').any(|word| name.ends_with(word)) => {
+            Some(format!("{name}:{value}"))
+        }
+        // The column has no values, so its heading may really be a note.
+        None if !name.contains(PUNCTUATION) => Some(name),
+        _ => None,
+    }
+}
+
+/// What the currency signs and names in a note can stand for.
+pub(super) fn currencies_in(note: &str) -> Vec<Codes> {
+    let mut currencies = Vec::new();
+    for phrase in phrases(&normalized_note(note)) {
+        let mut unit = Unit::default();
+        if unit.add_word(Measure::Money, &phrase) {
+            currencies.extend(unit.currencies);
+        }
+    }
+    currencies
+}
+
+/// Normalizes a note, and joins an offset such as +8 to the name of its time zone.
+fn normalized_note(note: &str) -> String {
+    normalized(note).replace(" +", "+").replace(" -", "-")
+}
+
+/// Splits a normalized note into the phrases that may each be a unit.
+fn phrases(text: &str) -> Vec<String> {
+    // A colon separates phrases, except in an offset such as +05:30.
+    let separated = MARKERS
+        .split('|')
+        .fold(text.replace(':', ","), |text, word| text.replace(word, ","))
+        .replace(",30", ":30")
+        .replace(",45", ":45");
+
+    // In Chinese, a space separates phrases too.
+    separated
+        .split(PUNCTUATION)
+        .flat_map(|phrase| {
+            let is_chinese = !phrase.is_ascii();
+            phrase.split(move |c| is_chinese && c == ' ')
+        })
+        .map(|phrase| without_introduction(phrase.trim_end_matches('.')).to_owned())
+        .collect()
 }
 
 /// The figure of a discount in a normalized text: `8折`, `八五折`, `20% off`, `立减20`, `半价`.

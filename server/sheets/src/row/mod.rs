@@ -4,6 +4,7 @@
 //! named, so one round of corrections is enough. Only a very long report is shortened (`samples`).
 
 mod appearance;
+mod currency;
 mod ids;
 mod mentions;
 mod omissions;
@@ -26,6 +27,7 @@ use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
 use super::{Outcome, Result, Row, SheetError, Unread, Warning, check_count};
+pub use currency::Currency;
 use ids::UsedIds;
 pub(crate) use ids::without_start;
 pub(crate) use mentions::{Mention, read_mentions};

@@ -29,42 +29,19 @@ impl RowReader<'_> {
         }
 
         self.require(Field::Price, "the sale price (活动价)");
-        let amounts = || cells.into_iter().flatten();
-        // Both prices have one currency, so a heading names it even if its own cell is empty.
-        let mut heading_codes = both
-            .into_iter()
-            .filter_map(|field| self.table.column(field))
-            .flat_map(|column| column.meaning.unit.currencies.iter().copied());
-        let currency = self
-            .read(Field::Currency, |cell, _| money::currency(cell))
-            .or_else(|| self.table.options.currency.clone())
-            .or_else(|| amounts().find_map(|(cell, unit)| money::currency_in(cell, unit)))
-            .or_else(|| heading_codes.find_map(money::default_code));
-        self.row.has_default_currency = currency.is_none();
-
-        // The user's default does not choose what `$` stands for.
-        let currency = currency.unwrap_or_else(|| {
-            let has_sign = amounts()
-                .any(|(cell, unit)| money::codes_in(cell).is_some() || !unit.currencies.is_empty());
-            match &self.table.options.default_currency {
-                Some(default) if !has_sign => {
-                    self.row.chosen_default = Some(default.clone());
-                    default.clone()
-                }
-                _ => money::CURRENCY_DEFAULT.to_owned(),
-            }
-        });
+        let currency = self.currency();
 
         for field in both {
             let mut cents =
-                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency));
+                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency.code));
             if field == Field::OriginalPrice && cents == Some(0) {
                 let literal = ("/price/original_cents", cents.take().into());
                 self.row.literal_terms.push(literal);
             }
             self.set(field, cents);
         }
-        self.set(Field::Currency, currency);
+        self.set(Field::Currency, &currency.code);
+        self.row.currency = currency;
     }
 
     /// Sets the fields that each come from a single cell, except the quantity.

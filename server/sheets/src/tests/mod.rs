@@ -2,6 +2,7 @@
 //! The black-box tests cover the command line and the HTTP route.
 
 mod cells;
+mod currencies;
 mod formatting;
 mod mappings;
 mod notes;

@@ -109,7 +109,11 @@ fn a_correction_does_not_move_a_price_to_the_default_currency() {
     node.cli(&["promo", "import", &file, "--currency", "USD"]).ok();
     let unstated = node.cli(&["promo", "import", &file, "--update"]);
     unstated.fails_naming(1, &["states no currency", "0 updated", "1 refused"]);
+    let file = saved(&node, "id,qty,原价(元),活动价\nA,5,,49\n");
+    let ambiguous = node.cli(&["promo", "import", &file, "--update"]);
+    ambiguous.fails_naming(1, &["such as USD", "1 refused"]);
     assert_eq!(node.promotion_by_id("A").view()["price"]["currency"], "USD");
+    let file = saved(&node, "id,qty,price\nA,5,49\n");
     let stated = node.cli(&["promo", "import", &file, "--update", "--currency", "EUR"]);
     stated.fails_naming(0, &["1 updated"]);
 }

@@ -185,7 +185,6 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
         (note, "default_currency=HKD", &["990 CNY"]),
         (saving, "default_currency=JPY", &["1300 JPY"]),
         (other_note, "default_currency=EUR", &["900 EUR", "9900 EUR"]),
-        (other_note, "default_currency=CNY", &["900 EUR", "9900 CNY"]),
         (note_and_sign, "default_currency=USD", &["900 CNY", "9900 CNY"]),
         (other_heading, "default_currency=USD", &["900 CNY"]),
         (note_and_heading, "default_currency=USD", &["900 USD"]),
@@ -197,9 +196,9 @@ fn a_default_currency_applies_only_to_prices_that_name_none() {
         assert_eq!(previewed_prices(&node, sheet, query), expected, "{query}: {sheet}");
     }
 
-    for sheet in [other_note, dollar_note] {
-        let path = "/v1/sheets/preview?default_currency=USD";
-        node.post_text(path, sheet).refused(400, "mapping_needed");
+    for (sheet, default) in [(other_note, "USD"), (other_note, "CNY"), (dollar_note, "USD")] {
+        let path = format!("/v1/sheets/preview?default_currency={default}");
+        node.post_text(&path, sheet).refused(400, "mapping_needed");
     }
 
     let invalid = node.post_text("/v1/sheets/preview?default_currency=coins", bare);

@@ -143,9 +143,7 @@ fn parse_query(
         time_zone: take_zone(&mut query)?,
         saved: take_built_in(&mut query, currency.is_some())?,
         currency,
-        // With CNY, the file is read exactly as without a default.
-        default_currency: take_currency(&mut query, "default_currency")?
-            .filter(|currency| currency != money::CURRENCY_DEFAULT),
+        default_currency: take_currency(&mut query, "default_currency")?,
         sheet: query.take("sheet"),
         mapping: Mapping {
             columns: query.take_all("column"),

@@ -1,0 +1,100 @@
+//! The order of precedence of a row's currency, and what a note does to a guess.
+
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::{SheetOptions, options, sheet_with};
+use crate::{Outcome, Row};
+
+/// Reads a file whose lines are separated by `|`, with `default` as the user's default currency.
+/// Returns each row's currency, with `?` after a guess, or else `refused` or `stops`.
+fn currencies(default: &str, file: &str, flags: &[&str]) -> String {
+    let default_currency = (!default.is_empty()).then(|| default.to_owned());
+    let options = SheetOptions { default_currency, ..options(flags) };
+    let Ok(sheet) = sheet_with(file.replace('|', "\n"), &options) else {
+        return "stops".to_owned();
+    };
+
+    // Only a guess is refused as a change of an existing promotion's currency.
+    let describe = |mut row: Row| {
+        let Some(code) = row.term("price")["currency"].as_str().map(str::to_owned) else {
+            return "refused".to_owned();
+        };
+        let change = json!({"field": "price.currency", "old": "CHF", "new": code});
+        row.record(Outcome::Changed, vec![change], Timestamp::MIN);
+        if row.outcome == Outcome::Refused { code + "?" } else { code }
+    };
+    sheet.rows.into_iter().map(describe).collect::<Vec<_>>().join(" ")
+}
+
+#[track_caller]
+fn check(cases: &[(&str, &str, &str)]) {
+    for (default, file, expected) in cases {
+        assert_eq!(currencies(default, file, &[]), *expected, "default {default:?}: {file}");
+    }
+}
+
+#[test]
+fn a_cell_or_an_unambiguous_sign_or_heading_states_a_currency() {
+    check(&[
+        ("USD", "id,qty,price,currency|a,5,¥8,JPY|b,5,8,", "JPY USD?"),
+        ("USD", "id,qty,price|a,5,€8|b,5,HK$8元|c,5,RMB 8元", "EUR HKD CNY"),
+        ("", "id,qty,price,original price|a,5,8円,¥9", "JPY"),
+        ("", "id,qty,price (元)|a,5,NT$8|b,5,¥8", "TWD CNY"),
+        ("", "id,qty,price,original price (日元)|a,5,8,9|b,5,¥8,|c,5,€8,", "JPY JPY EUR"),
+    ]);
+}
+
+#[test]
+fn an_ambiguous_sign_and_a_default_are_only_guesses() {
+    check(&[
+        ("", "id,qty,price|a,5,8|b,5,¥8|c,5,8元|d,5,$8", "CNY? CNY? CNY? refused"),
+        ("HKD", "id,qty,price|a,5,8|b,5,¥8|c,5,8元|d,5,$8", "HKD? CNY? CNY? refused"),
+        ("", "id,qty,活动价(元)|a,5,8", "CNY?"),
+        ("", "id,qty,原价(元),活动价|a,5,,8", "CNY?"),
+    ]);
+}
+
+#[test]
+fn a_note_confirms_a_guess_or_stops_the_import() {
+    check(&[
+        ("JPY", "Prices in JPY|id,qty,price|a,5,8", "JPY?"),
+        ("", "Prices in CNY|id,qty,price|a,5,¥8|b,5,8", "CNY CNY?"),
+        ("USD", "单位：元|id,qty,price|a,5,8", "CNY?"),
+        ("USD", "Prices in USD|id,qty,price|a,5,8|b,5,¥8", "USD? CNY?"),
+        ("JPY", "Prices in JPY|id,qty,price|a,5,¥8|b,5,4", "stops"),
+        ("HKD", "id,qty,price|a,5,8元|b,5,4|单位：港元", "stops"),
+        ("", "Prices in JPY|id,qty,price|a,5,¥8|b,5,4円", "stops"),
+        ("", "Prices in EUR|id,qty,price|a,5,€8|b,5,4", "stops"),
+        ("USD", "Prices in $|id,qty,price|a,5,8", "stops"),
+    ]);
+
+    let ignored = currencies("USD", "单位：元|id,qty,price|a,5,8", &["!A1"]);
+    assert_eq!(ignored, "USD?");
+}
+
+#[test]
+fn a_note_between_the_rows_or_in_a_column_describes_only_its_own_rows() {
+    check(&[
+        ("", "id,qty,price|海外（美元）|a,5,US$8|国内专区|b,5,4", "USD CNY?"),
+        ("", "id,qty,price|a,5,4|海外（美元）|b,5,US$8", "CNY? USD"),
+        ("", "id,qty,price|海外（美元）|手机专区|a,5,US$8|b,5,4", "stops"),
+        ("", "id,qty,price,结算货币|a,5,US$8,美元|b,5,4,人民币", "USD CNY?"),
+        ("", "id,qty,price,结算货币|a,5,8,人民币|b,5,4,美元", "stops"),
+    ]);
+}
+
+#[test]
+fn the_heading_of_an_empty_column_yields_to_a_note() {
+    check(&[
+        ("", "id,qty,原价(美元),活动价|a,5,,8|b,5,,$8|c,5,,¥8", "USD USD CNY?"),
+        ("", "单位：美元|id,qty,原价(美元),活动价|a,5,,8", "USD"),
+        ("", "单位：元|id,qty,原价(美元),活动价|a,5,,8", "CNY?"),
+        ("", "id,qty,原价(美元),活动价|单位：元|a,5,,8|其他专区|b,5,,8", "CNY? CNY?"),
+        ("", "id,qty,原价(港元),活动价|单位：元|a,5,,8|其他专区|b,5,,8", "HKD HKD"),
+        ("EUR", "单位：元|id,qty,原价(美元),活动价|a,5,,8", "CNY?"),
+        ("HKD", "单位：港元|id,qty,原价(元),活动价|a,5,,8", "HKD?"),
+        ("", "单位：欧元|id,qty,原价(美元),活动价|a,5,,8|b,5,,€8", "stops"),
+        ("", "单位：元|id,qty,原价(美元),活动价|a,5,9,8|b,5,,8", "stops"),
+    ]);
+}
