@@ -50,7 +50,7 @@ export function nodeCharts(samples, { told_by }) {
   ];
   // Bytes per millisecond are kilobytes per second.
   const written = series("written", (before, after) => (after.written - before.written) / (after.at - before.at));
-  const free = series("free", (_, after) => after.free && after.free / 1e9);
+  const free = series("free", (_, after) => after.free && after.free / 2 ** 30);
 
   return [
     top,
@@ -60,7 +60,7 @@ export function nodeCharts(samples, { told_by }) {
       lines([t("metrics.requests"), " ", small("ms")], latency("requests"), axis),
       lines([t("metrics.syncs"), " ", small("ms")], latency("syncs"), axis),
       lines([t("metrics.written"), " ", small("kB/s")], [written], axis),
-      lines([t("metrics.free"), " ", small("GB")], [free], axis),
+      lines([t("metrics.free"), " ", small("GiB")], [free], axis),
     ),
   ];
 }

@@ -78,6 +78,7 @@ export const en = {
   "state.unreachable": "Unreachable",
   "state.removed": "Removed",
   "state.check_ok": "Passed",
+  "state.check_not_applicable": "Not applicable",
   "state.check_warning": "Warning",
   "state.check_failed": "Failed",
   "state.unknown": "Unknown",

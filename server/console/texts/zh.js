@@ -79,6 +79,7 @@ export const zh = {
   "state.unreachable": "失联",
   "state.removed": "已移除",
   "state.check_ok": "通过",
+  "state.check_not_applicable": "不适用",
   "state.check_warning": "请确认",
   "state.check_failed": "未通过",
   "state.unknown": "未知",

@@ -16,6 +16,10 @@ pub struct CheckView {
     pub detail: String,
     /// What to do. `None` if the status is `Ok`.
     pub remedy: Option<String>,
+    /// The cluster does not use what this checks. The status is then `Ok`, because the list of
+    /// statuses is closed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_applicable: bool,
 }
 
 /// In order of severity.

@@ -25,6 +25,9 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
         ("orders?order=o-1", "Customer ID alice", "用户账号（pin） alice"),
         ("orders?order=o-2", "Order not found. order_not_found", "订单不存在。"),
         ("cluster", "no archiver has reported a backup", "没有归档程序上报过备份"),
+        ("cluster", "Tokens Not applicable", "令牌 不适用"),
+        ("cluster", "Start qiang archive, or", "启动 qiang archive 或"),
+        ("cluster", "GiB free", "剩余"),
         ("config", "per node 20,000", "流水保留 90 天"),
     ];
     for (view, english, _) in views {

@@ -69,7 +69,15 @@ impl Findings {
             status: worst.map_or(CheckStatus::Ok, |finding| finding.status),
             detail: worst.map_or_else(|| if_none.into(), |_| details.join("; ")),
             remedy: worst.map(|_| remedies.join(". ")),
+            not_applicable: false,
         }
+    }
+
+    /// The result of the check `name` of something that the cluster does not use. Without findings,
+    /// it is not applicable for this `reason`.
+    pub(super) fn into_unused(self, name: &str, reason: &str) -> CheckView {
+        let check = self.into_check(name, reason);
+        CheckView { not_applicable: check.status == CheckStatus::Ok, ..check }
     }
 }
 

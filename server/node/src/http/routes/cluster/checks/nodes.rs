@@ -228,13 +228,18 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
     found.into_check("memory", format!("no node needs more than {highest} % of its budget"))
 }
 
+/// The unit of the console's table of nodes.
+fn gibibytes(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1_u32 << 30)
+}
+
 pub(super) fn disk(view: &ClusterView) -> CheckView {
     let mut found = Findings::default();
     for node in reachable(view) {
         let id = node.id;
         match node.disk_free_bytes {
             Some(free) if free < FREE_BYTES_MIN || node.disk_full == Some(true) => {
-                let detail = format!("node {id} has {} MiB free", free >> 20);
+                let detail = format!("node {id} has {:.1} GiB free", gibibytes(free));
                 found.fail(detail, "Enlarge the disks");
             }
             Some(_) => {}
@@ -247,7 +252,7 @@ pub(super) fn disk(view: &ClusterView) -> CheckView {
 
     let least = reachable(view).filter_map(|node| node.disk_free_bytes).min();
     let detail = least.map_or("no node reports its free space".to_owned(), |bytes| {
-        format!("every node has {} MiB free or more", bytes >> 20)
+        format!("every node has {:.1} GiB free or more", gibibytes(bytes))
     });
     found.into_check("disk", detail)
 }
@@ -269,11 +274,11 @@ pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
         }
     }
 
-    let detail = first.map_or("no node uses TLS".to_owned(), |at| {
-        let days = at.duration_since(now).as_hours() / 24;
-        format!("the first expires in {days} days")
-    });
-    found.into_check("certificates", detail)
+    let Some(first) = first else {
+        return found.into_unused("certificates", "no node uses TLS");
+    };
+    let days = first.duration_since(now).as_hours() / 24;
+    found.into_check("certificates", format!("the first expires in {days} days"))
 }
 
 /// Temporary measures that an operator may have forgotten to end.

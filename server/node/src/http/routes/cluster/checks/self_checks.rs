@@ -68,12 +68,10 @@ pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {
         );
     }
 
-    let if_equal = if groups.contains_key(&0) {
-        "no node requires one"
-    } else {
-        "every node accepts the same ones"
-    };
-    found.into_check("tokens", if_equal)
+    if groups.contains_key(&0) {
+        return found.into_unused("tokens", "no node requires one");
+    }
+    found.into_check("tokens", "every node accepts the same ones")
 }
 
 pub(super) fn reloads(reports: &Reports<'_>) -> CheckView {

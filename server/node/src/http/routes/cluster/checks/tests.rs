@@ -122,7 +122,7 @@ fn each_fault_fails_its_own_check() {
         "standing": "won", "newer": true, "node_id": 1, "peer_address": "new:1", "http_address": "",
     }]);
     for (pointer, value, name, detail) in [
-        ("/nodes/3/disk_free_bytes", json!(1 << 30), "disk", "1024"),
+        ("/nodes/3/disk_free_bytes", json!(1 << 30), "disk", "1.0 GiB"),
         ("/expiry_hold", hold, "switches", "no unpaid order expires"),
         ("/other_generations", winner, "nodes", "new:1"),
         ("/nodes/3/state", json!("unreachable"), "nodes", "node 4"),
