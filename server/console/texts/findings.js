@@ -108,6 +108,8 @@ const CHINESE = {
   "{} has not reported": "{0} 尚未上报",
   "Start it, or compare its name with `qiang status -o json`": "启动它，或用 `qiang status -o json` 核对名称",
   "Start `qiang archive`, or the unit qiang-archive": "启动 `qiang archive` 或 qiang-archive 服务",
+  "a demo runs no archiver": "演示集群不运行归档程序",
+  "a demo runs no sink": "演示集群不运行同步程序",
   "no archiver has reported a backup": "没有归档程序上报过备份",
   "the archive {} was complete {} s ago": "归档 {0} 在 {1} 秒前是完整的",
   "Start its archiver, or read its log": "启动归档程序，或查看它的日志",

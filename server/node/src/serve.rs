@@ -116,11 +116,12 @@ impl ServeError {
 
 /// Runs a node until SIGTERM or SIGINT, serving connections on `workers`. `start_mode` determines
 /// how an empty data directory is initialized. If `is_numbered` is false, the settings give no node
-/// number, and the node finds one itself.
+/// number, and the node finds one itself. `is_demo` marks a node of `qiang demo`.
 pub async fn run(
     mut config: NodeConfig,
     start_mode: StartMode,
     is_numbered: bool,
+    is_demo: bool,
     workers: Workers,
 ) -> Result<(), ServeError> {
     let auth = Arc::new(Auth::load(&config.http)?);
@@ -167,6 +168,7 @@ pub async fn run(
         auth.clone(),
         access_log.clone(),
         workers,
+        is_demo,
     );
 
     let fast_path = FastPath::start(&context).map_err(|source| ServeError::System {

@@ -112,7 +112,7 @@ impl NodeSpec {
         let redis = self.redis.map(|redis| ("--redis-listen", redis.to_string()));
         let flags =
             texts.into_iter().chain(redis).flat_map(|(flag, value)| [flag.to_owned(), value]);
-        std::iter::once("serve".to_owned()).chain(flags).collect()
+        ["serve", "--demo"].map(str::to_owned).into_iter().chain(flags).collect()
     }
 }
 

@@ -78,6 +78,8 @@ pub(crate) struct ServerContext {
     /// The availability of all open promotions. Each receiver is a subscriber to all of them.
     pub(crate) availability_feed: watch::Sender<EventFeed>,
     pub(crate) phase: watch::Receiver<Phase>,
+    /// The node belongs to `qiang demo`.
+    pub(crate) is_demo: bool,
 }
 
 impl ServerContext {
@@ -89,6 +91,7 @@ impl ServerContext {
         auth: Arc<Auth>,
         access_log: Option<AccessLog>,
         workers: Workers,
+        is_demo: bool,
     ) -> (Arc<Self>, watch::Sender<Phase>) {
         let phase = watch::Sender::new(Phase::Serving);
         let connection_permits = Arc::new(Semaphore::new(settings.connection_limit()));
@@ -115,6 +118,7 @@ impl ServerContext {
             availability_feed: watch::Sender::new(EventFeed::new(origin.clone())),
             event_feed: watch::Sender::new(EventFeed::new(origin)),
             phase: phase.subscribe(),
+            is_demo,
         });
         (context, phase)
     }

@@ -60,7 +60,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
     let auth = Arc::new(Auth::load(&config.http).unwrap());
     let (limits, workers) = (ServerLimits::from(&config.http), [Handle::current()]);
     let (context, phase) =
-        ServerContext::new(service, timeline, limits, auth, None, Workers::new(workers));
+        ServerContext::new(service, timeline, limits, auth, None, Workers::new(workers), false);
     let fast_path = FastPath::start(&context).unwrap();
 
     let http_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

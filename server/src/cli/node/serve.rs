@@ -70,6 +70,9 @@ pub(crate) struct ServeArgs {
     /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
+    /// This node belongs to `qiang demo`, so its checks expect no archiver and no sink
+    #[arg(long, hide = true)]
+    demo: bool,
 }
 
 /// Runs the node until it receives a stop signal.
@@ -108,7 +111,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     let runtimes = connections.iter().chain(fallback);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
 
-    log.block_on(serve::run(config, start_mode, is_numbered, workers)).map_err(|error| {
+    log.block_on(serve::run(config, start_mode, is_numbered, args.demo, workers)).map_err(|error| {
         if error.is_usage() {
             Failure::Usage(error.to_string())
         } else {

@@ -249,6 +249,26 @@ fn is_gone(pid: Pid) -> bool {
     status.is_empty() || (status.contains("State:\tZ") && status.contains("Threads:\t1\n"))
 }
 
+/// Covers the checks that depend on the demo, and not on this machine's disk, memory or clock.
+fn assert_own_choices_pass_the_checks(client: &Client) {
+    let check = |query: &str, name: &str| {
+        let response = client.get(&format!("/v1/cluster/checks{query}")).expect(200);
+        let mut checks = response["checks"].as_array().expect("a list").iter();
+        checks.find(|check| check["name"] == name).expect("a known check").clone()
+    };
+
+    for name in ["backup", "sinks", "certificates", "tokens"] {
+        let check = check("", name);
+        assert!(check["status"] == "ok" && check["not_applicable"] == true, "{check}");
+    }
+    assert_eq!(check("?archive=/srv/archive", "backup")["status"], "failed");
+
+    wait_until(READY_WITHIN, "the samples have no likely mistake", || {
+        let check = check("", "promotions");
+        (check["status"] == "ok").then_some(()).ok_or_else(|| check.to_string())
+    });
+}
+
 #[test]
 fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
     let demo = Demo::start(4);
@@ -271,6 +291,7 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
     for via in [1, 4] {
         demo.wait_for_leads(via, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     }
+    assert_own_choices_pass_the_checks(&demo.client(4));
     let promotions = demo.client(1).get("/v1/promotions?state=active").expect(200);
     let mut active = promotions["promotions"].as_array().expect("a list").iter();
     assert!(active.all(|sale| sale["ends_at"].is_string()), "{promotions}");

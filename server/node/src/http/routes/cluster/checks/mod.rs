@@ -16,6 +16,7 @@ use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::query::Query;
 
+use self::findings::Findings;
 pub(super) use self::nodes::health;
 use super::bodies::check_dc;
 use super::status;
@@ -39,6 +40,19 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     let view = cluster.to_json();
     let reports = cluster.self_checks();
     let now = Time(service.now()).timestamp();
+
+    // A demo starts no archiver and no sink. One that the user starts or names is checked.
+    let backup = if context.is_demo && archives.is_empty() && view.archivers.is_empty() {
+        Findings::default().into_unused("backup", "a demo runs no archiver")
+    } else {
+        readers::backup(&view, &reports, &archives, now)
+    };
+    let sinks = if context.is_demo && sinks.is_empty() && view.sinks.is_empty() {
+        Findings::default().into_unused("sinks", "a demo runs no sink")
+    } else {
+        readers::sinks(&view, &sinks, now)
+    };
+
     let checks = vec![
         nodes::health(&view),
         nodes::redundancy(&view),
@@ -48,8 +62,8 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::memory(&view),
         nodes::disk(&view),
         nodes::certificates(&view, now),
-        readers::backup(&view, &reports, &archives, now),
-        readers::sinks(&view, &sinks, now),
+        backup,
+        sinks,
         nodes::switches(&view, &service.config().document),
         promotions,
         retention,
