@@ -14,10 +14,12 @@ use qiang_engine::protocol;
 use qiang_storage::GroupId;
 use tokio::time::{Instant, timeout};
 
-use crate::base::peer::rpc::MessageKind;
+use crate::base::peer::rpc::{MessageKind, RpcError};
 use crate::base::runtime::sleep_to_tick;
 use crate::operation::control::log_comparison::fetch_last_committed;
 use crate::operation::messages::{Members, ShardRequest};
+use crate::operation::status::survey::local_members;
+use crate::replication::group::divergence::can_share_log;
 use crate::replication::group::groups::Groups;
 use crate::replication::group::vote_guard::Commit;
 use crate::replication::log::types::LogId;
@@ -92,12 +94,21 @@ impl CommitSurvey {
     async fn commit_of(&self, node: u64) -> Option<LogId> {
         let request = ShardRequest::Members { group: self.group.0 };
         let call = self.groups.peers.request(node, MessageKind::Shard, &request, RESPONSE_TIMEOUT);
-        let members: Members = call.await.ok()?;
-        if !members.voters.contains(&node) {
+        let is_voter = match call.await {
+            Ok(Members { voters, .. }) => voters.contains(&node),
+            // A node whose disk has failed has stopped its groups, but still reads its log.
+            Err(RpcError::Refused(_)) => self.is_voter_in_own_log(node),
+            Err(RpcError::Call(_) | RpcError::Malformed(_)) => false,
+        };
+        if !is_voter {
             return None;
         }
 
         self.last_committed_on(node, u64::MAX).await
+    }
+
+    fn is_voter_in_own_log(&self, node: u64) -> bool {
+        local_members(&self.groups, self.group).is_ok_and(|members| members.voters.contains(&node))
     }
 
     /// The other voters and learners in this node's log. Afterwards, each has an address.
@@ -148,8 +159,9 @@ impl CommitSurvey {
         let own_entry = self.groups.last_committed(self.group, u64::MAX);
         let entries = self.commits().map(|commit| commit.entry).chain(own_entry);
         let comparisons = entries.filter(|entry| *entry < newest.entry).map(|entry| async move {
+            // The counterpart is an earlier entry if a crash has cost the voter its commit mark.
             let counterpart = self.last_committed_on(newest.voter, entry.index).await;
-            counterpart.is_some_and(|counterpart| counterpart != entry)
+            counterpart.is_some_and(|counterpart| !can_share_log(&counterpart, &entry))
         });
         let comparisons: Vec<_> = comparisons.collect();
         join_all(comparisons).await.contains(&true)

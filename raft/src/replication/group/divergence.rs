@@ -255,7 +255,7 @@ fn error_text(error: impl std::fmt::Display) -> String {
 }
 
 /// Whether two entries can be in the same log.
-fn can_share_log(a: &LogId, b: &LogId) -> bool {
+pub fn can_share_log(a: &LogId, b: &LogId) -> bool {
     match a.index.cmp(&b.index) {
         Ordering::Less => a.leader_id <= b.leader_id,
         Ordering::Equal => a.leader_id == b.leader_id,
