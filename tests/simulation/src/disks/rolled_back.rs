@@ -37,6 +37,9 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 /// The time until a node with the quorum's log withdraws its report of a divergence.
 const REVIEWED_WITHIN: Duration = Duration::from_secs(5);
 
+/// A stored entry starts with its version, its term and its leader.
+const ENTRY_ID_BYTES: usize = 17;
+
 type Snapshots = BTreeMap<u64, DiskSnapshot>;
 
 #[derive(Debug, Clone, Copy)]
@@ -244,10 +247,15 @@ impl Run {
         self.buyers.set_paused(false);
         self.expect_grant("the loss").await?;
         self.configure().await?;
+        self.expect_grant("the configuration").await?;
         if has_laggard || one_in(2) {
             self.commit_beyond(lost_indexes).await?;
         }
 
+        if self.has_reused_ids(diverged, others[0]) {
+            self.sim.trace.note("both logs have the same leader and term, so no conflict shows");
+            return self.continue_without(diverged).await;
+        }
         self.sim.start(diverged, false).await;
         self.expect_divergence(diverged, group).await?;
 
@@ -260,7 +268,10 @@ impl Run {
         self.sim.crash_all();
         self.start_in_any_order(&others).await;
         self.expect_grant("the power cut").await?;
+        self.continue_without(diverged).await
+    }
 
+    async fn continue_without(&mut self, diverged: u64) -> Result<(), String> {
         self.sim.remove_machine(diverged);
         self.start_in_any_order(&self.sim.machines()).await;
 
@@ -295,15 +306,15 @@ impl Run {
             }
         }
 
-        // The holder's next test of its disk syncs its commit marks.
         self.buyers.set_paused(true);
         self.wait_until_current(holder).await?;
-        self.pass(Duration::from_secs(3)).await?;
+        self.pass(Duration::from_secs(1)).await?;
         let process = self.running(holder)?;
         let indexes = [SALES, META].map(|group| committed_index(&process, group));
 
+        // A plain crash could lose the holder's commit mark, which is written without a sync.
         self.sim.trace.note(format_args!("{holder} stops, and all others are rolled back"));
-        self.sim.crash(holder);
+        self.sim.roll_back_disk(holder, &self.sim.snapshot_disk(holder));
         self.roll_back(others, &snapshots);
         self.buyers.forget_grants_beyond(granted);
         Ok(indexes)
@@ -327,6 +338,24 @@ impl Run {
             self.expect_grant("the last grant").await?;
         }
         Ok(())
+    }
+
+    /// Whether two nodes have different entries with the same id. That happens if rolled-back nodes
+    /// elect a node in a term that it has led before.
+    fn has_reused_ids(&self, one: u64, other: u64) -> bool {
+        let entries_of = |id, group| {
+            let (disk, _) = self.sim.storage_of(id).expect("the machine is not starting");
+            disk.synced_entries(group)
+        };
+
+        [SALES, META].into_iter().any(|group| {
+            let counterparts: BTreeMap<_, _> = entries_of(other, group).into_iter().collect();
+            entries_of(one, group).iter().any(|(index, entry)| {
+                counterparts.get(index).is_some_and(|counterpart| {
+                    counterpart[..ENTRY_ID_BYTES] == entry[..ENTRY_ID_BYTES] && counterpart != entry
+                })
+            })
+        })
     }
 
     fn roll_back(&self, ids: &[u64], snapshots: &Snapshots) {
@@ -416,10 +445,15 @@ impl Run {
         processes.iter().filter_map(|(_, process)| committed_index(process, group)).max()
     }
 
-    /// Waits for a moment at which no node has committed more than this one.
+    /// Waits for a moment at which no node has committed more than this one. Its log must be synced
+    /// too, because the other nodes can commit an entry that a crash would take from this one.
     async fn wait_until_current(&self, id: u64) -> Result<(), String> {
         let process = self.running(id)?;
-        let is_current = |group| committed_index(&process, group) == self.newest_commit(group);
+        let is_current = |group| {
+            let log = process.node.store().log(group);
+            let is_synced = log.is_ok_and(|log| log.first_unsynced_index().is_none());
+            is_synced && committed_index(&process, group) == self.newest_commit(group)
+        };
 
         let began = Instant::now();
         while !(is_current(SALES) && is_current(META)) {
