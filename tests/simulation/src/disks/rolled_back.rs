@@ -45,7 +45,7 @@ type Snapshots = BTreeMap<u64, DiskSnapshot>;
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Rollbacks,
-    /// A rollback beside a keeper that has been removed, or whose disk hangs until it is stopped.
+    /// A rollback beside a keeper that has been removed, or whose disk hangs or has failed.
     UnelectableKeeper,
     /// A power cut, after a node has diverged in this group.
     PowerCut(GroupId),
@@ -205,8 +205,10 @@ impl Run {
         let is_removed = layout == Layout::Spare;
         if is_removed {
             leave(&self.sim, keeper).await?;
-        } else {
+        } else if one_in(2) {
             self.sim.stall_disk(keeper, Duration::MAX);
+        } else {
+            self.running(keeper)?.node.store().stop_writing("the simulation fails this disk");
         }
 
         self.sim.trace.note(format_args!("all are rolled back beside {keeper}"));
