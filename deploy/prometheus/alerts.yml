@@ -193,6 +193,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a damaged log, and may not start again"
 
+      # The node repairs itself within seconds. The alert lasts a day, so that it outlasts the night.
+      - alert: QiangLogFilesDeleted
+        expr: increase(qiang_storage_wal_files_deleted_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "another program has deleted *.log files of {{ $labels.instance }}, which hold orders"
+
       # A sync that never ends adds nothing to the histogram of the next rule.
       - alert: QiangDiskStalled
         expr: qiang_storage_stalled == 1

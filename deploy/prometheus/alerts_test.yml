@@ -486,6 +486,24 @@ tests:
           - exp_labels: {severity: warning, job: sink, instance: s1}
             exp_annotations: {summary: "the sink s1 has made no progress for five minutes"}
 
+  - name: deleted log files are reported at once, and also after a restart of the node
+    interval: 1m
+    input_series:
+      - {series: 'qiang_storage_wal_files_deleted_total{job="qiang", instance="n1"}', values: 0x4 2x4 0x5}
+      - {series: 'qiang_storage_wal_files_deleted_total{job="qiang", instance="n2"}', values: 0x15}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QiangLogFilesDeleted}
+      - eval_time: 5m
+        alertname: QiangLogFilesDeleted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "another program has deleted *.log files of n1, which hold orders"}
+      - eval_time: 15m
+        alertname: QiangLogFilesDeleted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "another program has deleted *.log files of n1, which hold orders"}
+
   - name: a rotation takes four minutes, and later the faults stay
     interval: 1m
     input_series:

@@ -44,6 +44,8 @@ pub(crate) struct BatchSummary {
     pub(crate) bytes: u64,
     /// Whether a caller waits for the batch to be durable.
     pub(crate) awaited: bool,
+    /// Whether a caller waits for a test of the disk.
+    pub(crate) has_disk_test: bool,
     /// Whether a test of the disk needs a sync, even if the batch does not.
     pub(crate) tests_disk: bool,
 }
@@ -122,7 +124,10 @@ impl Batcher {
             }
 
             WriteOperation::Wake => {}
-            WriteOperation::TestDisk(_) => summary.tests_disk = self.sync,
+            WriteOperation::TestDisk(_) => {
+                summary.has_disk_test = true;
+                summary.tests_disk = self.sync;
+            }
         }
     }
 

@@ -234,11 +234,19 @@ pub enum ReadError {
     },
 }
 
+/// Ends the reason for a fault, if the store would not open again.
+pub(crate) const KEEP_RUNNING: &str = "its write-ahead log files (*.log) were deleted, so only this process still has its newest writes: keep it running, and see \"Deleted log files\" in docs/operations/damaged-disk.md";
+
+/// The advice that follows the reason for a fault, unless the reason has its own.
+fn fault_advice(reason: &str) -> &'static str {
+    if reason.ends_with(KEEP_RUNNING) { "" } else { "; check the disk and restart this node" }
+}
+
 /// Why a write failed. Every operation in a failed batch receives a clone.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum WriteError {
     /// This write or an earlier one failed. The store rejects all writes until it is reopened.
-    #[error("the store no longer accepts writes: {reason}; check the disk and restart this node")]
+    #[error("the store no longer accepts writes: {reason}{}", fault_advice(.reason))]
     Faulted {
         /// The first failure.
         reason: Arc<str>,

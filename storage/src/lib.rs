@@ -19,7 +19,7 @@
 //! - `database` wraps RocksDB and defines the keys. `directory` and `identity` manage the data
 //!   directory, and `snapshot` the snapshot files.
 //! - `reserve` keeps disk space for the time when the disk is full.
-//! - `recovery` detects and salvages damage. `legacy` handles older data formats.
+//! - `recovery` detects, repairs and salvages damage. `legacy` handles older data formats.
 //!
 //! The `simulation` feature adds `Store::open_simulated` for tests. It runs the same code on an
 //! in-memory disk, without a thread or a clock. The feature does not change the real store.

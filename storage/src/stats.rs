@@ -24,6 +24,8 @@ pub struct Stats {
     pub sync_latency_us: Histogram,
     /// The number of entries per batch.
     pub entries_per_sync: Histogram,
+    /// Write-ahead log files that another program has deleted.
+    pub wal_files_deleted: u64,
 }
 
 /// A distribution with fixed buckets.
@@ -64,6 +66,7 @@ pub(crate) struct WriterCounters {
     bytes: AtomicU64,
     latency: AtomicBuckets<15>,
     batch: AtomicBuckets<14>,
+    wal_files_deleted: AtomicU64,
 }
 
 impl WriterCounters {
@@ -76,6 +79,10 @@ impl WriterCounters {
         self.batch.observe(&ENTRIES_BOUNDS, entries);
     }
 
+    pub(crate) fn on_wal_files_deleted(&self, files: u64) {
+        self.wal_files_deleted.fetch_add(files, Ordering::Relaxed);
+    }
+
     pub(crate) fn read(&self) -> Stats {
         Stats {
             syncs: self.syncs.load(Ordering::Relaxed),
@@ -83,6 +90,7 @@ impl WriterCounters {
             bytes: self.bytes.load(Ordering::Relaxed),
             sync_latency_us: self.latency.read(&LATENCY_BOUNDS_US),
             entries_per_sync: self.batch.read(&ENTRIES_BOUNDS),
+            wal_files_deleted: self.wal_files_deleted.load(Ordering::Relaxed),
         }
     }
 }

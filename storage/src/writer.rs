@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError};
 
-use crate::batch::{Batcher, WriteStatus};
+use crate::Options;
+use crate::batch::{BatchSummary, Batcher, WriteStatus};
 use crate::operation::WriteOperation;
+use crate::recovery::wal_guard::WalGuard;
 use crate::reserve::flush::FlushPlanner;
 use crate::store::StoreCore;
 
@@ -31,6 +33,7 @@ pub(crate) struct WriterThread {
     queue: Receiver<WriteOperation>,
     batcher: Batcher,
     flushes: FlushPlanner,
+    wal_guard: WalGuard,
     /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<WriteOperation>,
     last_committed_write: Instant,
@@ -46,9 +49,11 @@ impl WriterThread {
         core: Arc<StoreCore>,
         queue: Receiver<WriteOperation>,
         batcher: Batcher,
-        memtable_bytes: u64,
+        options: &Options,
     ) -> Self {
+        let memtable_bytes = options.memtable_bytes as u64;
         Self {
+            wal_guard: WalGuard::new(&core, memtable_bytes, options.recycled_wals),
             flushes: FlushPlanner::new(core.clone(), memtable_bytes),
             core,
             queue,
@@ -69,6 +74,7 @@ impl WriterThread {
         }
 
         self.run_batch(None);
+        self.repair_wal();
         self.update_watermark();
     }
 
@@ -127,9 +133,7 @@ impl WriterThread {
         let summary = open_batch.summary;
 
         let started = Instant::now();
-        if let Some(database) = self.core.database.rocks() {
-            self.flushes.before_write(database, summary.bytes);
-        }
+        self.prepare_write(summary);
         let status = self.batcher.write(open_batch);
 
         if status == Ok(WriteStatus::Synced) {
@@ -152,6 +156,45 @@ impl WriterThread {
             operation.finish_tested(result.clone(), is_disk_tested);
         }
     }
+
+    /// Makes sure that a flush which this batch may start has its space and its WAL file. Each test
+    /// of the disk checks the WAL files too.
+    fn prepare_write(&mut self, summary: BatchSummary) {
+        let core = self.core.clone();
+        let Some(database) = core.database.rocks() else {
+            return;
+        };
+
+        let is_flush_near = self.flushes.before_write(database, summary.bytes);
+        let has_flushed =
+            if is_flush_near || summary.has_disk_test { self.repair_wal() } else { false };
+
+        if has_flushed {
+            self.flushes.on_flushed(summary.bytes);
+        } else if is_flush_near {
+            self.flushes.make_room(database, summary.bytes);
+        }
+    }
+
+    /// Repairs the database if WAL files were deleted. Returns whether that took a flush.
+    fn repair_wal(&mut self) -> bool {
+        let core = self.core.clone();
+        let (Some(database), None) = (core.database.rocks(), core.fault.get()) else {
+            return false;
+        };
+        let Some(missing) = self.wal_guard.find_missing(database) else {
+            return false;
+        };
+
+        // If the repair is interrupted, the watermark must prove the loss at the next start.
+        if missing.has_live_file {
+            self.update_watermark();
+            core.test_disk();
+        }
+
+        self.wal_guard.repair(database, &missing);
+        missing.has_live_file
+    }
 }
 
 /// Faults the store if the writer thread panics in a callback, so that callers do not wait for
@@ -163,6 +206,6 @@ impl Drop for PanicGuard {
         if !std::thread::panicking() {
             return;
         }
-        self.0.fault.get_or_init(|| "the writer thread panicked".into());
+        self.0.set_fault("the writer thread panicked");
     }
 }

@@ -9,11 +9,12 @@ use std::sync::OnceLock;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompactionStyle,
     DBCompressionType, DBRawIterator, DBRecoveryMode, FlushOptions, InfoLogger, LogLevel,
-    ReadOptions, WriteBatch, WriteOptions,
+    ReadOptions, WaitForCompactOptions, WriteBatch, WriteOptions,
 };
 
 use crate::database::encoding::log_key;
 use crate::options::MEMTABLES_MAX;
+use crate::recovery::wal_check;
 use crate::{GROUPS_MAX, GroupId, OpenError, Options};
 
 const META: &str = "meta";
@@ -36,6 +37,9 @@ const FILE_BUFFER_BYTES: u64 = 128 << 10;
 /// The total memtable budget divided by this is the size of an arena block. Blocks must be small,
 /// because every group's memtable allocates at least one.
 const ARENA_BLOCK_DIVISOR: usize = 512;
+/// The longest wait for flushes in progress, in microseconds. Each takes about half a second. The
+/// limit is for compactions, which RocksDB waits for too.
+const FLUSH_WAIT_US_MAX: u64 = 5_000_000;
 
 /// An open RocksDB. It has one column family for each group's entries, and one for metadata.
 pub(crate) struct RocksDb {
@@ -43,6 +47,8 @@ pub(crate) struct RocksDb {
     path: PathBuf,
     /// The names of the log column families, indexed by group.
     logs: Vec<String>,
+    /// The number of the WAL file that opening has created. 0 in a read-only database.
+    opened_wal: u64,
     /// The first damage that a read has found.
     pub(crate) corruption: OnceLock<String>,
 }
@@ -56,11 +62,14 @@ impl RocksDb {
 
         let db = DB::open_cf_descriptors(&general, path, families(options))
             .map_err(|error| OpenError::from_rocksdb("opening", path, &error))?;
+        let wals =
+            wal_check::files(path).map_err(|error| OpenError::from_io("listing", path, &error))?;
 
         Ok(Self {
             db,
             path: path.to_path_buf(),
             logs: log_names().collect(),
+            opened_wal: wals.iter().map(|(_, number)| *number).max().unwrap_or(0),
             corruption: OnceLock::new(),
         })
     }
@@ -98,6 +107,7 @@ impl RocksDb {
             db,
             path: path.to_path_buf(),
             logs: log_names().collect(),
+            opened_wal: 0,
             corruption: OnceLock::new(),
         })
     }
@@ -110,6 +120,25 @@ impl RocksDb {
             .property_int_value(rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP)
             .map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
         Ok(number.unwrap_or(0))
+    }
+
+    /// The number of the oldest WAL file that a writable database needs for a restart. Until the
+    /// first flush, [`Self::first_live_wal`] is only a lower bound.
+    pub(crate) fn oldest_live_wal(&self) -> u64 {
+        self.first_live_wal().unwrap_or(0).max(self.opened_wal)
+    }
+
+    /// Whether a restart would lose writes, because the oldest live WAL file is gone.
+    pub(crate) fn lacks_live_wal(&self) -> bool {
+        let number = self.oldest_live_wal();
+        let is_missing = matches!(self.wal_path(number).try_exists(), Ok(false));
+
+        // A flush may just have made the file obsolete.
+        is_missing && number == self.oldest_live_wal()
+    }
+
+    pub(crate) fn wal_path(&self, number: u64) -> PathBuf {
+        self.path.join(format!("{number:06}.log"))
     }
 
     /// RocksDB's latest sequence number. After a restart it continues from the last recovered
@@ -150,6 +179,34 @@ impl RocksDb {
     pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
         let families: Vec<_> = self.families().collect();
         self.db.flush_cfs_opt(&families, &FlushOptions::default())
+    }
+
+    /// Like [`Self::flush`], but always starts a new WAL file.
+    pub(crate) fn flush_to_new_wal(&self) -> Result<(), rocksdb::Error> {
+        let mut batch = WriteBatch::default();
+        batch.put_cf(self.meta(), SWITCH_KEY, b"");
+        self.write(batch, true)?;
+        self.flush()
+    }
+
+    /// Waits for the flushes in progress, without starting one.
+    pub(crate) fn wait_for_flushes(&self) {
+        let mut wait = WaitForCompactOptions::default();
+        wait.set_timeout(FLUSH_WAIT_US_MAX);
+        if let Err(error) = self.db.wait_for_compact(&wait) {
+            tracing::debug!(%error, "the flushes in progress have not finished");
+        }
+    }
+
+    /// Makes RocksDB create new WAL files instead of recycling old ones, and delete no file.
+    pub(crate) fn pause_recycling(&self) -> Result<(), rocksdb::Error> {
+        self.db.disable_file_deletions()
+    }
+
+    /// Ends [`Self::pause_recycling`]. Before it returns, RocksDB deletes every WAL file that is
+    /// neither live nor kept for recycling.
+    pub(crate) fn resume_recycling(&self) -> Result<(), rocksdb::Error> {
+        self.db.enable_file_deletions()
     }
 
     fn families(&self) -> impl Iterator<Item = &ColumnFamily> {
@@ -209,9 +266,7 @@ impl RocksDb {
 
                 let last = piece + 1 == bytes.div_ceil(PIECE);
                 if last {
-                    // Write a real key, because flushing empty memtables would not switch the WAL
-                    // file.
-                    batch.put_cf(self.meta(), WARM_KEY, b"");
+                    batch.put_cf(self.meta(), SWITCH_KEY, b"");
                 }
 
                 self.db.write_opt(batch, &write_options(last)).map_err(|error| fail(&error))?;
@@ -224,8 +279,9 @@ impl RocksDb {
     }
 }
 
-/// The key that `RocksDb::warm` writes. It is shorter than any group's key, so it cannot collide.
-const WARM_KEY: &[u8] = b"w";
+/// A key to write before a flush, because flushing empty memtables would not switch the WAL file.
+/// It is shorter than any group's key, so it cannot collide.
+const SWITCH_KEY: &[u8] = b"w";
 
 /// The options for a synced or unsynced write.
 fn write_options(sync: bool) -> WriteOptions {
@@ -374,7 +430,7 @@ mod tests {
         for index in 0_u32..1000 {
             let mut batch = WriteBatch::default();
             batch.put_cf(log, index.to_be_bytes(), [7; 16 << 10]);
-            batch.put_cf(meta, WARM_KEY, b"");
+            batch.put_cf(meta, SWITCH_KEY, b"");
             db.write_opt(batch, &write).unwrap();
 
             writes_while_two_wait += u32::from(waiting().unwrap() == Some(2));

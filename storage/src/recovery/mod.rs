@@ -1,5 +1,7 @@
 //! Damaged databases: [`wal_check`] detects lost writes before the database is opened, and
-//! [`salvage`] reads the data that is still intact.
+//! [`salvage`] reads the data that is still intact. [`wal_guard`] repairs an open database whose
+//! write-ahead log files were deleted.
 
 pub(crate) mod salvage;
 pub(crate) mod wal_check;
+pub(crate) mod wal_guard;

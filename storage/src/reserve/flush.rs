@@ -69,9 +69,8 @@ impl FlushPlanner {
         }
     }
 
-    /// Call before writing a batch with `entry_bytes` of entries. If a flush is near and the disk
-    /// has no room for it, this takes the room from the reserve and flushes.
-    pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
+    /// Call before writing a batch with `entry_bytes` of entries. Returns whether a flush is near.
+    pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) -> bool {
         let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
 
         // RocksDB starts no flush before all memtables together have seven eighths of the limit.
@@ -87,11 +86,13 @@ impl FlushPlanner {
         }
         self.unmeasured_bytes += batch_bytes;
 
-        let expected = self.measured_bytes + self.unmeasured_bytes;
-        if expected < near_flush_bytes {
-            return;
-        }
+        self.measured_bytes + self.unmeasured_bytes >= near_flush_bytes
+    }
 
+    /// Call if a flush is near. If the disk has no room for it, this takes the room from the
+    /// reserve and flushes.
+    pub(crate) fn make_room(&mut self, database: &RocksDb, entry_bytes: u64) {
+        let expected = self.measured_bytes + self.unmeasured_bytes;
         let needed_bytes = flush_bytes(self.memtable_bytes, expected.max(self.memtable_bytes));
         let claim = self.core.reserve.claim(needed_bytes);
         if claim.used_reserve {
@@ -100,9 +101,14 @@ impl FlushPlanner {
                 tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
             }
 
-            self.record_measurement(0);
-            self.unmeasured_bytes = batch_bytes;
+            self.on_flushed(entry_bytes);
         }
+    }
+
+    /// Call if all memtables were flushed before a batch with `entry_bytes` of entries.
+    pub(crate) fn on_flushed(&mut self, entry_bytes: u64) {
+        self.record_measurement(0);
+        self.unmeasured_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
     }
 
     fn record_measurement(&mut self, bytes: u64) {

@@ -85,19 +85,14 @@ impl Store {
 
     /// Makes the store reject all writes until it is reopened, with `why` as the reason.
     pub fn stop_writing(&self, why: &str) {
-        let fault = &self.inner.core.fault;
-        fault.get_or_init(|| {
-            tracing::error!(
-                why,
-                "storage fault; the store rejects all writes until the node is restarted"
-            );
-            why.into()
-        });
+        self.inner.core.set_fault(why);
     }
 
     /// Tests the disk with one sync, after the queued writes. If those need a sync, the test shares
     /// it. No log changes, and the statistics do not count the test. This never blocks: the test
     /// fails at once if the writer's queue is full.
+    ///
+    /// If another program has deleted write-ahead log files, the test first repairs the database.
     pub fn test_disk(&self, done: TestCallback) {
         let test = WriteOperation::TestDisk(done);
         let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);

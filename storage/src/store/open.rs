@@ -48,7 +48,7 @@ impl Store {
         let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
-        let writer = WriterThread::new(core.clone(), receiver, batcher, memtable_bytes);
+        let writer = WriterThread::new(core.clone(), receiver, batcher, options);
         let thread = thread::Builder::new()
             .name("storage-writer".into())
             .spawn(move || writer.run())

@@ -1,11 +1,13 @@
 //! The state that the handles of a store share with its writer.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use crate::database::{BatchError, KeyValueDb};
+use crate::database::{KeyValueDb, RocksDb};
 use crate::directory::DataDirectory;
 use crate::directory::watermark::SyncWatermark;
+use crate::error::KEEP_RUNNING;
 use crate::log::state::GroupState;
 use crate::snapshot::{self, LastVerified};
 use crate::stats::WriterCounters;
@@ -95,13 +97,26 @@ impl StoreCore {
     }
 
     /// Faults the store after a disk error, and returns the error for the callers.
-    pub(crate) fn on_failure(&self, action: &'static str, error: &BatchError) -> WriteError {
+    pub(crate) fn on_failure(&self, action: &'static str, error: &dyn Display) -> WriteError {
         let path = self.database.path().display();
-        let reason = format!("{action} {path} failed: {error}");
-        tracing::error!(
-            reason,
-            "storage fault; the store rejects all writes until the node is restarted"
-        );
-        WriteError::Faulted { reason: self.fault.get_or_init(|| reason.into()).clone() }
+        WriteError::Faulted { reason: self.set_fault(&format!("{action} {path} failed: {error}")) }
+    }
+
+    /// Faults the store and logs that, unless it has faulted already. Returns the first reason.
+    pub(crate) fn set_fault(&self, why: &str) -> Arc<str> {
+        let log_fault = || {
+            if self.database.rocks().is_some_and(RocksDb::lacks_live_wal) {
+                let reason = format!("{why}; {KEEP_RUNNING}");
+                tracing::error!(reason, "storage fault; the store rejects all writes");
+                return reason.into();
+            }
+
+            tracing::error!(
+                reason = why,
+                "storage fault; the store rejects all writes until the node is restarted"
+            );
+            why.into()
+        };
+        self.fault.get_or_init(log_fault).clone()
     }
 }

@@ -9,7 +9,10 @@ use std::process::Command;
 
 use qiang_storage::{Bytes, OpenError, Options, Store, WriteError};
 
-use crate::common::{append, check, completion_channel, identity, log, save_vote, small};
+use crate::common::{
+    append, check, completion_channel, identity, log, newest_wal, save_vote, small,
+};
+use crate::deleted_wal::{delete_wal_files, probe};
 
 /// A mounted tmpfs, unmounted when dropped.
 struct SmallDisk(tempfile::TempDir);
@@ -192,6 +195,39 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     assert!(found >= end, "{end} entries were acknowledged, {found} are there");
     check(&handle, 0..found, 10_000);
     append(&handle, found..found + 100).unwrap();
+}
+
+#[test]
+fn a_deleted_wal_file_stays_readable_if_its_repair_finds_no_space() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 4 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+
+    // The table file needs more space than the unused end of the WAL file gives back.
+    let (done, completion) = completion_channel();
+    log(&store, 1).append(0, vec![Bytes::from(vec![7; 2_800 << 10])], done);
+    completion.recv().unwrap().unwrap();
+
+    let live = newest_wal(&dir);
+    delete_wal_files(&dir);
+    fill(&disk, "other");
+    assert!(!probe(&store));
+    assert!(store.fault().unwrap().contains("keep it running"));
+
+    fs::remove_file(disk.path().join("other")).unwrap();
+    let deleted = format!("{} (deleted)", live.display());
+    let descriptor = fs::read_dir("/proc/self/fd")
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .find(|path| fs::read_link(path).is_ok_and(|target| target == Path::new(&deleted)));
+    fs::copy(descriptor.unwrap(), live).unwrap();
+    store.close();
+
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    assert_eq!(log(&store, 1).last_index(), Some(0));
 }
 
 #[test]

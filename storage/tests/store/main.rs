@@ -8,6 +8,7 @@
 mod common;
 mod corruption;
 mod crash_image;
+mod deleted_wal;
 mod fill;
 mod full_disk;
 mod incarnation;

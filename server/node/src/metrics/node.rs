@@ -215,6 +215,8 @@ impl NodeCollector {
         page.counter("storage_entries", help, stats.entries)?;
         let help = "Bytes of log entries made durable";
         page.counter("storage_bytes", help, stats.bytes)?;
+        let help = "Write-ahead log files (*.log) that another program has deleted";
+        page.counter("storage_wal_files_deleted", help, stats.wal_files_deleted)?;
 
         let histograms = [
             (

@@ -206,7 +206,7 @@ impl SequencerTask {
                 was_busy
             }
             Err(reason) => {
-                self.stop(*sequencer, &reason.to_string()).await;
+                self.stop(*sequencer, &reason).await;
                 true
             }
         }
@@ -402,13 +402,20 @@ impl SequencerTask {
     }
 
     /// Stops the shards on this node. Their state in memory cannot be trusted, but the log can.
-    async fn stop(&mut self, sequencer: Sequencer<ReplySender>, why: &str) {
-        tracing::error!(
-            why,
-            "the shards stopped: restart the node to recover them from their flows"
-        );
+    async fn stop(&mut self, sequencer: Sequencer<ReplySender>, reason: &StopReason) {
+        let why = reason.to_string();
+        match reason {
+            StopReason::Engine(_) => tracing::error!(
+                why,
+                "the shards stopped: restart the node to recover them from their flows"
+            ),
+            // After some faults of the store, a restart would lose writes.
+            StopReason::Raft(_) => {
+                tracing::error!(why, "the shards stopped: `qiang status` says what to do");
+            }
+        }
 
-        self.group.set_stopped(Some(why.to_owned()));
+        self.group.set_stopped(Some(why));
         self.group.deciding.store(false, Ordering::Relaxed);
         self.group.publish_leader_term(None);
         self.shut_down_raft();
