@@ -150,6 +150,12 @@ impl Store {
         by_size.min(flush_bytes_max(memtable_bytes))
     }
 
+    /// The part of [`Store::log_needed_bytes`] that one flush needs.
+    pub fn flush_needed_bytes(&self, state_bytes: u64) -> u64 {
+        let memtable_bytes = self.inner.memtable_bytes;
+        self.log_needed_bytes(state_bytes).min(flush_bytes(memtable_bytes, memtable_bytes))
+    }
+
     /// The bytes that this store can still use on its file system, including its reserve.
     ///
     /// # Errors

@@ -58,7 +58,7 @@ fn measure(groups: &Groups) -> io::Result<()> {
         free_bytes: groups.store.disk_free_bytes()?,
         needed_bytes: need.total_bytes(),
     });
-    reserve.resize(need.total_bytes(), need.log_bytes)
+    reserve.resize(need.total_bytes(), need.flush_bytes)
 }
 
 /// Whether these nodes could acknowledge a grab by themselves.

@@ -262,6 +262,8 @@ fn snapshot_bytes_after(snapshot_bytes: u64, log_bytes: u64) -> u64 {
 pub struct DiskNeed {
     /// For the log, and for a restart.
     pub log_bytes: u64,
+    /// The part of `log_bytes` that one flush needs.
+    pub flush_bytes: u64,
     /// For the two new snapshots after which retention can delete all expired flows.
     pub snapshots_bytes: u64,
     /// For what the log writes after the node has become full. The snapshots must still fit then.
@@ -288,6 +290,7 @@ pub fn disk_need(groups: &Groups) -> DiskNeed {
     let log_bytes = groups.store.log_needed_bytes(next_bytes);
     DiskNeed {
         log_bytes,
+        flush_bytes: groups.store.flush_needed_bytes(next_bytes),
         // Free space falls by whole files, and by several at once while flushes lag.
         slack_bytes: (log_bytes / 2).min(2 * next_bytes),
         snapshots_bytes: next_bytes + next_bytes.saturating_sub(replaced_bytes),
@@ -326,11 +329,11 @@ fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
 
 /// Fails if the disk has no room for a group's snapshot of this size.
 fn check_space(groups: &Groups, group: GroupId, bytes: u64) -> io::Result<()> {
-    // Leave the log half of its need, which is room for a table file. Demanding all of it would
+    // Leave the log half of a flush's need, which is room for a table file. Demanding more would
     // keep retention from freeing a full disk. A backup needs a snapshot of the meta group, which
     // is small enough to come out of the log's share.
     let needed = match group {
-        SALES_GROUP => bytes + disk_need(groups).log_bytes / 2,
+        SALES_GROUP => bytes + disk_need(groups).flush_bytes / 2,
         _ => bytes + SNAPSHOT_MARGIN_BYTES,
     };
 

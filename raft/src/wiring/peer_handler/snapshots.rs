@@ -77,14 +77,15 @@ pub(super) async fn receive_chunk(
     let store_chunk = move || {
         let store = &groups.store;
         // A snapshot must not use the disk space that is reserved for the log.
-        let needed_bytes = what.bytes.len() as u64 + disk_need(&groups).log_bytes;
-        if store.disk_free_bytes()? < needed_bytes {
+        let chunk_bytes = what.bytes.len() as u64;
+        let need = disk_need(&groups);
+        if store.disk_free_bytes()? < chunk_bytes + need.log_bytes {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
             transfers.remove(&(from, group));
             return Err(io::Error::other("no space for a snapshot"));
         }
 
-        let _claim = store.reserve().claim(needed_bytes);
+        let _claim = store.reserve().claim(chunk_bytes + need.flush_bytes);
         let dir = store.dir().join(INCOMING);
         write_chunk(&dir, &transfers, (from, group), &what)?;
 

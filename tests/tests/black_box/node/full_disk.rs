@@ -10,6 +10,8 @@ use std::time::Duration;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
+const MIB: u64 = 1 << 20;
+
 /// Sends a batch of grabs with long ids, which fill the disk sooner. Returns the grabs and their
 /// results.
 fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
@@ -180,6 +182,65 @@ fn a_disk_without_a_reserve_refuses_all_writes_with_a_reason_and_loses_nothing()
     node.grab("late", "alice").of("A", 1).granted();
     node.grab("first", "alice").of("A", 1).replayed();
     eprintln!("{} acknowledged grabs survived the full disk", granted.len());
+}
+
+#[expect(clippy::cast_sign_loss, reason = "a size is not negative")]
+fn bytes_in(node: &Node, metric: &str) -> u64 {
+    node.metric(metric) as u64
+}
+
+/// A node whose log needs 28 MiB, of which one flush needs 16. Also returns the bytes of that log.
+fn start_with_long_log(disk: &SmallDisk) -> (Node, u64) {
+    let node = start_on(disk);
+    node.promotion("A").quantity(100_000_000).create();
+
+    let mut round = 0;
+    let log_bytes = wait_until(Duration::from_mins(2), "the log is long", || {
+        round += 1;
+        grab_many(&node, round);
+        let bytes = bytes_in(&node, "qiang_storage_bytes_total");
+        if bytes > 4 * MIB { Ok(bytes) } else { Err(bytes.to_string()) }
+    });
+    (node, log_bytes)
+}
+
+/// Takes the reserve and all free space, except for `bytes`.
+fn leave_free(disk: &SmallDisk, node: &Node, bytes: u64) {
+    let [filler, _] = disk.fill_with_reserve(node.data_dir());
+    let filler = fs::File::options().write(true).open(filler).expect("the filler");
+    let filled_bytes = filler.metadata().expect("its size").len();
+    filler.set_len(filled_bytes - bytes).expect("space is made");
+}
+
+#[test]
+fn a_used_up_reserve_refills_with_the_space_that_one_flush_leaves() {
+    let disk = match SmallDisk::mount(160) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let (node, _) = start_with_long_log(&disk);
+
+    leave_free(&disk, &node, 24 * MIB);
+
+    wait_until(WITHIN, "the reserve is refilled", || {
+        let bytes = bytes_in(&node, "qiang_storage_reserve_bytes");
+        (bytes > 6 * MIB).then_some(()).ok_or(bytes.to_string())
+    });
+}
+
+#[test]
+fn a_snapshot_needs_room_only_for_itself_and_one_table_file() {
+    let disk = match SmallDisk::mount(160) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let (node, log_bytes) = start_with_long_log(&disk);
+
+    leave_free(&disk, &node, log_bytes * 3 / 2 + 10 * MIB);
+
+    // The change feed's snapshot has the same check as those of retention, and needs no old flows.
+    let response = node.get("/v1/changes/snapshot");
+    assert_eq!(response.status, 200, "{response}");
 }
 
 #[test]
