@@ -127,8 +127,16 @@ impl Admitter {
         match self.meta.handle(MetaRequest::Change(change)).await {
             MetaResponse::Done(_) => {
                 let address = &candidate.info.peer_address;
-                let replaces = former.is_some();
-                tracing::info!(node = number, address, replaces, "admitted a node");
+                if former.is_some() {
+                    tracing::warn!(
+                        node = number,
+                        address,
+                        replaces = true,
+                        "admitted a node with an empty data directory in place of its former self; unless you replaced its disk, check that its volume is mounted"
+                    );
+                } else {
+                    tracing::info!(node = number, address, replaces = false, "admitted a node");
+                }
                 Ok(node_id)
             }
             MetaResponse::Refused(why) => Err(why),

@@ -136,6 +136,12 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
         assert_eq!(log.matches(&warning).count(), 1, "{log}");
     }
     nodes[0].grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
+
+    // Only the replacement is a warning, and not the late node's admission.
+    let logs: String = nodes.iter().map(Node::log).collect();
+    let is_warning = |line: &&str| line.contains("WARN") && line.contains("admitted a node");
+    let warnings: Vec<&str> = logs.lines().filter(is_warning).collect();
+    assert!(matches!(warnings[..], [line] if line.contains("volume is mounted")), "{logs}");
 }
 
 #[test]
