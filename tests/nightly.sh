@@ -308,12 +308,13 @@ test_properties() {
 }
 
 # Runs the test in which all features meet and the test of a mass expiry, both larger than in the gate. It also
-# runs the test of the generated Python client.
+# runs the test of the generated Python client, and those of a long sale on a small disk.
 test_features() {
     use_seed "$1"
     build_binary
     AGREEMENT_STRETCHES=40 AGREEMENT_WRITES=200 TEST_EXPIRING_ORDERS=200000 \
-        run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
+        run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python \
+        full_disk::a_long_sale
     echo "TEST_SEED=$1"
 }
 

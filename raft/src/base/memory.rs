@@ -159,6 +159,11 @@ impl MemoryBudget {
         state.copied_bytes = copies.max().unwrap_or(0);
     }
 
+    /// The estimated size of all shards.
+    pub fn shards_bytes(&self) -> u64 {
+        self.lock().shards_bytes
+    }
+
     /// Records a reading. `caches_bytes` is how much the store's caches may still grow.
     pub fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
         let MemoryReading { used_bytes, budget_bytes } = reading;

@@ -1,8 +1,9 @@
 //! The compactor is a background task that builds snapshots. It lets Raft purge the entries that
 //! the snapshots cover, and deletes flows past their retention. It handles one group at a time.
 //!
-//! A snapshot is due when the log has grown enough. It is also due when expired flows cannot be
-//! deleted without a new snapshot. So flows expire on time even in an idle cluster.
+//! A snapshot is due when it would shorten a restart, or when a tight disk needs a smaller reserve.
+//! It is also due when expired flows cannot be deleted without a new snapshot. So flows expire on
+//! time even in an idle cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +27,7 @@ use crate::replication::legacy::old_logs::flow_groups;
 use crate::replication::log::group_id::{GROUPS, SALES_GROUP};
 use crate::replication::log::log_store::LogStore;
 use crate::replication::log::types::{LogId, TypeConfig};
-use crate::replication::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
+use crate::replication::snapshot::{BuildError, SNAPSHOTS_KEPT, SizeMark, SnapshotBuilder};
 
 /// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,6 +38,10 @@ const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Loading this many bytes of a snapshot takes about as long as replaying one small log entry.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
+
+/// A disk is tight if its free space is less than this many times the node's need. The margin is
+/// for the grabs that arrive while the snapshot is built.
+const TIGHT_DISK_FACTOR: u64 = 2;
 
 /// The delay after a failed snapshot, for example on a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -155,22 +160,49 @@ async fn snapshot_if_due(
         (index(metrics.last_applied), index(metrics.snapshot))
     };
     let (applied, snapshot) = raft.with_metrics(indexes_of);
+
+    match due_snapshot_bytes(groups, group, applied, snapshot, snapshot_entries) {
+        Some(bytes) => make_snapshot(groups, group, raft, bytes).await,
+        None => Ok(()),
+    }
+}
+
+/// The estimated size of a group's next snapshot, if that is due. `applied` and `snapshot` are
+/// Raft's indexes.
+fn due_snapshot_bytes(
+    groups: &Groups,
+    group: GroupId,
+    applied: u64,
+    snapshot: u64,
+    snapshot_entries: u64,
+) -> Option<u64> {
     let grown_bytes = bytes_since_snapshot(groups, group);
     let newest = newest(&groups.store.snapshots(group));
     let newest_bytes = newest.as_ref().map_or(0, |newest| newest.bytes);
-    let threshold = SnapshotThreshold::after(newest_bytes, snapshot_entries);
+    let added_bytes = groups
+        .shard_group(group)
+        .map_or(0, |shards| shards.growth.shards_bytes(shards.memory.shards_bytes()));
+    let threshold = SnapshotThreshold::after(newest_bytes, added_bytes, snapshot_entries);
 
     // The snapshot that Raft relies on was damaged and has been quarantined.
     let is_lost = newest.map_or(0, |newest| newest.index) < snapshot;
     let is_due = applied >= snapshot + threshold.entries
         || grown_bytes >= threshold.bytes
+        || grown_bytes >= threshold.tight_disk_bytes && is_disk_tight(groups)
         || is_irreplaceable(&groups.store, group);
     if !(is_lost || applied > snapshot && is_due) {
-        return Ok(());
+        return None;
     }
 
-    let bytes = snapshot_bytes_after(newest_bytes, grown_bytes.min(threshold.bytes));
-    make_snapshot(groups, group, raft, bytes).await
+    // A tight disk makes a snapshot due sooner, but no smaller. So its threshold is no limit here.
+    Some(snapshot_bytes_after(newest_bytes, grown_bytes.min(threshold.bytes)))
+}
+
+/// Whether the disk has too little room to postpone a snapshot. The node's need grows with the log
+/// that no snapshot covers, and grabs are refused once that need no longer fits.
+fn is_disk_tight(groups: &Groups) -> bool {
+    let free_bytes = groups.store.disk_free_bytes().unwrap_or(0);
+    free_bytes < TIGHT_DISK_FACTOR * disk_need(groups).total_bytes()
 }
 
 /// Prepares the entries of the sales log before `end` for deletion. Two snapshots must cover them,
@@ -210,11 +242,10 @@ async fn release_old_entries(
                 return Ok(());
             }
 
-            let shards = &groups.shards;
-            let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
+            let sizes = mark_sizes(groups, applied - 1);
             write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
             // Otherwise the disk budget would count this log again, on top of the new snapshot.
-            shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
+            groups.shards.growth.on_built(sizes);
         }
 
         make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
@@ -312,10 +343,13 @@ fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
 
 /// Bytes of log since a group's last snapshot.
 fn bytes_since_snapshot(groups: &Groups, group: GroupId) -> u64 {
-    groups.shard_group(group).map_or(0, |shards| {
-        let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
-        log_bytes.saturating_sub(shards.snapshot_bytes.load(Ordering::Relaxed))
-    })
+    groups.shard_group(group).map_or(0, |shards| shards.growth.log_bytes())
+}
+
+/// The current sizes of the sales log and the shards, for a snapshot that ends at `index`.
+fn mark_sizes(groups: &Groups, index: u64) -> SizeMark {
+    let shards = &groups.shards;
+    shards.growth.mark(index, shards.memory.shards_bytes())
 }
 
 /// Whether a group depends on a single snapshot file. A log that was merged from several legacy
@@ -392,9 +426,8 @@ pub async fn make_snapshot(
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    let shards = groups.shard_group(group);
-    let log_bytes = shards.map_or(0, |shards| shards.log_bytes.load(Ordering::Relaxed));
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
+    let sizes = mark_sizes(groups, applied.map_or(0, |applied| applied.index));
     write_snapshot(groups, group, applied, bytes).await?;
 
     raft.trigger().snapshot().await.map_err(|error| fail(error.to_string()))?;
@@ -417,8 +450,8 @@ pub async fn make_snapshot(
         }
     }
 
-    if let Some(shards) = shards {
-        shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
+    if let Some(shards) = groups.shard_group(group) {
+        shards.growth.on_built(sizes);
     }
     Ok(())
 }
@@ -443,19 +476,27 @@ async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
 #[derive(Debug, PartialEq, Eq)]
 struct SnapshotThreshold {
     bytes: u64,
+    /// Replaces `bytes` while the disk is tight.
+    tight_disk_bytes: u64,
     entries: u64,
 }
 
 impl SnapshotThreshold {
-    /// The threshold after a snapshot of `snapshot_bytes`.
+    /// The threshold after a snapshot of `snapshot_bytes`, if the shards have grown by
+    /// `added_bytes` since then.
     ///
     /// In bytes, the log must grow by the snapshot's size. So snapshots at most double the bytes
-    /// written, and a restart replays at most about as much as it loads. In entries, the log must
-    /// grow until a replay takes about as long as loading the snapshot. So a few small entries do
-    /// not cause a large state to be rewritten repeatedly.
-    fn after(snapshot_bytes: u64, snapshot_entries: u64) -> Self {
+    /// written, and a restart replays at most about as much as it loads. Log that has added orders
+    /// does not count, because a snapshot of new orders loads no faster than their log. A purchase
+    /// takes up to half as much again in the log as in the shards.
+    ///
+    /// In entries, the log must grow until a replay takes about as long as loading the snapshot. So
+    /// a few small entries do not cause a large state to be rewritten repeatedly.
+    fn after(snapshot_bytes: u64, added_bytes: u64, snapshot_entries: u64) -> Self {
+        let tight_disk_bytes = snapshot_bytes.max(SNAPSHOT_LOG_BYTES_MIN);
         SnapshotThreshold {
-            bytes: snapshot_bytes.max(SNAPSHOT_LOG_BYTES_MIN),
+            bytes: tight_disk_bytes + added_bytes + added_bytes / 2,
+            tight_disk_bytes,
             entries: snapshot_entries.max(snapshot_bytes / SNAPSHOT_BYTES_PER_ENTRY),
         }
     }
@@ -487,19 +528,4 @@ async fn delete_expired_flows(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_next_snapshot_is_due_when_the_log_has_grown_by_as_much_as_the_last_one_has() {
-        let mib = 1 << 20;
-        let due = |bytes, entries| SnapshotThreshold { bytes, entries };
-        assert_eq!(SnapshotThreshold::after(0, 1_000), due(256 * mib, 1_000));
-        assert_eq!(SnapshotThreshold::after(300 * mib, 1_000), due(300 * mib, 300 * mib / 512));
-        assert_eq!(
-            SnapshotThreshold::after(mib, 1_000_000),
-            due(256 * mib, 1_000_000),
-            "a small state does not make them come sooner"
-        );
-    }
-}
+mod tests;

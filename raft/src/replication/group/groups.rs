@@ -345,7 +345,7 @@ impl Groups {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
-                log_bytes: shards.log_bytes.clone(),
+                growth: shards.growth.clone(),
                 sites: shards.sites.clone(),
                 memory: shards.memory.clone(),
             };

@@ -31,6 +31,7 @@ use crate::replication::log::types::TypeConfig;
 use crate::replication::mailbox::command_list::ReplySender;
 use crate::replication::mailbox::{LogEvent, Mailbox};
 use crate::replication::shard_threads::ShardThreads;
+use crate::replication::snapshot::SnapshotGrowth;
 
 /// The Raft group of all shards on this node. The shards share one log, one Raft instance and one
 /// sequencer.
@@ -100,10 +101,7 @@ pub struct ShardGroup {
     /// The count of client changes, at least up to the applied index.
     pub client_changes: AtomicU64,
     pub(crate) buyer_contact: BuyerContact,
-    /// Bytes of entries applied since the process started.
-    pub log_bytes: Arc<AtomicU64>,
-    /// The value of `log_bytes` at the last snapshot.
-    pub snapshot_bytes: AtomicU64,
+    pub(crate) growth: Arc<SnapshotGrowth>,
 }
 
 /// The published statistics of one shard.
@@ -163,8 +161,7 @@ impl ShardGroup {
             next_due_at: AtomicU64::new(u64::MAX),
             client_changes: AtomicU64::new(0),
             buyer_contact: BuyerContact::default(),
-            log_bytes: Arc::default(),
-            snapshot_bytes: AtomicU64::new(0),
+            growth: Arc::default(),
         }
     }
 

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -26,7 +25,7 @@ use crate::replication::group::meta_machine::MetaMachine;
 use crate::replication::group::site_gate::SiteGate;
 use crate::replication::log::types::{LogId, Payload, StoredMembership, TypeConfig};
 use crate::replication::mailbox::{LogEvent, Mailbox};
-use crate::replication::snapshot::{self, SnapshotBuilder, SnapshotFile};
+use crate::replication::snapshot::{self, SnapshotBuilder, SnapshotFile, SnapshotGrowth};
 
 /// The state machine of a group as openraft sees it.
 pub struct StateMachine {
@@ -56,8 +55,7 @@ pub struct ToSequencer {
     /// The term of the stored vote when this Raft instance started. Entries up to that term were
     /// not proposed by this instance, even if they carry this node's id.
     pub inherited_term: u64,
-    /// Total bytes of the delivered change sets.
-    pub log_bytes: Arc<AtomicU64>,
+    pub growth: Arc<SnapshotGrowth>,
     pub sites: Arc<SiteGate>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -79,8 +77,7 @@ impl ToSequencer {
     }
 
     fn normal_event(&self, index: u64, bytes: Bytes) -> io::Result<LogEvent> {
-        let length = bytes.len() as u64;
-        self.log_bytes.fetch_add(length, Ordering::Relaxed);
+        self.growth.on_applied(bytes.len() as u64);
 
         let to_error = |error| io::Error::other(format!("sales log entry {index}: {error}"));
         let switch = SiteSwitch::decode(&bytes).map_err(to_error)?;
@@ -168,6 +165,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let import = move || snapshot::import(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(import).await??);
 
+                let shards_bytes = replica.shards().map(|shard| shard.heap_bytes() as u64).sum();
+                sequencer.growth.on_loaded(index, shards_bytes);
                 sequencer.sites.deliver_snapshot(meta.last_log_id, index, replica);
             }
 

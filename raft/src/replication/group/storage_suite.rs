@@ -94,7 +94,7 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
             node_id: 1,
             mailbox,
             inherited_term: 0,
-            log_bytes: std::sync::Arc::default(),
+            growth: std::sync::Arc::default(),
             sites: sites.into(),
             memory: std::sync::Arc::default(),
         };

@@ -9,6 +9,7 @@
 //! node writes, so it may fill the disk. If Raft wrote the file itself, that error would stop the
 //! group permanently.
 
+mod growth;
 mod meta_on_disk;
 mod shard_copy;
 
@@ -35,6 +36,7 @@ use crate::replication::log::types::{
     LogId, StoredMembership, TypeConfig, change_set_in, membership_in, switch_in,
 };
 
+pub use growth::{SizeMark, SnapshotGrowth};
 pub use shard_copy::ShardReplay;
 
 /// Bytes of entries read at once during a replay.

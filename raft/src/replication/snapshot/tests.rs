@@ -166,11 +166,13 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
     mine.append(0..5);
     mine.committed(3);
     let mailbox = Mailbox::new();
+    let growth = Arc::new(SnapshotGrowth::default());
+    growth.on_applied(100);
     let to_sequencer = ToSequencer {
         node_id: 1,
         mailbox: mailbox.clone(),
         inherited_term: 0,
-        log_bytes: Arc::default(),
+        growth: growth.clone(),
         sites: SiteGate::new(mailbox.clone(), Arc::default()).into(),
         memory: Arc::default(),
     };
@@ -192,7 +194,12 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
     let (installed, ()) = tokio::join!(machine.install_snapshot(&meta, file), sequencer);
     installed.expect("it is taken in");
     let log_event = mailbox.take_log();
-    assert!(matches!(log_event, Some(LogEvent::Snapshot { index: 9, .. })));
+    let Some(LogEvent::Snapshot { index: 9, replica }) = log_event else {
+        panic!("the snapshot was not delivered");
+    };
+    let shards_bytes: u64 = replica.shards().map(|shard| shard.heap_bytes() as u64).sum();
+    assert!(shards_bytes > 0);
+    assert_eq!((growth.log_bytes(), growth.shards_bytes(shards_bytes + 7)), (0, 7));
     let left: Vec<u64> = mine.log.runs().into_iter().flatten().collect();
     assert_eq!(left, [0, 1, 2, 3]);
     let floor = mine.log.floor().map(|(floor, _)| floor);

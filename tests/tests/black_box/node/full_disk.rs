@@ -91,6 +91,81 @@ fn a_sale_stops_while_a_lower_retention_can_still_free_the_disk() {
     assert_eq!(node.get("/readyz").status, 200);
 }
 
+/// Sells until the log has a little more than the 256 MiB at which a snapshot can be due. Every
+/// grab must be granted.
+fn sell_for_long(node: &Node) {
+    // An expiry of all orders would double the log.
+    node.promotion("A").quantity(100_000_000).with("payment_timeout_ms", 86_400_000).create();
+    node.grab("paid", "alice").of("A", 1).granted();
+
+    let mut round = 0;
+    while bytes_in(node, "qiang_storage_bytes_total") < 270 * MIB {
+        round += 1;
+        for result in grab_many(node, round).1 {
+            assert_eq!(result["status"], 200, "{result}");
+        }
+    }
+}
+
+/// Whether the node has begun or finished a snapshot of its sales.
+fn has_snapshot(node: &Node) -> bool {
+    fs::read_dir(node.data_dir().join("snapshots/0")).is_ok_and(|mut files| files.next().is_some())
+}
+
+#[test]
+#[ignore = "stores a million orders; run ./dev nightly features"]
+fn a_long_sale_builds_no_snapshot_and_retention_still_frees_a_disk_that_fills_at_once() {
+    let (Some(clock), Ok(disk)) = (FakeClock::ahead(-3_600), SmallDisk::mount_ext4(2_800)) else {
+        return skip("this needs libfaketime and a small file system");
+    };
+    let node = clock.apply_to(Node::builder().patient());
+    let mut node = node
+        .data_dir(&disk.path().join("data"))
+        .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
+        .start();
+    sell_for_long(&node);
+
+    // The restart also shows that the replayed orders make no snapshot due.
+    clock.restart_ahead(&mut node, 0);
+    wait_until(WITHIN, "the reserve is complete", || {
+        let bytes = node.metric("qiang_storage_reserve_bytes");
+        let is_complete = bytes >= node.metric("qiang_storage_needed_bytes");
+        is_complete.then_some(()).ok_or(bytes.to_string())
+    });
+    assert!(!has_snapshot(&node));
+
+    // For the node, the disk fills at once.
+    node.pause();
+    disk.fill();
+    node.resume();
+    node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
+
+    wait_until(Duration::from_mins(10), "the old flows are deleted", || {
+        let response = node.get("/v1/changes?view=flows&after=1");
+        (response.status == 410).then_some(()).ok_or(response.status.to_string())
+    });
+    node.grab("late", "bob").of("A", 1).granted_within(Duration::from_mins(5));
+    node.grab("paid", "alice").of("A", 1).replayed();
+}
+
+#[test]
+#[ignore = "stores a million orders; run ./dev nightly features"]
+fn a_long_sale_on_a_tight_disk_builds_its_snapshot_and_refuses_no_grab() {
+    let disk = match SmallDisk::mount_ext4(1_600) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let node = start_on(&disk);
+    sell_for_long(&node);
+
+    wait_until(Duration::from_mins(10), "the snapshot is written", || {
+        let log = node.log();
+        log.contains("snapshot written").then_some(()).ok_or(log)
+    });
+    assert!(has_snapshot(&node));
+    node.grab("late", "bob").of("A", 1).granted();
+}
+
 #[test]
 fn when_another_program_fills_the_disk_only_new_grabs_stop_until_there_is_room() {
     let disk = match SmallDisk::mount(160) {

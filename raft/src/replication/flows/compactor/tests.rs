@@ -1,0 +1,74 @@
+//! When a snapshot is due. The sizes are only counted, so no test writes that much.
+
+use super::*;
+use crate::testing::groups;
+
+const MIB: u64 = 1 << 20;
+
+/// Counts log and shards of these sizes. Returns the size of the snapshot that is then due.
+fn due_after(groups: &Groups, log_bytes: u64, shards_bytes: u64) -> Option<u64> {
+    groups.shards.growth.on_applied(log_bytes);
+    groups.shards.memory.set_shard_bytes(&[shards_bytes]);
+    due_snapshot_bytes(groups, SALES_GROUP, 10, 0, 1_000)
+}
+
+/// Whether the disk of the tests is not tight with a few hundred megabytes of uncovered log.
+fn has_room(groups: &Groups) -> bool {
+    let has_room = groups.store.disk_free_bytes().unwrap() > 4096 * MIB;
+    if !has_room {
+        qiang_testkit::skip("this needs 4 GiB of free disk space");
+    }
+    has_room
+}
+
+#[test]
+fn the_next_snapshot_is_due_when_the_log_has_grown_by_as_much_as_the_last_one_has() {
+    let due = |bytes, entries| SnapshotThreshold { bytes, tight_disk_bytes: bytes, entries };
+    assert_eq!(SnapshotThreshold::after(0, 0, 1_000), due(256 * MIB, 1_000));
+    assert_eq!(SnapshotThreshold::after(300 * MIB, 0, 1_000), due(300 * MIB, 300 * MIB / 512));
+    assert_eq!(
+        SnapshotThreshold::after(MIB, 0, 1_000_000),
+        due(256 * MIB, 1_000_000),
+        "a small state does not make them come sooner"
+    );
+}
+
+#[tokio::test]
+async fn new_orders_make_no_snapshot_due_until_they_are_purged() {
+    let (_dir, groups) = groups();
+    if !has_room(&groups) {
+        return;
+    }
+
+    assert_eq!(due_after(&groups, 434 * MIB, 388 * MIB), None);
+    assert!(due_after(&groups, MIB, 100 * MIB).is_some());
+}
+
+#[tokio::test]
+async fn new_orders_in_many_small_entries_still_make_a_snapshot_due() {
+    let (_dir, groups) = groups();
+    assert_eq!(due_after(&groups, MIB, MIB), None);
+    assert!(due_snapshot_bytes(&groups, SALES_GROUP, 1_000, 0, 1_000).is_some());
+}
+
+#[tokio::test]
+async fn the_orders_of_a_loaded_snapshot_do_not_postpone_the_next() {
+    let (_dir, groups) = groups();
+    if !has_room(&groups) {
+        return;
+    }
+    groups.shards.growth.on_loaded(0, 200 * MIB);
+
+    assert_eq!(due_after(&groups, 255 * MIB, 200 * MIB), None);
+    assert!(due_after(&groups, MIB, 200 * MIB).is_some());
+}
+
+#[tokio::test]
+async fn a_tight_disk_makes_a_snapshot_of_new_orders_due_and_claims_room_for_all_of_them() {
+    let (_dir, groups) = groups();
+
+    // The need is three times the log, so it still fits on a large disk, but not twice.
+    let log_bytes = (groups.store.disk_free_bytes().unwrap() / 4).max(512 * MIB);
+
+    assert_eq!(due_after(&groups, log_bytes, log_bytes), Some(log_bytes + log_bytes / 2));
+}
