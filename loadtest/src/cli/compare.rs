@@ -30,7 +30,7 @@ const ROW_GROUPS: [&str; 6] = ["cluster", "cpu", "sale", "sql", "instructions", 
   qiang-load compare --quick               shorter runs: half an hour or more
   qiang-load compare --only grabs-64 --only batch --rounds 3
   qiang-load compare --only cluster        the rows with four nodes
-  qiang-load compare --only whole-sale     3 million purchases, with their snapshots
+  qiang-load compare --only whole-sale     3 million purchases, and a restart after them
   qiang-load compare --only headline --rounds 3 --duration-s 60
   qiang-load compare --only cpu --skip Redis
   qiang-load compare --only sale           the rows with TLS, confirms and reads

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::disk::DiskLatency;
 use super::quiet::WaitResult;
+use super::restart::RestartFigures;
 use super::running::Sample;
 use super::snapshots::SnapshotTimes;
 use super::whole_sale::WholeSaleFigures;
@@ -37,6 +38,9 @@ pub struct Figures {
     /// The results of a whole sale.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub whole_sale: Option<WholeSaleFigures>,
+    /// The restart after a whole sale.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<RestartFigures>,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
     /// 99th percentile latency, in milliseconds.
@@ -97,6 +101,7 @@ impl Figures {
             opening: OpeningSummary::of(&sample.plan.workload, record),
             snapshots: None,
             whole_sale: None,
+            restart: None,
             p50_ms: ms(latency.value_at_quantile(0.5)),
             p99_ms: ms(latency.value_at_quantile(0.99)),
             max_ms: ms(latency.max()),

@@ -10,7 +10,7 @@ use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::RunningContender;
 use super::snapshots::SnapshotWatch;
-use super::{ComparisonPlan, Effort, disk, postgres, whole_sale};
+use super::{ComparisonPlan, Effort, disk, postgres, restart, whole_sale};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
@@ -39,7 +39,7 @@ pub(super) fn take(
         _ => (Cores::All, Cores::All),
     };
 
-    let running = match paused.take() {
+    let mut running = match paused.take() {
         Some(running) => running.resume(env)?,
         None => start(env, comparison, case, server_cores)?,
     };
@@ -50,6 +50,9 @@ pub(super) fn take(
     };
     let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
     figures.disk_wait = disk_wait;
+    if row.method == MeasureMethod::WholeSale {
+        figures.restart = Some(restart::measure(env, &mut running)?);
+    }
 
     if comparison.preload.is_some() && row.method.is_timed() {
         *paused = running.pause();
@@ -106,7 +109,9 @@ fn measure(
             Ok(figures)
         }
         MeasureMethod::WholeSale => {
-            whole_sale::measure(env, running, &by_orders(plan, effort.sale_orders))
+            // Single purchases are several times slower, so their sale is smaller.
+            let purchases = if case.pipeline == 1 { effort.orders } else { effort.sale_orders };
+            whole_sale::measure(env, running, &by_orders(plan, purchases))
         }
         MeasureMethod::Latency { rate } => {
             plan.pace = open_loop(&plan.workload, rate.into());

@@ -23,6 +23,7 @@ mod purchase_rows;
 mod quiet;
 mod redis;
 mod redis_data;
+mod restart;
 mod rows;
 mod running;
 mod rush_rows;

@@ -42,6 +42,8 @@ pub const VALKEY_TWO_SITES: PeerSetup =
         .in_two_sites();
 pub const VALKEY_HOLD_REPLICATED: PeerSetup =
     PeerSetup::new("Valkey hold.lua, 1 + 3, always, WAIT 2", Valkey, Hold, Always).replicated();
+pub const VALKEY_HOLD_NO_REWRITE: PeerSetup =
+    VALKEY_HOLD_REPLICATED.without_rewrite("Valkey hold.lua, 1 + 3, always, WAIT 2, no rewrite");
 /// The classic design, which can lose acknowledged orders.
 pub const VALKEY_HOLD_ASYNCHRONOUS: PeerSetup =
     PeerSetup::new("Valkey hold.lua, 1 + 3, everysec", Valkey, Hold, EverySecond).replicated();
@@ -50,6 +52,8 @@ pub const VALKEY_HOLD_TWO_SITES: PeerSetup =
 pub const VALKEY_BATCH_REPLICATED: PeerSetup =
     PeerSetup::new("Valkey hold_batch.lua, 1 + 3, always, WAIT 2", Valkey, HoldBatch, Always)
         .replicated();
+pub const VALKEY_BATCH_NO_REWRITE: PeerSetup = VALKEY_BATCH_REPLICATED
+    .without_rewrite("Valkey hold_batch.lua, 1 + 3, always, WAIT 2, no rewrite");
 pub const VALKEY_BATCH_TWO_SITES: PeerSetup =
     PeerSetup::new("Valkey hold_batch.lua, 2 + 2, always, WAIT 2", Valkey, HoldBatch, Always)
         .in_two_sites();
@@ -75,6 +79,7 @@ impl PeerSetup {
             replicas: 0,
             io_threads: 1,
             has_two_sites: false,
+            rewrites_log: true,
         };
         Self { label, settings }
     }
@@ -87,6 +92,12 @@ impl PeerSetup {
     const fn in_two_sites(mut self) -> Self {
         self.settings.has_two_sites = true;
         self.replicated()
+    }
+
+    const fn without_rewrite(mut self, label: &'static str) -> Self {
+        self.settings.rewrites_log = false;
+        self.label = label;
+        self
     }
 
     const fn threaded(mut self) -> Self {

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::disk::SLOW_SYNC;
 use super::figures::{Figures, MinMedianMax};
+use super::restart::RestartFigures;
 use super::rows::{ComparisonRow, Goal, MeasureMethod};
 use super::whole_sale::WholeSaleFigures;
 use crate::opening::OpeningSummary;
@@ -220,6 +221,10 @@ fn row_table(row: &ComparedRow) -> String {
         text.push('\n');
         text.push_str(&whole_sale_table(row));
     }
+    if row.cases.iter().flat_map(|case| &case.samples).any(|figures| figures.restart.is_some()) {
+        text.push('\n');
+        text.push_str(&restart_table(row));
+    }
     text.extend(row.cases.iter().filter_map(failures_line));
     text.extend(row.fastest_peer.as_ref().map(|peer| fastest_peer_line(&row.cases[0], peer)));
 
@@ -312,6 +317,25 @@ fn whole_sale_table(row: &ComparedRow) -> String {
     table(&columns, &lines)
 }
 
+/// What a whole sale has left to do on one server.
+fn restart_table(row: &ComparedRow) -> String {
+    let line = |case: &ComparedCase| {
+        let median = |figure: fn(RestartFigures) -> f64| {
+            let restarts = case.samples.iter().filter_map(|figures| figures.restart);
+            number(MinMedianMax::of(restarts.map(figure)).median)
+        };
+        vec![
+            case.label.clone(),
+            median(|restart| restart.restart_s),
+            median(|restart| restart.restart_cpu_s),
+            median(|restart| restart.later_snapshot_cpu_s),
+        ]
+    };
+    let lines: Vec<Vec<String>> = row.cases.iter().map(line).collect();
+
+    table(&["AFTER THE SALE", ">RESTART S", ">RESTART CPU S", ">LATER SNAPSHOT CPU S"], &lines)
+}
+
 /// Formats the median of a figure over a case's rounds.
 fn median(case: &ComparedCase, figure: fn(&Figures) -> f64) -> String {
     number(MinMedianMax::of(case.samples.iter().map(figure)).median)
@@ -351,7 +375,7 @@ pub(super) fn purchase_round(figures: &Figures) -> String {
                 sale.snapshots, sale.snapshot_wait.waited_s
             )
         }),
-        Some((None, _)) => "; no snapshot: raise --duration-s".to_owned(),
+        Some((None, _)) => "; no snapshot".to_owned(),
         Some((Some(began), None)) => {
             format!("; unfinished snapshot from {began:.0} s: raise --duration-s")
         }

@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use super::sites::LongLink;
 use crate::error::LoadTestError;
+use crate::usage::thread_names;
 
 /// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -105,6 +106,25 @@ impl Servers {
         let child = command.spawn().map_err(|error| failed(error, &program))?;
         self.children.push(child);
         Ok(())
+    }
+
+    /// Starts a server in place of the killed process `pid`. Returns the new one's id.
+    pub fn start_in_place_of(
+        &mut self,
+        pid: u32,
+        command: &mut Command,
+    ) -> Result<u32, LoadTestError> {
+        self.start(command)?;
+        let last = self.children.len() - 1;
+        let new_pid = self.children[last].id();
+
+        // An exited child would count as a failed start. The new one takes over its number.
+        if let Some(number) = self.children.iter().position(|child| child.id() == pid) {
+            drop(self.children.swap_remove(number).wait());
+            let [from, to] = [last, number].map(|number| self.dir().join(format!("log-{number}")));
+            drop(fs::rename(from, to));
+        }
+        Ok(new_pid)
     }
 
     /// The address at which the other data centre reaches `server`.
@@ -222,6 +242,23 @@ impl Drop for Servers {
             thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// Kills a server or a process that a server has started, and waits until it has exited.
+pub fn kill(pid: u32) -> Result<(), LoadTestError> {
+    let failed = |why: &str| LoadTestError::Server(format!("cannot kill process {pid}: {why}"));
+    let process = Pid::from_raw(pid.cast_signed()).ok_or_else(|| failed("it has no id"))?;
+    kill_process(process, Signal::KILL).map_err(|error| failed(&error.to_string()))?;
+
+    // The main thread is a zombie before the others have released the files and ports.
+    let deadline = Instant::now() + START_TIMEOUT;
+    while is_running(pid) || thread_names(pid).count() > 1 {
+        if Instant::now() > deadline {
+            return Err(failed("it does not exit"));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// Whether a process is running. A zombie is not.

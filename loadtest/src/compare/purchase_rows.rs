@@ -9,8 +9,9 @@
 use super::Effort;
 use super::contender::Contender;
 use super::peer_setups::{
-    VALKEY_BATCH_REPLICATED, VALKEY_BATCH_TWO_SITES, VALKEY_HOLD_ASYNCHRONOUS,
-    VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES,
+    VALKEY_BATCH_NO_REWRITE, VALKEY_BATCH_REPLICATED, VALKEY_BATCH_TWO_SITES,
+    VALKEY_HOLD_ASYNCHRONOUS, VALKEY_HOLD_NO_REWRITE, VALKEY_HOLD_REPLICATED,
+    VALKEY_HOLD_TWO_SITES,
 };
 use super::print::ComparedRow;
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
@@ -19,10 +20,11 @@ use crate::drive::RunLimit;
 use crate::workload::WorkloadKind::Purchase;
 
 /// The rows, in the order of the report.
-pub fn rows() -> [ComparisonRow; 3] {
+pub fn rows() -> [ComparisonRow; 4] {
     let leader = Contender::FourNodes { target_count: 1 };
     let one_site = Case { pipeline: 16, ..case("qiang, four nodes", leader, Purchase, 64) };
     let whole_sale = Case { pipeline: 32, connections: 128, ..one_site };
+    let single = Case { pipeline: 1, ..one_site };
     // A purchase takes at least 22 ms, so these 4,096 callers can make 186,000 per second.
     let two_sites = Case {
         pipeline: 32,
@@ -36,8 +38,23 @@ pub fn rows() -> [ComparisonRow; 3] {
             name: "whole-sale",
             title: "A whole sale of one promotion by 4,096 callers, in batches of 32, four nodes, real syncs, loopback network",
             method: MeasureMethod::WholeSale,
-            cases: vec![whole_sale, VALKEY_BATCH_REPLICATED.beside(whole_sale)],
-            goals: vec![ahead_of(1, 1.5)],
+            cases: vec![
+                whole_sale,
+                VALKEY_BATCH_REPLICATED.beside(whole_sale),
+                VALKEY_BATCH_NO_REWRITE.beside(whole_sale),
+            ],
+            goals: vec![ahead_of(1, 1.5), ahead_of(2, 1.5)],
+        },
+        ComparisonRow {
+            name: "whole-sale-single",
+            title: "A whole sale of one promotion by 64 callers, one buyer in each request, four nodes, real syncs, loopback network",
+            method: MeasureMethod::WholeSale,
+            cases: vec![
+                single,
+                VALKEY_HOLD_REPLICATED.beside(single),
+                VALKEY_HOLD_NO_REWRITE.beside(single),
+            ],
+            goals: Vec::new(),
         },
         ComparisonRow {
             name: "cluster-purchase",

@@ -23,7 +23,7 @@ pub const WAIT_REPLICAS: u64 = 2;
 const TUNING: [&str; 2] = ["--hash-max-listpack-entries", "8"];
 
 /// For purchases. The set of deadlines is tuned like the hashes. The log is first rewritten at the
-/// size at which qiang writes a snapshot, instead of at a quarter of it.
+/// smallest size at which qiang writes a snapshot, instead of at a quarter of it.
 const HOLD_TUNING: [&str; 4] =
     ["--zset-max-listpack-entries", "8", "--auto-aof-rewrite-min-size", "256mb"];
 
@@ -54,6 +54,8 @@ pub struct RedisSettings {
     pub io_threads: u16,
     /// Whether all replicas but the first are in a distant data centre.
     pub has_two_sites: bool,
+    /// Whether the servers rewrite their log by themselves once it has grown.
+    pub rewrites_log: bool,
 }
 
 /// The addresses of a master and its replicas.
@@ -96,12 +98,17 @@ pub fn start(
             .args(["--appendonly", appendonly, "--appendfsync", appendfsync])
             .args(["--io-threads", &settings.io_threads.to_string()])
             .args(TUNING)
+            // A title would overwrite the command line, from which a server is restarted.
+            .args(["--set-proc-title", "no"])
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
 
         command.envs(slow_sync.iter().map(|library| ("LD_PRELOAD", library)));
         if settings.script.has_deadlines() {
             command.args(HOLD_TUNING);
+        }
+        if !settings.rewrites_log {
+            command.args(["--auto-aof-rewrite-percentage", "0"]);
         }
         protect(&mut command, secrets)?;
 

@@ -322,6 +322,7 @@ mod tests {
                 replicas: 0,
                 io_threads: 1,
                 has_two_sites: false,
+                rewrites_log: true,
             };
             let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
             let mut setup = SetupConnection::connect(ports.setup, None).unwrap();

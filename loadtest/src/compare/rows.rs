@@ -14,11 +14,11 @@ use crate::workload::WorkloadKind;
 pub enum MeasureMethod {
     /// Responses per second in a closed loop.
     Rate,
-    /// The same, in rounds that last until every server has written a snapshot. A row with the
+    /// The same, in rounds that last until a snapshot that has begun is complete. A row with the
     /// latencies at half that rate follows.
     SustainedRate,
     /// Purchases per second over a fixed number of them. CPU time counts until no snapshot is
-    /// running or due.
+    /// running or due. One server is then restarted.
     WholeSale,
     /// The p99 latency in milliseconds, in an open loop at the same rate for every contender.
     Latency {

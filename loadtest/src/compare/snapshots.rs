@@ -1,5 +1,5 @@
-//! Extends a measurement until every server has written a snapshot. For Valkey, that is a rewrite
-//! of its append-only file.
+//! Extends a measurement in which a snapshot has begun, until every server has written one. For
+//! Valkey, that is a rewrite of its append-only file.
 //!
 //! Invariant: the servers decide when to write one. Only files that appear after the warm-up and
 //! during the load count.
@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::drive::{LoadPlan, ProgressObserver, RunLimit};
 use crate::record::TimeSeries;
 
-/// A measurement ends without a snapshot after this many times its duration.
+/// A measurement ends with an unfinished snapshot after this many times its duration.
 const EXTENSION_MAX: u32 = 2;
 
 /// The extensions of the complete snapshots of qiang and of Valkey.
@@ -93,7 +93,8 @@ impl SnapshotWatch {
             self.times.completed_s.get_or_insert(elapsed.as_secs_f64());
         }
 
-        self.times.completed_s.is_some() && elapsed >= self.duration_min
+        let is_unfinished = self.times.began_s.is_some() && self.times.completed_s.is_none();
+        !is_unfinished && elapsed >= self.duration_min
     }
 }
 
@@ -115,6 +116,21 @@ impl ProgressObserver for SnapshotWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_load_waits_for_no_snapshot_that_has_not_begun() {
+        let server = tempfile::tempdir().unwrap();
+        let mut watch = SnapshotWatch {
+            directories: vec![server.path().to_owned()],
+            old_files: None,
+            from: Instant::now(),
+            duration_min: Duration::from_secs(2),
+            interrupt: Arc::default(),
+            stop: Arc::default(),
+            times: SnapshotTimes::default(),
+        };
+        assert_eq!([1, 2].map(|second| watch.poll(Duration::from_secs(second))), [false, true]);
+    }
 
     #[test]
     fn a_load_ends_after_its_duration_and_a_new_snapshot_on_every_server() {

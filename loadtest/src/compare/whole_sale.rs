@@ -26,7 +26,7 @@ use crate::usage::{MachineTicks, ProcessUsage, field, thread_cpu_seconds, thread
 
 /// qiang checks every 2 s whether a snapshot is due, and Valkey every 0.1 s. The quiet period
 /// covers two of the slower checks. The timeout is only for a server that is stuck.
-const SNAPSHOT_WAIT: QuietWait = QuietWait {
+pub(super) const SNAPSHOT_WAIT: QuietWait = QuietWait {
     quiet_period: Duration::from_secs(5),
     timeout: Duration::from_mins(10),
     poll_interval: Duration::from_millis(100),
@@ -82,6 +82,11 @@ pub fn measure(
         ),
     });
     Ok(figures)
+}
+
+/// Whether a node of qiang is building a snapshot.
+pub(super) fn is_building_snapshot(pid: u32) -> bool {
+    thread_names(pid).any(|name| name == SNAPSHOT_THREAD)
 }
 
 /// Whether Valkey's reply to `INFO persistence` shows a snapshot that is running or must be
@@ -166,8 +171,7 @@ impl<'a> SaleWatch<'a> {
             return Ok(self.running.persistence_infos()?.iter().any(|info| valkey_is_busy(info)));
         }
 
-        let mut names = self.running.pids.iter().flat_map(|pid| thread_names(*pid));
-        Ok(names.any(|name| name == SNAPSHOT_THREAD))
+        Ok(self.running.pids.iter().copied().any(is_building_snapshot))
     }
 
     fn finish(&mut self) -> Result<SaleEnd, LoadTestError> {

@@ -84,8 +84,12 @@ fn a_whole_sale_waits_for_the_snapshots_that_are_due_at_its_end() {
     let (row, errors) = compare_with(&wrapper, "whole-sale", &["--count", "10001"]);
     assert_eq!(row["unit"], "purchases/s");
     let has_valkey = !errors.contains("Valkey is not installed");
-    let expected = ["qiang, four nodes", "Valkey hold_batch.lua, 1 + 3, always, WAIT 2"];
-    assert_eq!(labels(&row), expected[..=usize::from(has_valkey)]);
+    let expected = [
+        "qiang, four nodes",
+        "Valkey hold_batch.lua, 1 + 3, always, WAIT 2",
+        "Valkey hold_batch.lua, 1 + 3, always, WAIT 2, no rewrite",
+    ];
+    assert_eq!(labels(&row), expected[..if has_valkey { 3 } else { 1 }]);
 
     for case in row["cases"].as_array().expect("cases") {
         let sample = &case["samples"][0];
@@ -103,6 +107,21 @@ fn a_whole_sale_waits_for_the_snapshots_that_are_due_at_its_end() {
 
     let sale = &row["cases"][0]["samples"][0]["whole_sale"];
     assert!(sale["snapshots"].as_u64() >= Some(4), "{sale}");
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
+fn a_sale_of_single_purchases_ends_with_a_restart_and_the_postponed_snapshot() {
+    let (row, _) = compare("whole-sale-single", &["--count", "2000"]);
+    for case in row["cases"].as_array().expect("cases") {
+        let sample = &case["samples"][0];
+        assert_eq!(sample["whole_sale"]["snapshots"], 0, "{case}");
+        assert!(sample["restart"]["restart_s"].as_f64() > Some(0.0), "{case}");
+        assert!(sample["restart"]["restart_cpu_s"].is_f64(), "{case}");
+
+        let has_snapshot = sample["restart"]["later_snapshot_cpu_s"].as_f64() > Some(0.0);
+        assert_eq!(has_snapshot, case["label"] == "qiang, four nodes", "{case}");
+    }
 }
 
 #[test]

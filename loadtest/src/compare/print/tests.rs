@@ -12,6 +12,7 @@ fn figures(value: f64) -> Figures {
         opening: None,
         snapshots: None,
         whole_sale: None,
+        restart: None,
         measured_s: 1.0,
         p50_ms: 1.0,
         p99_ms: 2.0,
@@ -179,6 +180,17 @@ fn a_whole_sale_with_an_unfinished_snapshot_is_marked() {
         text.contains("warning: qiang, four nodes: round 1 ended with an unfinished"),
         "{text}"
     );
+}
+
+#[test]
+fn a_restart_is_shown_with_the_later_snapshot() {
+    let restart =
+        Some(RestartFigures { restart_s: 9.5, restart_cpu_s: 8.4, later_snapshot_cpu_s: 11.0 });
+    let samples = vec![vec![Figures { restart, ..figures(50_000.0) }]];
+    let text = tables(&[ComparedRow::new(&row("whole-sale"), samples)]);
+
+    let cells: Vec<&str> = text.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(cells.join(" "), "qiang, four nodes 9.50 8.40 11.00", "{text}");
 }
 
 #[test]
