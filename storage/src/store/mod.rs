@@ -74,7 +74,7 @@ impl Store {
     /// Why the store rejects writes, or `None` if it is healthy. A fault lasts until the store is
     /// reopened.
     pub fn fault(&self) -> Option<String> {
-        self.inner.core.fault.get().map(ToString::to_string)
+        self.inner.core.fault_reason().as_deref().map(str::to_owned)
     }
 
     /// The first damaged log entry that a read has found since the store was opened. The store

@@ -90,10 +90,25 @@ impl StoreCore {
 
     /// Returns an error if the store has faulted.
     pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
-        match self.fault.get() {
-            Some(reason) => Err(WriteError::Faulted { reason: reason.clone() }),
+        match self.fault_reason() {
+            Some(reason) => Err(WriteError::Faulted { reason }),
             None => Ok(()),
         }
+    }
+
+    /// Why the store has faulted, if it has.
+    pub(crate) fn fault_reason(&self) -> Option<Arc<str>> {
+        self.fault.get().map(|cause| self.with_advice(cause))
+    }
+
+    /// Adds a warning against a restart, if that would lose writes. The files may be deleted after
+    /// the fault, for example to make room on a full disk, so the warning is never stored.
+    #[cold]
+    fn with_advice(&self, cause: &str) -> Arc<str> {
+        if self.database.rocks().is_some_and(RocksDb::lacks_live_wal) {
+            return format!("{cause}; {KEEP_RUNNING}").into();
+        }
+        cause.into()
     }
 
     /// Faults the store after a disk error, and returns the error for the callers.
@@ -104,19 +119,17 @@ impl StoreCore {
 
     /// Faults the store and logs that, unless it has faulted already. Returns the first reason.
     pub(crate) fn set_fault(&self, why: &str) -> Arc<str> {
-        let log_fault = || {
-            if self.database.rocks().is_some_and(RocksDb::lacks_live_wal) {
-                let reason = format!("{why}; {KEEP_RUNNING}");
-                tracing::error!(reason, "storage fault; the store rejects all writes");
-                return reason.into();
-            }
+        let is_first = self.fault.set(why.into()).is_ok();
+        let reason = self.fault_reason().expect("the fault is set");
 
+        if is_first && reason.ends_with(KEEP_RUNNING) {
+            tracing::error!(reason = &*reason, "storage fault; the store rejects all writes");
+        } else if is_first {
             tracing::error!(
                 reason = why,
                 "storage fault; the store rejects all writes until the node is restarted"
             );
-            why.into()
-        };
-        self.fault.get_or_init(log_fault).clone()
+        }
+        reason
     }
 }

@@ -192,3 +192,15 @@ fn only_a_fault_with_all_files_in_place_advises_a_restart() {
     let advice = advice(true);
     assert!(advice.contains("keep it running") && !advice.contains("restart"), "{advice}");
 }
+
+#[test]
+fn files_that_are_deleted_after_a_fault_end_the_advice_to_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    store.stop_writing("a full disk");
+    delete_wal_files(dir.path());
+
+    assert!(store.fault().unwrap().contains("keep it running"));
+    let error = append(&log(&store, 1), 0..1).unwrap_err().to_string();
+    assert!(!error.contains("restart"), "{error}");
+}
