@@ -1,45 +1,46 @@
 //! The currencies that a table's notes name, and the rows that each note describes.
 //!
-//! A title, a heading or a footnote describes all rows. A note between the rows, such as a category
-//! name, describes the rows down to the next such note. A cell in an unread column such as
-//! 结算货币 (currency) describes its own row.
+//! A title, a heading or a footnote describes all rows, unless it is about those that name its
+//! currency themselves, as in "Overseas prices in USD". A note between the rows, such as a category
+//! name, describes the rows down to the next such note.
 //!
 //! Invariant: the notes are scanned once, and not once for each row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use qiang_api::fields::Field;
+
 use super::Table;
-use super::notes::{column_note, currencies_in};
-use crate::cell::money::{Codes, default_code};
+use super::notes::{column_note, currencies_in, says_only_a_currency};
+use crate::cell::is_one_of;
+use crate::cell::money::{self, Codes, default_code, signs_in};
 use crate::file::cell_name;
 
 #[derive(Debug, Default)]
 pub(crate) struct CurrencyNotes {
     /// What any note names. Of an unread column, only the first value counts.
     all: BTreeSet<Codes>,
-    /// What the notes above and below the rows name.
+    /// What the notes name that describe all rows.
     general: BTreeSet<Codes>,
     /// What the notes between the rows name, by the first row that they describe.
     sections: BTreeMap<u32, BTreeSet<Codes>>,
-    /// The unread columns whose cells may name a currency.
-    columns: Vec<u32>,
+    /// The currencies that the rows name in their own cells.
+    in_rows: BTreeSet<String>,
 }
 
 impl CurrencyNotes {
     /// Collects the notes, except those that the user ignores.
     pub(super) fn of(table: &Table<'_>) -> Self {
-        let mut notes = CurrencyNotes::default();
+        let mut notes = CurrencyNotes { in_rows: currencies_in_rows(table), ..Self::default() };
 
         for (_, (row, at), text) in table.placed_notes() {
+            let is_ignored = table.ignores_note(&cell_name(at, row), text);
+            let text = if is_ignored { "" } else { text };
+
             let next_row = table.rows.get(table.rows.partition_point(|other| *other < row));
-            let described = match next_row {
-                Some(next_row) if row > table.heading_row => {
-                    notes.sections.entry(*next_row).or_default()
-                }
-                _ => &mut notes.general,
-            };
-            if !table.ignores_note(&cell_name(at, row), text) {
-                described.extend(currencies_in(text));
+            match next_row {
+                Some(next_row) if row > table.heading_row => notes.add_section(*next_row, text),
+                _ => notes.add_general(text),
             }
         }
 
@@ -48,14 +49,28 @@ impl CurrencyNotes {
             let Some(note) = column_note(heading, example) else { continue };
             if example.is_some() {
                 notes.all.extend(currencies_in(&note));
-                notes.columns.push(heading.at);
             } else {
-                notes.general.extend(currencies_in(&note));
+                notes.add_general(&note);
             }
         }
 
-        notes.all.extend(notes.general.iter().chain(notes.sections.values().flatten()));
         notes
+    }
+
+    fn add_section(&mut self, first_row: u32, note: &str) {
+        let named = currencies_in(note);
+        self.all.extend(&named);
+        self.sections.entry(first_row).or_default().extend(named);
+    }
+
+    fn add_general(&mut self, note: &str) {
+        let mut named = currencies_in(note);
+        self.all.extend(&named);
+
+        if !says_only_a_currency(note) {
+            named.retain(|codes| !self.is_named_in_rows(codes));
+        }
+        self.general.extend(named);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = Codes> {
@@ -67,18 +82,30 @@ impl CurrencyNotes {
         self.all().any(|codes| default_code(codes) == Some(currency))
     }
 
+    /// Whether a row names one of these `codes` in its own cells.
+    pub(crate) fn is_named_in_rows(&self, codes: &str) -> bool {
+        self.in_rows.iter().any(|currency| is_one_of(currency, codes))
+    }
+
     /// What the notes name that describe `row`.
-    pub(crate) fn about(&self, table: &Table<'_>, row: u32) -> Vec<Codes> {
+    pub(crate) fn about(&self, row: u32) -> Vec<Codes> {
         let mut named = self.general.clone();
         if let Some((_, section)) = self.sections.range(..=row).next_back() {
             named.extend(section);
         }
-
-        let cells = table.grid.rows[&row].filled.iter();
-        for (at, text) in cells.filter(|(at, _)| self.columns.binary_search(at).is_ok()) {
-            let note = column_note(table.heading(*at), Some(text));
-            named.extend(currencies_in(&note.unwrap_or_default()));
-        }
         named.into_iter().collect()
     }
+}
+
+/// The currencies in the currency cells, and the default meanings of the signs in the prices.
+fn currencies_in_rows(table: &Table<'_>) -> BTreeSet<String> {
+    let values = |field| table.column(field).into_iter().flat_map(|column| table.values(column.at));
+
+    let in_cells = values(Field::Currency).filter_map(|cell| money::currency(cell).ok());
+    let in_prices = values(Field::OriginalPrice)
+        .chain(values(Field::Price))
+        .flat_map(signs_in)
+        .filter_map(default_code)
+        .map(str::to_owned);
+    in_cells.chain(in_prices).collect()
 }

@@ -1,8 +1,8 @@
 //! Checks whether unread text states a unit, currency, discount or time zone that the import does
 //! not use.
 //!
-//! Free text never changes how the table is read. It can only stop the import, and only if an
-//! entire phrase of the text is a unit. Any row can be a note, so the prices are collected once in
+//! Free text counts only if an entire phrase of it is a unit. It can then stop the import, or help
+//! `row/currency.rs` choose a guess. Any row can be a note, so the prices are collected once in
 //! advance instead of once per note.
 
 use std::collections::HashSet;
@@ -20,6 +20,9 @@ use crate::preview::Row;
 
 /// Words that separate a unit from the rest of its sentence.
 const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are | is |prices|amounts|times";
+
+/// Phrases that do not restrict a note to some of the rows.
+const GENERAL_PHRASES: &str = "note|notes|all|注|备注|说明|所有价格|全部价格|所有金额";
 
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
@@ -85,17 +88,7 @@ impl<'a> Applied<'a> {
     /// Whether an unread column, such as 结算货币 (currency) or 折扣 (discount), states a unit,
     /// currency, discount or time zone that the import does not use.
     pub(super) fn lacks_column(&self, heading: &Heading, example: Option<&str>) -> bool {
-        let Some(note) = column_note(heading, example) else {
-            return false;
-        };
-
-        // A later row may name another currency than the first one.
-        let is_contradicted = |value| {
-            let note = column_note(heading, Some(value)).unwrap_or_default();
-            currencies_in(&note).iter().any(|codes| self.contradicted.contains(codes))
-        };
-        self.lacks(&note)
-            || !self.contradicted.is_empty() && self.table.values(heading.at).any(is_contradicted)
+        column_note(heading, example).is_some_and(|note| self.lacks(&note))
     }
 
     fn lacks_unit(&self, phrase: &str) -> bool {
@@ -197,6 +190,15 @@ pub(super) fn currencies_in(note: &str) -> Vec<Codes> {
         }
     }
     currencies
+}
+
+/// Whether a note says nothing but a currency, as "Prices in EUR" does.
+pub(super) fn says_only_a_currency(note: &str) -> bool {
+    phrases(&normalized_note(note)).iter().all(|phrase| {
+        phrase.is_empty()
+            || is_one_of(phrase, GENERAL_PHRASES)
+            || Unit::default().add_word(Measure::Money, phrase)
+    })
 }
 
 /// Normalizes a note, and joins an offset such as +8 to the name of its time zone.

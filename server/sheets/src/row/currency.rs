@@ -60,7 +60,7 @@ impl RowReader<'_> {
         };
 
         // A note does not describe a price whose own sign rules it out, as `¥` rules out USD.
-        let mut row_notes = notes.about(table, self.row.number);
+        let mut row_notes = notes.about(self.row.number);
         row_notes.retain(|note| own_signs.iter().all(|sign| overlap(sign, note)));
         let is_confirmed = |code: &str| row_notes.iter().any(|note| is_one_of(code, note));
         let against = |code: &str| if is_confirmed(code) { Vec::new() } else { row_notes.clone() };
@@ -74,7 +74,10 @@ impl RowReader<'_> {
             } else {
                 is_confirmed(code)
             };
-            is_unused && !is_supported && code != fallback && notes.name(fallback)
+            // The note may be about other rows, which name that currency themselves.
+            let has_note = notes.name(fallback)
+                && (is_confirmed(fallback) || !notes.is_named_in_rows(fallback));
+            is_unused && !is_supported && code != fallback && has_note
         };
         let signed = all_signs.iter().copied().find_map(default_code);
         if let Some(code) = signed.filter(|code| !yields(code)) {

@@ -74,13 +74,30 @@ fn a_note_confirms_a_guess_or_stops_the_import() {
 }
 
 #[test]
-fn a_note_between_the_rows_or_in_a_column_describes_only_its_own_rows() {
+fn a_note_between_the_rows_or_in_a_column_leaves_the_other_rows_alone() {
     check(&[
         ("", "id,qty,price|海外（美元）|a,5,US$8|国内专区|b,5,4", "USD CNY?"),
         ("", "id,qty,price|a,5,4|海外（美元）|b,5,US$8", "CNY? USD"),
         ("", "id,qty,price|海外（美元）|手机专区|a,5,US$8|b,5,4", "stops"),
         ("", "id,qty,price,结算货币|a,5,US$8,美元|b,5,4,人民币", "USD CNY?"),
-        ("", "id,qty,price,结算货币|a,5,8,人民币|b,5,4,美元", "stops"),
+        ("", "id,qty,price,采购币种|a,5,8,人民币|b,5,4,美元", "CNY? CNY?"),
+        ("", "id,qty,price,结算货币|a,5,8,美元", "stops"),
+    ]);
+}
+
+#[test]
+fn a_note_about_the_rows_that_name_its_currency_leaves_the_other_rows_alone() {
+    check(&[
+        ("", "id,qty,price|a,5,99|b,5,US$8|注：海外商品以美元计价", "CNY? USD"),
+        ("", "id,qty,price,currency|a,5,99,|b,5,8,USD|Overseas prices in USD", "CNY? USD"),
+        ("", "id,qty,price|a,5,¥99|b,5,800円|日本商品：日元", "CNY? JPY"),
+        ("", "id,qty,price|a,5,99元|b,5,HK$8|香港商品：港元", "CNY? HKD"),
+        ("", "id,qty,price|a,5,99|b,5,€8|Note: all prices in EUR", "stops"),
+        ("", "春季促销，单位：日元|id,qty,price|a,5,¥800|b,5,400", "stops"),
+        ("USD", "id,qty,原价(元),活动价|a,5,,8|海外（美元）|b,5,,US$8", "CNY? USD"),
+        ("USD", "id,qty,原价(元),活动价|a,5,,8|b,5,,US$8|海外商品：美元", "CNY? USD"),
+        ("EUR", "id,qty,原价(美元),活动价|a,5,,8|欧洲（欧元）|b,5,,€8", "USD EUR"),
+        ("", "id,qty,原价(美元),活动价|a,5,,8|国内（人民币）|b,5,,¥8", "USD CNY"),
     ]);
 }
 
