@@ -132,7 +132,7 @@ impl Admitter {
                         node = number,
                         address,
                         replaces = true,
-                        "admitted a node with an empty data directory in place of its former self; unless you replaced its disk, check that its volume is mounted"
+                        "admitted a node with an empty data directory in place of a member with the same id; unless you replaced its disk, check that its volume is mounted"
                     );
                 } else {
                     tracing::info!(node = number, address, replaces = false, "admitted a node");
