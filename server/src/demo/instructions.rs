@@ -168,8 +168,8 @@ mod tests {
     fn the_command_that_restarts_a_node_can_be_typed_as_printed() {
         assert_eq!(
             shell("qiang").restart(&specs(4, 7400)[0]),
-            "qiang serve --demo --node-id 1 --dc a --data-dir '/data of mine/node-1' \
-             --listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7500"
+            "qiang serve --node-id 1 --dc a --data-dir '/data of mine/node-1' --listen 127.0.0.1:7400 \
+             --peer-listen 127.0.0.1:7500 --demo"
         );
     }
 

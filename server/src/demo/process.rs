@@ -112,7 +112,7 @@ impl NodeSpec {
         let redis = self.redis.map(|redis| ("--redis-listen", redis.to_string()));
         let flags =
             texts.into_iter().chain(redis).flat_map(|(flag, value)| [flag.to_owned(), value]);
-        ["serve", "--demo"].map(str::to_owned).into_iter().chain(flags).collect()
+        std::iter::once("serve".to_owned()).chain(flags).chain(["--demo".to_owned()]).collect()
     }
 }
 

@@ -27,7 +27,8 @@ fn samples() -> Vec<Value> {
         }),
         json!({
             "promotion_id": "later", "title": "Tablet 11-inch, 256 GB", "quantity": 10,
-            "starts_at": later(SignedDuration::from_mins(10)), "price": price, "limits": {"per_pin": 1}
+            "starts_at": later(SignedDuration::from_mins(10)), "sku_ids": ["tablet-256"],
+            "price": price, "limits": {"per_pin": 1}
         }),
         json!({
             "promotion_id": "phone", "title": "Smartphone Pro, 256 GB", "quantity": 100,
