@@ -85,7 +85,8 @@ fn counts_and_durations_are_read(page: &Browser, node: &Node) {
         .fill("Limit period (hours)", "1,5")
         .fill("Limits per key", "card＝１")
         .press("Save")
-        .sees("Limit per order 2");
+        .sees("The limits have a new key");
+    page.press(CONFIRMATION).press("Save").sees("Limit per order 2");
     let saved = tea.view();
     assert_eq!(saved["limits"]["period_ms"], 5_400_000);
     assert_eq!(saved["limits"]["per_key"], json!({"card": 1}));
