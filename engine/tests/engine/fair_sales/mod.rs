@@ -278,7 +278,7 @@ fn scenarios_cover_every_rule() {
         keys_of_a_served_order_changed payment_too_high payment_too_late no_price \
         not_held order_cancelled order_waiting key_limit currency_mismatch SkuMismatch";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
-    for seed in 0..600 {
+    for seed in 0..1_000 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();
         run(&batches, seed, &mut coverage);
         rare.retain(|name| coverage.times(name) < 10);
