@@ -118,7 +118,7 @@ impl CommitSurvey {
         };
         let membership = raft.with_metrics(|metrics| metrics.membership_config.clone());
 
-        // The desired state may lack a member, and Raft sets addresses only when it sends a message.
+        // The desired state may lack a member, and Raft sets addresses only when it sends.
         let peers = &self.groups.peers;
         for (node, info) in membership.nodes() {
             if peers.addresses().address(*node).is_none() {

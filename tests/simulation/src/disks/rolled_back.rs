@@ -190,7 +190,7 @@ impl Run {
         Ok(())
     }
 
-    /// The other voters must wait for a keeper that responds, but not once it is stopped or removed.
+    /// The other voters must wait for a keeper that responds, until it is stopped or removed.
     async fn survive_unelectable_keeper(&mut self, layout: Layout) -> Result<(), String> {
         let leaders: Vec<u64> = ["0", "meta"].iter().filter_map(|it| self.leader_of(it)).collect();
         let keeper = any_of(&without(&self.voters(), &leaders));
