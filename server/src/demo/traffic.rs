@@ -47,7 +47,8 @@ const REPEAT_PERCENT: u32 = 8;
 pub(super) async fn create_promotion(client: &Client) -> Result<(), Failure> {
     let body = json!({
         "promotion_id": PROMOTION, "title": "Wireless earbuds", "quantity": UNITS_PER_RUSH,
-        "limits": {"per_pin": 1}, "payment_timeout_ms": PAYMENT_TIMEOUT.as_millis(),
+        "sku_ids": ["earbuds"], "limits": {"per_pin": 1},
+        "payment_timeout_ms": PAYMENT_TIMEOUT.as_millis(),
         "price": {"original_cents": 39_900, "promotion_cents": 19_900, "currency": "CNY"}
     });
     super::samples::create(client, body).await

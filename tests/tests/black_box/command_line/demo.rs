@@ -559,6 +559,7 @@ fn simulated_buyers_use_only_their_own_promotion_and_outlast_a_node() {
         })
     };
     wait_for_more("confirmed", 0);
+    assert_own_choices_pass_the_checks(&client);
 
     demo.kill(1);
     // After the failover, no grab that node 1 had received is still to come.
