@@ -18,8 +18,9 @@ use crate::file::cell_name;
 
 #[derive(Debug, Default)]
 pub(crate) struct CurrencyNotes {
-    /// What any note names. Of an unread column, only the first value counts.
-    all: BTreeSet<Codes>,
+    /// What any note names, with the first row that such a note can describe. Of an unread column,
+    /// only the first value counts.
+    first_rows: BTreeMap<Codes, u32>,
     /// What the notes name that describe all rows.
     general: BTreeSet<Codes>,
     /// What the notes between the rows name, by the first row that they describe.
@@ -48,7 +49,7 @@ impl CurrencyNotes {
             let example = table.values(heading.at).next();
             let Some(note) = column_note(heading, example) else { continue };
             if example.is_some() {
-                notes.all.extend(currencies_in(&note));
+                notes.add_named(&currencies_in(&note), 0);
             } else {
                 notes.add_general(&note);
             }
@@ -59,13 +60,13 @@ impl CurrencyNotes {
 
     fn add_section(&mut self, first_row: u32, note: &str) {
         let named = currencies_in(note);
-        self.all.extend(&named);
+        self.add_named(&named, first_row);
         self.sections.entry(first_row).or_default().extend(named);
     }
 
     fn add_general(&mut self, note: &str) {
         let mut named = currencies_in(note);
-        self.all.extend(&named);
+        self.add_named(&named, 0);
 
         if !says_only_a_currency(note) {
             named.retain(|codes| !self.is_named_in_rows(codes));
@@ -73,8 +74,22 @@ impl CurrencyNotes {
         self.general.extend(named);
     }
 
+    fn add_named(&mut self, named: &[Codes], row: u32) {
+        for codes in named {
+            let first_row = self.first_rows.entry(codes).or_insert(row);
+            *first_row = row.min(*first_row);
+        }
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = Codes> {
-        self.all.iter().copied()
+        self.first_rows.keys().copied()
+    }
+
+    /// What the first note says that names `currency`, if that note is between rows below `row`.
+    pub(crate) fn only_below(&self, row: u32, currency: &str) -> Option<Codes> {
+        let naming = self.all().filter(|codes| default_code(codes) == Some(currency));
+        let first = naming.min_by_key(|codes| self.first_rows[codes])?;
+        (self.first_rows[first] > row).then_some(first)
     }
 
     /// Whether any note names `currency`, or has a sign with that default meaning.

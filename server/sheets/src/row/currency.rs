@@ -88,6 +88,14 @@ impl RowReader<'_> {
             return Currency { code: code.to_owned(), is_guess, contradicted: against(code) };
         }
 
+        // The heading has yielded. A note further down may not mean this row, so it only stops.
+        if signed.is_some()
+            && let Some(note) = notes.only_below(self.row.number, fallback)
+        {
+            let contradicted = vec![note];
+            return Currency { code: fallback.to_owned(), is_guess: true, contradicted };
+        }
+
         // 6. The user's default. It is the weakest guess, so every note must confirm it. It does
         // not choose what `$` stands for.
         if user_default.is_some() && own_signs.is_empty() {
