@@ -109,9 +109,7 @@ fn measure(
             Ok(figures)
         }
         MeasureMethod::WholeSale => {
-            // Single purchases are several times slower, so their sale is smaller.
-            let purchases = if case.pipeline == 1 { effort.orders } else { effort.sale_orders };
-            whole_sale::measure(env, running, &by_orders(plan, purchases))
+            whole_sale::measure(env, running, &by_orders(plan, effort.sale_orders))
         }
         MeasureMethod::Latency { rate } => {
             plan.pace = open_loop(&plan.workload, rate.into());
