@@ -75,8 +75,10 @@ impl RowReader<'_> {
                 is_confirmed(code)
             };
             // The note may be about other rows, which name that currency themselves.
-            let has_note = notes.name(fallback)
-                && (is_confirmed(fallback) || !notes.is_named_in_rows(fallback));
+            let has_note = notes.all().any(|note| {
+                default_code(note) == Some(fallback)
+                    && (is_confirmed(fallback) || !notes.is_named_in_rows(note))
+            });
             is_unused && !is_supported && code != fallback && has_note
         };
         let signed = all_signs.iter().copied().find_map(default_code);

@@ -98,6 +98,7 @@ fn a_note_about_the_rows_that_name_its_currency_leaves_the_other_rows_alone() {
         ("USD", "id,qty,原价(元),活动价|a,5,,8|b,5,,US$8|海外商品：美元", "CNY? USD"),
         ("EUR", "id,qty,原价(美元),活动价|a,5,,8|欧洲（欧元）|b,5,,€8", "USD EUR"),
         ("", "id,qty,原价(美元),活动价|a,5,,8|国内（人民币）|b,5,,¥8", "USD CNY"),
+        ("", "id,qty,原价(美元),活动价,币种|a,5,,8,|台湾（单位：元）|b,5,,8,TWD", "USD TWD"),
     ]);
 }
 
