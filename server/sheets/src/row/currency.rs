@@ -90,7 +90,8 @@ impl RowReader<'_> {
             return Currency { code: code.to_owned(), is_guess, contradicted: against(code) };
         }
 
-        // The heading has yielded. A note further down may not mean this row, so it only stops.
+        // If the heading has yielded to a note further down, the import stops. That note may not be
+        // about this row.
         if signed.is_some()
             && let Some(note) = notes.only_below(self.row.number, fallback)
         {
