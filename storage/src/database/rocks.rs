@@ -379,8 +379,7 @@ fn family_options(options: &Options) -> rocksdb::Options {
 /// WAL and to a table file.
 ///
 /// With one column family for all groups, every flushed file would overlap every other, and
-/// compaction would rewrite each entry two to three more times. This crate's benchmark measures
-/// that.
+/// compaction would rewrite each entry two to three more times.
 fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut log = family_options(options);
 
