@@ -81,7 +81,8 @@ const CHINESE = {
   "Find the cause with `qiang status`, and check again": "用 `qiang status` 查找原因，然后再检查",
   "they cannot be read": "无法读取活动",
   "the promotions cannot be read": "无法读取活动",
-  "no likely mistake in the {} of the next 48 hours": "未来 48 小时的 {0} 个活动未发现疑似错误",
+  "no likely mistake in the promotions of the next 48 hours ({}), or in a running sale's price":
+    "未来 48 小时的 {0} 个活动，以及进行中活动的价格，均未发现疑似错误",
   "Run `qiang promo resume`, or delete the promotion": "运行 `qiang promo resume`，或删除该活动",
   "{} is stopped, so it will not start": "{0} 已暂停，不会开始",
   "Add stock to it or to its pools": "给它或它的库存池追加库存",

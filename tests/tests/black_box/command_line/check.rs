@@ -54,6 +54,43 @@ fn check_names_each_problem_with_its_remedy() {
 }
 
 #[test]
+fn check_only_warns_of_a_mistake_in_the_price_of_a_running_sale() {
+    let node = Node::start();
+    let found = || line(&node.cli(&["check"]), "promotions");
+    node.promotion("fair").price(900, 100).create();
+    node.promotion("pool").price(900, 0).create();
+    node.promotion("member").pools(&["pool"]).create();
+    node.promotion("over").price(100, 900).ends_in_ms(-3_600_000).create();
+    node.promotion("coming").per_pin(1).starts_in_ms(3_600_000).create();
+    assert_eq!(
+        found(),
+        "ok promotions no likely mistake in the promotions of the next 48 hours (1), or in a \
+         running sale's price"
+    );
+
+    node.promotion("dear").price(100, 1000).create();
+    node.promotion("cheap").price(900, 9).create();
+    assert_eq!(
+        found(),
+        "warning promotions dear costs more than its original price; cheap is free, or costs \
+         less than 5% of its original price. Correct it with `qiang promo update`"
+    );
+}
+
+#[test]
+fn check_warns_of_the_price_of_a_sold_out_sale_until_its_orders_are_paid() {
+    let node = Node::start();
+    let found = || line(&node.cli(&["check"]), "promotions");
+    node.promotion("cheap").quantity(1).price(900, 9).create();
+
+    node.grab("o-1", "alice").of("cheap", 1).granted();
+    assert!(found().starts_with("warning promotions cheap is free"), "{}", found());
+
+    node.order("o-1").confirm().expect(200);
+    assert!(found().starts_with("ok"), "{}", found());
+}
+
+#[test]
 fn check_only_warns_of_a_sale_that_ends_before_its_pool_starts() {
     let node = Node::start();
     let pool = node.promotion("pool").per_pin(1);

@@ -48,6 +48,11 @@ impl Comparison {
         }
     }
 
+    /// Whether one of the added promotions has `id` as its pool.
+    pub(super) fn is_pool(&self, id: &PromotionId) -> bool {
+        self.pools.contains(id)
+    }
+
     fn count(&mut self, terms: &Terms) {
         self.has_skus |= !terms.sku_ids.is_empty();
         if let Some(price) = &terms.price {
@@ -102,7 +107,7 @@ impl Comparison {
         let ids = self
             .current
             .iter()
-            .filter(|(id, sale)| differs(sale) && !self.pools.contains(*id))
+            .filter(|(id, sale)| differs(sale) && !self.is_pool(id))
             .map(|(id, _)| id.as_str());
         list(ids)
     }

@@ -1,4 +1,7 @@
-//! The check of the coming promotions. It includes the hints of the console's calendar.
+//! The check of the coming promotions, and of the prices of the running ones. It includes the hints
+//! of the console's calendar.
+//!
+//! Invariant: a mistake in a running promotion is only a warning, so it changes no exit code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +11,7 @@ use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_api::request::offer::Offer;
 use qiang_engine::promotion::{Promotion, PromotionState, PromotionView, Terms};
-use qiang_engine::{PromotionId, Refusal};
+use qiang_engine::{PromotionId, Refusal, UnixMs};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
@@ -36,11 +39,13 @@ pub(super) async fn check(service: &Service) -> CheckView {
         found.fail("they cannot be read", FIND_CAUSE);
         0
     });
-    let detail = format!("no likely mistake in the {count} of the next 48 hours");
+    let detail = format!(
+        "no likely mistake in the promotions of the next 48 hours ({count}), or in a running sale's price"
+    );
     found.into_check("promotions", detail)
 }
 
-/// Adds the findings about the coming promotions. Returns their number.
+/// Adds the findings. Returns the number of the coming promotions.
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
     let (coming, comparison) = read_coming(service).await?;
     let pools = coming.iter().flat_map(|view| &view.promotion.terms.pools);
@@ -101,12 +106,14 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         tokio::task::consume_budget().await;
     }
 
+    let comparison = add_started(service, comparison, &mut sales_by_warning).await;
+
     // A missing limit is often intended, so it comes last.
     let unlimited = sales_by_warning.remove(&Warning::NoLimitPerPin);
     for (warning, ids) in sales_by_warning {
         found.summarise(format!("{} {warning}", subject(&ids)), CORRECT);
     }
-    match add_started(service, comparison).await {
+    match comparison {
         Ok(comparison) => comparison.report(found),
         Err(_) => found.summarise("the running promotions cannot be read", FIND_CAUSE),
     }
@@ -158,12 +165,29 @@ async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Compariso
     Ok((coming, comparison))
 }
 
-/// Adds the running promotions, and one page of the ended ones.
-async fn add_started(service: &Service, mut comparison: Comparison) -> Result<Comparison, Refusal> {
+/// Adds the running promotions and one page of the ended ones to the comparison, and the mistakes
+/// in the running sales' prices to `sales_by_warning`.
+async fn add_started(
+    service: &Service,
+    mut comparison: Comparison,
+    sales_by_warning: &mut BTreeMap<Warning, Vec<String>>,
+) -> Result<Comparison, Refusal> {
     use PromotionState::{Active, Ended, SoldOut};
 
     let now = service.now();
-    let add = |view: PromotionView| comparison.add_open(&view.promotion, view.state(now) == Active);
+    let mut mistakes = Vec::new();
+    let add = |view: PromotionView| {
+        let promotion = &view.promotion;
+        let is_active = view.state(now) == Active;
+        comparison.add_open(promotion, is_active);
+
+        // A price that is far too low sells out at once. Its unpaid units can still be sold again.
+        if (is_active || promotion.counters.held > 0)
+            && let Some(warning) = price_warning(&promotion.terms, now)
+        {
+            mistakes.push((promotion.id.clone(), warning));
+        }
+    };
     visit_all(service, [Active, SoldOut], add).await?;
 
     // Ended promotions only show what is usual, so the comparison can do without them.
@@ -171,7 +195,26 @@ async fn add_started(service: &Service, mut comparison: Comparison) -> Result<Co
     for view in ended.unwrap_or_default() {
         comparison.add_ended(&view.promotion);
     }
+
+    // No buyer pays the price of a pool.
+    for (id, warning) in mistakes {
+        if !comparison.is_pool(&id) {
+            sales_by_warning.entry(warning).or_default().push(id.to_string());
+        }
+    }
     Ok(comparison)
+}
+
+/// The likely mistake in the price of these terms, if there is one.
+fn price_warning(terms: &Terms, now: UnixMs) -> Option<Warning> {
+    let price = terms.price.as_ref()?;
+    let promotion = json!({
+        "price": {"original_cents": price.original_cents, "promotion_cents": price.promotion_cents}
+    });
+
+    Warning::all_of(&promotion, Time(now).timestamp())
+        .into_iter()
+        .find(|warning| matches!(warning, Warning::PriceAboveOriginal | Warning::PriceNearZero))
 }
 
 /// Reads all promotions in these states, and returns the wanted ones.
