@@ -93,12 +93,9 @@ impl ShardSet<'_> {
                 return reject(Code::StaleRevision, None);
             }
 
-            // SKUs are not stored. A lower revision may have lost a race with equal items and other
-            // SKUs, so only the current revision is known to have passed this check.
-            if revision < checkout.revision {
-                self.check_skus(grab)?;
-            }
-
+            // SKUs are not stored, so a retry looks like another checkout with the same revision
+            // and items, but other SKUs. Both must be checked.
+            self.check_skus(grab)?;
             check_totals(&grab.items, &replace.totals, |item| before.total_of(&item.promotion_id))?;
             let answer = self.answer_to_replace(self.order_response(first), true);
             return Ok(Decision::Answer(answer));

@@ -131,9 +131,7 @@ impl Model {
             return refuse(Code::StaleRevision, None);
         }
 
-        if known != Some(revision) {
-            self.check_skus(grab)?;
-        }
+        self.check_skus(grab)?;
         self.check_totals(id, &grab.items, &replace.totals)?;
 
         let order = &self.orders[id];
