@@ -1,7 +1,10 @@
 """What a buyer and the staff do in each example shop, through its web pages, and where each shop keeps its books."""
 
+import contextlib
+import functools
 import re
 from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, ClassVar
@@ -9,6 +12,8 @@ from typing import Any, ClassVar
 import aiohttp
 
 from shop.catalogue import PRODUCTS
+
+Button = Callable[[], Awaitable[object]]
 
 
 class Buyer(ABC):
@@ -22,6 +27,10 @@ class Buyer(ABC):
     NAMES_SALES: ClassVar[bool] = False
     # The statements that create the coupon QUARTER, which takes 25 % off. Empty if the shop has no coupons.
     CREATE_COUPON: ClassVar[tuple[str, ...]] = ()
+    # The statements that let only one more order use that coupon.
+    LIMIT_COUPON: ClassVar[tuple[str, ...]] = ()
+    # The paid orders that would accept another checkout.
+    REOPENED: ClassVar[str]
     # Each paid order's buyer, id, money after refunds, and whether that is paid on delivery.
     ORDERS: ClassVar[str]
     # Each settled line's buyer, SKU, promotion, units to ship and unit price.
@@ -77,6 +86,10 @@ class Buyer(ABC):
     async def pay(self, card: str = "") -> str | None: ...
 
     @abstractmethod
+    async def press_pay(self) -> None:
+        """She does not read the response."""
+
+    @abstractmethod
     async def pay_on_delivery(self) -> str | None: ...
 
     @abstractmethod
@@ -84,8 +97,12 @@ class Buyer(ABC):
         """Cancels the order after its checkout."""
 
     @abstractmethod
+    def refund_button(self, sku: str) -> contextlib.AbstractAsyncContextManager[Button]:
+        """One of the shop's staff opens the page that has the refund button for this product."""
+
     async def get_refund(self, sku: str) -> None:
-        """The shop's staff press its refund button for this product."""
+        async with self.refund_button(sku) as press:
+            await press()
 
     @abstractmethod
     async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
@@ -114,6 +131,7 @@ class ShopBuyer(Buyer):
     FEED = "SELECT cursor FROM feed"
     GETS_NOTICES = True
     NAMES_SALES = True
+    REOPENED = "SELECT order_id FROM orders WHERE payment != 'none' AND card IS NULL"
     ORDERS = "SELECT buyer, order_id, total_cents - refunded_cents, card = order_id FROM orders WHERE payment != 'none'"
     LINES = """SELECT buyer, sku, promotion_id, kept, price_cents FROM orders JOIN lines USING (order_id)
         WHERE state = 'confirmed'"""
@@ -183,6 +201,9 @@ class ShopBuyer(Buyer):
     async def pay(self, card: str = "") -> str | None:
         return await self._act("POST", f"/pay?card={card}")
 
+    async def press_pay(self) -> None:
+        await self.pay()
+
     async def pay_on_delivery(self) -> str | None:
         return await self._act("POST", "/pay-on-delivery")
 
@@ -195,8 +216,12 @@ class ShopBuyer(Buyer):
     async def cancel(self) -> None:
         assert await self._act("POST", "/cancel") is None
 
-    async def get_refund(self, sku: str) -> None:
-        assert await self._act("POST", f"/refund/{sku}") is None
+    @contextlib.asynccontextmanager
+    async def refund_button(self, sku: str) -> AsyncIterator[Button]:
+        async def press() -> None:
+            assert await self._act("POST", f"/refund/{sku}") is None
+
+        yield press
 
     async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
         path, line = f"/lines?instead_of={instead_of or ''}", await self._product(sku) | {"quantity": 1}
@@ -241,6 +266,9 @@ class OscarBuyer(Buyer):
         WHERE message LIKE '%qiang%'"""
     JOBS = "SELECT order_id FROM store_saleorder WHERE pending"
     REFUND_COMMIT = "UPDATE ON payment_source"
+    REOPENED = """SELECT number FROM order_order JOIN basket_basket b ON b.id = basket_id
+        WHERE b.status != 'Submitted'"""
+    LIMIT_COUPON = ("DELETE FROM voucher_voucherapplication", "UPDATE voucher_voucher SET usage = 'Single use'")
     CREATE_COUPON = (
         """REPLACE INTO offer_range (id, name, slug, description, is_public, includes_all_products, date_created)
             VALUES (1, 'All', 'all', '', FALSE, TRUE, datetime())""",
@@ -321,6 +349,9 @@ class OscarBuyer(Buyer):
     async def pay(self, card: str = "") -> str | None:
         return await self._place_order({"card": card or self.name})
 
+    async def press_pay(self) -> None:
+        await self._post("/checkout/preview/", {"action": "place_order", "card": self.name})
+
     async def pay_on_delivery(self) -> str | None:
         return await self._place_order({"on_delivery": "yes"})
 
@@ -332,6 +363,8 @@ class OscarBuyer(Buyer):
             return find(r"your sale goods \((\w+)\)", page)
         if 'value="place_order"' in page:
             return "shown_again"
+        if "no longer available to buy" in page:
+            return "out_of_stock"
         self._number = find(r"Order (\d+)", page)
         self._paid |= {sku: (self._number, position) for position, sku in enumerate(self._cart)}
         self._cart = {}
@@ -340,10 +373,11 @@ class OscarBuyer(Buyer):
     async def cancel(self) -> None:
         # Oscar has an order only once it is paid.
         await self.pay()
-        await self._cancel_in_dashboard(self._number, None)
+        async with self._cancel_button(self._number, None) as press:
+            await press()
 
-    async def get_refund(self, sku: str) -> None:
-        await self._cancel_in_dashboard(*self._paid[sku])
+    def refund_button(self, sku: str) -> contextlib.AbstractAsyncContextManager[Button]:
+        return self._cancel_button(*self._paid[sku])
 
     async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
         # Oscar's staff cannot edit an order's lines, so a further unit is a new order.
@@ -364,7 +398,8 @@ class OscarBuyer(Buyer):
     async def use_coupon(self) -> None:
         await self._post("/basket/vouchers/add/", {"code": "QUARTER"})
 
-    async def _cancel_in_dashboard(self, number: str, position: int | None) -> None:
+    @contextlib.asynccontextmanager
+    async def _cancel_button(self, number: str, position: int | None) -> AsyncIterator[Button]:
         staff, path = OscarBuyer("staff", self.url), f"/dashboard/orders/{number}/"
         async with staff.http:
             await staff._get("/dashboard/login/")
@@ -374,7 +409,7 @@ class OscarBuyer(Buyer):
             if position is not None:
                 line = re.findall(r'name="selected_line" value="(\d+)"', page)[position]
                 form = {"line_action": "change_line_statuses", "selected_line": line, f"selected_line_qty_{line}": "1"}
-            await staff._post(path, form | {"new_status": "Cancelled"})
+            yield functools.partial(staff._post, path, form | {"new_status": "Cancelled"})
 
 
 def product_id(sku: str) -> int:

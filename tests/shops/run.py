@@ -102,16 +102,10 @@ def token_in(folder: str, name: str) -> str:
 
 
 async def start_node_with_tokens(stack: contextlib.AsyncExitStack, folder: str, port: int) -> tuple[str, AsyncClient]:
-    """The node has the tokens of `qiang init`, and a merchandiser's. Returns its URL, and an admin's client."""
+    """The node has the tokens of `qiang init`. Returns its URL, and an admin's client."""
     binary, quiet = os.environ["QIANG_BINARY"], asyncio.subprocess.DEVNULL
     command = [binary, "init", f"{folder}/cluster", "--node=a=127.0.0.1"]
     assert await (await asyncio.create_subprocess_exec(*command, stdout=quiet, stderr=quiet)).wait() == 0
-
-    command = [binary, "token", "new", "staff", "--role=merchandiser", f"--append-to={folder}/cluster/tokens"]
-    issuer = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=quiet)
-    token, _ = await issuer.communicate()
-    assert issuer.returncode == 0
-    await asyncio.to_thread(Path(f"{folder}/cluster/merchandiser.token").write_bytes, token)
 
     command = [binary, "serve", "--bootstrap", f"--data-dir={folder}/data"]
     command += [f"--listen=127.0.0.1:{port}", f"--peer-listen=127.0.0.1:{port + 100}"]

@@ -1,6 +1,7 @@
 """What happens in a real shop. Each scenario states the goods and the money that its buyers must end up with."""
 
 import asyncio
+import uuid
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 
@@ -327,6 +328,77 @@ async def the_shop_adds_sale_units_until_the_sale_is_sold_out(s: Stage) -> None:
 
 
 @scenario
+async def staff_add_a_unit_through_the_sale_of_another_product(s: Stage) -> None:
+    sale = await s.sale("cable", 2)
+    await s.pays(ann := await s.reserves(cable=1), SALE, cable=1)
+    await ann.get_more("smartwatch", sale)
+    await s.gets(ann, SALE + WATCH, cable=1, smartwatch=1)
+
+
+@scenario
+async def a_buyer_presses_pay_several_times_at_once(s: Stage) -> None:
+    await s.sale("mug", 9)
+    # One attempt can miss the race.
+    for _ in range(3):
+        ann = await s.reserves(mug=2)
+        await asyncio.gather(*(ann.press_pay() for _ in range(4)))
+        await s.gets(ann, 2 * SALE, mug=2)
+        assert not s.query(ann.REOPENED)
+
+
+@scenario
+@needs_notices
+async def a_payment_notice_arrives_twice_at_once(s: Stage) -> None:
+    await s.sale("mug", 9)
+    ann = await s.reserves(mug=2)
+    assert isinstance(ann, ShopBuyer)
+    await ann.pay_without_notice()
+    await s.at_once(ann.deliver_notice(), ann.deliver_notice())
+    await s.gets(ann, 2 * SALE, mug=2)
+
+
+@scenario
+async def two_of_the_staff_refund_the_same_line_at_once(s: Stage) -> None:
+    await s.sale("mug", 9)
+    await s.pays(ann := await s.reserves(mug=2, cable=1), 2 * SALE + CABLE, mug=2, cable=1)
+    async with ann.refund_button("mug") as first, ann.refund_button("mug") as second:
+        await s.at_once(first(), second())
+    await s.gets(ann, CABLE, cable=1)
+
+
+@scenario
+async def a_checkout_with_fewer_units_fails_after_its_grant_while_a_payment_page_is_open(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=2)
+    await ann.choose(mug=1)
+    s.network.loses_responses = True
+    assert await ann.check_out() == "unavailable"
+    await s.holds(sale, 1)
+    s.network.loses_responses = False
+
+    # She returns to the page that shows two mugs. It may ask her again, but must sell what it charges.
+    await ann.choose(mug=2)
+
+    async def has_paid() -> None:
+        assert (refusal := await ann.pay()) is None, refusal
+
+    await eventually(has_paid)
+    await s.gets(ann, 2 * SALE, mug=2)
+
+
+@scenario
+async def a_refused_checkout_releases_a_line_while_a_payment_page_is_open(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await ann.choose(mug=2)
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
+    await s.shows("mug", 1_500)
+    assert await s.checks_out(ann) == "price_changed"
+
+    # The old page must not charge her for a unit that she no longer holds.
+    assert await ann.pay() is not None
+    await s.pays(await s.reserves(ann), 3_000, mug=2)
+
+
+@scenario
 async def staff_release_a_unit_in_qiang_and_press_the_refund_button(s: Stage) -> None:
     # They press it at once, or after the shop has read the change.
     for waits in {False, s.reads_feed}:
@@ -602,6 +674,18 @@ async def a_buyer_names_the_sale_of_a_cheaper_product(s: Stage) -> None:
 
 @scenario
 @needs_named_sales
+async def a_buyer_splits_the_total_of_two_sizes_unevenly(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9, sku_ids=["mug", "lamp"]), s.buyer()
+    await ann.choose(mug=1, lamp=1)
+    # qiang checks only the sum. She would return the mug, and keep the lamp for a cent.
+    await ann.name_sale("mug", sale, 2 * SALE - 1)
+    await ann.name_sale("lamp", sale, 1)
+    assert await s.checks_out(ann) == "price_changed"
+    await s.pays(await s.reserves(ann), 2 * SALE, mug=1, lamp=1)
+
+
+@scenario
+@needs_named_sales
 async def a_buyer_names_a_sale_that_does_not_exist(s: Stage) -> None:
     await (ann := s.buyer()).choose(smartwatch=1)
     for sale in ("unknown", "", " ", "x" * 200):
@@ -638,6 +722,45 @@ async def a_holder_adds_a_unit_after_the_sale_is_stopped(s: Stage) -> None:
     await ann.choose(mug=2)
     assert await s.checks_out(ann) == "stopped"
     await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
+async def a_line_is_reduced_to_her_held_units_and_the_remaining_ones(s: Stage) -> None:
+    await s.sale("mug", 2)
+    await (ann := await s.reserves(mug=1)).choose(mug=3)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), 2 * SALE, mug=2)
+
+
+async def pool_of_mugs_and_lamps(s: Stage, units: int) -> str:
+    await s.qiang.create_promotion(pool := f"pool-{uuid.uuid4().hex}", quantity=units)
+    await asyncio.gather(*(s.sale(sku, 9, pools=[pool]) for sku in ("mug", "lamp")))
+    return pool
+
+
+@scenario
+async def a_short_pool_reduces_only_the_lines_of_its_members(s: Stage) -> None:
+    await asyncio.gather(pool_of_mugs_and_lamps(s, 3), s.sale("cable", 9))
+    await (ann := s.buyer()).choose(mug=2, lamp=2, cable=2)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), 5 * SALE, mug=2, lamp=1, cable=2)
+
+
+@scenario
+async def a_short_pool_leaves_her_the_units_of_a_line_that_she_has_removed(s: Stage) -> None:
+    await pool_of_mugs_and_lamps(s, 3)
+    await (ann := await s.reserves(mug=2)).choose(mug=0, lamp=4)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), 3 * SALE, lamp=3)
+
+
+@scenario
+async def a_holder_adds_a_unit_after_the_pool_is_stopped(s: Stage) -> None:
+    pool, ann = await pool_of_mugs_and_lamps(s, 9), await s.reserves(mug=1, lamp=1)
+    await s.qiang.stop_promotion(pool)
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) == "stopped"
+    await s.pays(await s.reserves(ann), 2 * SALE, mug=1, lamp=1)
 
 
 @scenario
@@ -742,6 +865,23 @@ async def an_unsold_line_is_refunded_less_its_coupon(s: Stage) -> None:
     await s.pays(ann, 1_200, mug=2)
     await ann.get_refund("mug")
     await s.gets(ann, 0)
+
+
+@scenario
+@needs_coupons
+async def a_coupon_is_used_up_after_the_grant(s: Stage) -> None:
+    await s.sale("mug", 9)
+    ann, bob = await choosers(s, 2, mug=1)
+    for statement in (*ann.CREATE_COUPON, *ann.LIMIT_COUPON):
+        s.query(statement)
+    for buyer in (ann, bob):
+        await buyer.use_coupon()
+        await s.reserves(buyer)
+    await s.pays(bob, SALE * 3 // 4, mug=1)
+
+    assert await ann.pay() is not None
+    await s.gets(ann, 0)
+    await s.pays(await s.reserves(ann), SALE, mug=1)
 
 
 async def gets_no_sneakers(s: Stage, buyer: Buyer) -> None:
@@ -1025,6 +1165,88 @@ async def payment_notices_arrive_after_the_real_stock_has_returned(s: Stage) -> 
     await s.gets(cai, 0)
 
 
+async def give_stock_back(s: Stage, buyer: ShopBuyer) -> None:
+    """Stands in for the last second before her `pay_by`. qiang still holds her units, as it does after an outage."""
+    s.query("UPDATE orders SET stock_until = ? WHERE buyer = ?", datetime.now(UTC).isoformat(), buyer.name)
+    await s.has_free_stock("earbuds", 1)
+
+
+@scenario
+async def a_late_buyer_pays_just_before_the_buyer_who_holds_the_last_unit(s: Stage) -> None:
+    sale = await s.sale("earbuds", 1, payment_timeout_ms=1_000)
+    s.set_stock("earbuds", 1)
+    ann, bob = await choosers(s, 2, earbuds=1)
+    await s.reserves(ann)
+    await s.holds(sale, 0)
+    await s.has_free_stock("earbuds", 1)
+    await s.qiang.merge_promotion(sale, payment_timeout_ms=600_000)
+    await s.reserves(bob)
+
+    assert await ann.pay() is not None
+    await s.pays(bob, SALE, earbuds=1)
+
+
+@scenario
+@needs_notices
+async def a_late_notice_arrives_just_before_that_of_the_buyer_who_holds_the_last_unit(s: Stage) -> None:
+    for has_stock_returned in (False, True):
+        sale = await s.sale("earbuds", 1)
+        s.set_stock("earbuds", 1)
+        ann, bob = await choosers(s, 2, earbuds=1)
+        assert isinstance(ann, ShopBuyer) and isinstance(bob, ShopBuyer)
+        await s.reserves(ann)
+        await ann.pay_without_notice()
+        await give_stock_back(s, ann)
+        await s.expire(sale)
+
+        await s.reserves(bob)
+        await bob.pay_without_notice()
+        if has_stock_returned:
+            await give_stock_back(s, bob)
+
+        s.network.loses_settles = True
+        for buyer in (ann, bob):
+            await buyer.deliver_notice()
+        s.network.loses_settles = False
+        await s.gets(bob, SALE, earbuds=1)
+        await s.end_scenario()
+
+
+@scenario
+@needs_notices
+async def the_stock_of_a_late_notice_is_sold_while_its_settle_is_queued(s: Stage) -> None:
+    s.set_stock("earbuds", 1)
+    await (bob := s.buyer()).choose(earbuds=1)
+    await s.sale("earbuds", 2, sku_ids=["earbuds", "mug"])
+    ann = await s.reserves(earbuds=1, mug=1)
+    assert isinstance(ann, ShopBuyer)
+    await ann.pay_without_notice()
+    await give_stock_back(s, ann)
+
+    s.network.loses_settles = True
+    await ann.deliver_notice()
+    assert await (await s.reserves(bob)).pay() is None
+    s.network.loses_settles = False
+    s.expect(bob, EARBUDS, earbuds=1)
+    await s.gets(ann, SALE, mug=1)
+
+
+@scenario
+@needs_notices
+async def a_late_notice_without_any_stock_releases_its_hold(s: Stage) -> None:
+    sale = await s.sale("earbuds", 1)
+    s.set_stock("earbuds", 1)
+    ann = await s.reserves(earbuds=1)
+    assert isinstance(ann, ShopBuyer)
+    await ann.pay_without_notice()
+    await give_stock_back(s, ann)
+    s.set_stock("earbuds", 0)
+
+    await ann.deliver_notice()
+    await s.holds(sale, 0)
+    await s.gets(ann, 0)
+
+
 @scenario
 @needs_notices
 async def a_late_notice_refunds_a_whole_line_that_lacks_a_unit_at_any_price(s: Stage) -> None:
@@ -1152,12 +1374,13 @@ RETENTION_SCENARIOS: dict[Scenario, str] = {
     the_shop_restarts_after_its_place_in_the_feed_was_deleted: "flow_retention_ms",
 }
 
-# In these, the shop has only the `shop.token` and the CA of `qiang init`. They make every call of the checkout guide.
+# In these, the shop has only the `shop.token` and the CA of `qiang init`. They make every call of checkout-cart.md.
 SHOP_TOKEN_SCENARIOS: list[Scenario] = [
     a_buyer_whose_payment_page_has_ended_keeps_her_pay_by,
     the_stock_is_taken_between_the_check_and_the_deduction,
     the_cart_is_edited,
     a_removed_sku_loses_its_price_even_if_it_is_held,
+    a_short_pool_reduces_only_the_lines_of_its_members,
 ]
 
 QUICK_SCENARIOS: list[Scenario] = [

@@ -24,6 +24,8 @@ WITHIN_S = 60
 STOCK = 10_000
 # The price of a sale, unless a scenario changes it.
 SALE = 1_000
+# How long `at_once` keeps the shop's database locked. A request that needs longer only misses the race.
+GATE_S = 1.5
 MONEY = "SELECT reference, cents FROM charges UNION ALL SELECT reference, -cents FROM refunds"
 
 
@@ -109,6 +111,14 @@ class Stage:
 
     def query(self, statement: str, *values: object) -> list[Any]:
         return query(self._database, statement, *values)
+
+    async def at_once(self, *requests: Awaitable[object]) -> None:
+        """Locks the shop's database at first, so that each request can read before any of them writes."""
+        with contextlib.closing(sqlite3.connect(self._database, timeout=WITHIN_S)) as sql:
+            sql.execute("BEGIN IMMEDIATE")
+            running = asyncio.gather(*requests)
+            await asyncio.sleep(GATE_S)
+        await running
 
     def free_stock(self, sku: str) -> int:
         return int(query(self._database, self._buyer_class.FREE_STOCK, sku)[0][0])

@@ -1,4 +1,4 @@
-"""Connects Oscar to qiang, as docs/guides/checkout.md and checkout-stock.md describe."""
+"""Connects Oscar to qiang, as docs/guides/checkout-cart.md describes."""
 
 import contextlib
 import logging
@@ -21,13 +21,14 @@ from oscar.apps.basket.middleware import BasketMiddleware
 from oscar.apps.basket.models import Basket
 from oscar.apps.order.models import Order
 from oscar.apps.partner import availability, prices, strategy
-from qiang import ApiError, Client, Granted, Item, Line, QiangError
+from qiang import ApiError, Client, Granted, Line, QiangError, Refusal
 
 from shop.address import buyer_address
+from shop.shortage import SHORTAGES, possible_units, refused_sales
 
 from . import stock
 from .models import SaleOrder
-from .payment import CardPaymentView, keep_only, refund_overpayment, reprice
+from .payment import CardPaymentView, keep_only, lock_order, refund_overpayment, reprice
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
 # The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
@@ -38,8 +39,6 @@ STOCK_LEAD = timedelta(seconds=1)
 CHARGE_TIME_MAX = timedelta(seconds=20)
 # The time to pay that a buyer gets at least when she checks out again.
 TIME_TO_PAY_MIN = timedelta(seconds=10)
-# After these refusals, a buyer can have only the units that she holds.
-NOT_ON_SALE = ("not_started", "ended", "stopped", "deleted")
 
 qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN, ssl=settings.QIANG_TLS)
 sales = qiang.sales_view("web")
@@ -152,15 +151,25 @@ class PreviewView(CardPaymentView):
         if cart.reserved != repr(items):
             # A refusal or another tab has changed the goods or the prices that this page shows.
             return redirect("checkout:preview")
+
+        # Oscar itself refuses a used-up voucher only after the charge.
+        vouchers = request.basket.vouchers
+        if used_up := [it for it in vouchers.all() if not it.is_available_to_user(request.user)[0]]:
+            vouchers.remove(*used_up)
+            messages.error(request, "Your voucher has been used up. Please check the new total.")
+            return redirect("checkout:preview")
+
         is_late = items and cart.deadline <= timezone.now()
         if is_late and (refusal := self.reserve_or_redirect()):
             return refusal
+
         # The stock stays deducted during the charge, so no payment finds it gone.
         cart.refresh_from_db(fields=["stock_until"])
         charged_by = timezone.now() + CHARGE_TIME_MAX
-        if refusal := self.deduct(until=max(cart.stock_until or charged_by, charged_by)):
+        submission = self.build_submission()
+        if refusal := self.deduct(until=max(cart.stock_until or charged_by, charged_by), freezes=True):
             return self.back_to_basket(refusal)
-        return super().handle_place_order_submission(request)
+        return self.submit(**submission)
 
     def reserve_or_redirect(self) -> Any:
         basket, items = self.request.basket, self.items()
@@ -178,7 +187,7 @@ class PreviewView(CardPaymentView):
         messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
         return redirect("basket:summary")
 
-    def deduct(self, until: datetime) -> str | None:
+    def deduct(self, until: datetime, *, freezes: bool = False) -> str | None:
         """Replaces the basket's deduction, or returns why not."""
         basket = self.request.basket
         with transaction.atomic():
@@ -186,6 +195,9 @@ class PreviewView(CardPaymentView):
             if not Basket.open.select_for_update().filter(pk=basket.pk).exists():
                 return "order_confirmed"
             if stock.deduct(cart_of(basket), basket.all_lines(), until):
+                if freezes:
+                    # Oscar's own freeze takes no lock. A second click would fail to place the order, and thaw it.
+                    basket.freeze()
                 return None
             # Another buyer has taken the stock since Oscar's check. The basket gets a new order number.
             basket.carts.all().delete()
@@ -225,30 +237,31 @@ class PreviewView(CardPaymentView):
             held.remove(result.promotion_id)
             self.reserve([item for item in items if item.promotion_id in held])
 
-        if result.code in NOT_ON_SALE and result.order and result.promotion_id in held:
-            self.reduce_to(next(it for it in result.order.items if it.promotion_id == result.promotion_id))
+        kept = held | self.reduce(items, result) if result.code in SHORTAGES else held
 
         # After `sku_mismatch`, that SKU loses its sale even if it is held, or the basket would be stuck.
         if result.sku_id:
             cart.lost_sales[result.sku_id] = result.promotion_id
-        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held and sku != result.sku_id}
+        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in kept and sku != result.sku_id}
         cart.save(update_fields=["quotes", "lost_sales"])
         if result.code in ("order_returned", "order_confirmed", "order_mismatch"):
             basket.carts.all().delete()
         return result.code
 
-    def reduce_to(self, held: Item) -> None:
-        """The first lines of a sale share its held units, and the others lose the sale."""
-        quotes, left = cart_of(self.request.basket).quotes, held.quantity
-        for line in self.request.basket.all_lines():
-            if quotes.get(line.product.upc, [None])[0] != held.promotion_id:
-                continue
-            if left:
-                line.quantity = min(line.quantity, left)
+    def reduce(self, items: list[Line], refusal: Refusal) -> set[str]:
+        """Returns the refused sales. Their lines keep the units that she can have, or else lose their sale."""
+        refused = {it.promotion_id for it in items}
+        if len(refused) > 1:
+            refused = refused_sales(qiang.list_promotions(promotion_ids=list(refused), timeout=2), refusal)
+
+        units = possible_units(items, refused, refusal)
+        for line in self.request.basket.lines.filter(product__upc__in=units):
+            if units[line.product.upc]:
+                line.quantity = units[line.product.upc]
                 line.save(update_fields=["quantity"])
-                left -= line.quantity
             else:
-                del quotes[line.product.upc]
+                del cart_of(self.request.basket).quotes[line.product.upc]
+        return refused
 
     def place_order(self, **details: Any) -> Any:
         """Also runs for an order that is paid on delivery, so the job settles that too."""
@@ -287,6 +300,8 @@ def settle(sale: SaleOrder, order: Any) -> None:
     result = qiang.settle(order.number, sale_lines(sale.quotes, lines), keys={"card": order.sources.get().label})
 
     with transaction.atomic():
+        lock_order(order)
+
         # The sold units can cost more or less than was charged for them. The rest of the payment is the unsold total.
         for sold in result.sold:
             own = [line for line in lines.all() if sale.quotes[line.upc][0] == sold.promotion_id]

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.db import transaction
 from django.db.models.signals import pre_save
 from oscar.apps.checkout.views import PaymentDetailsView
-from oscar.apps.order.models import PaymentEventType
+from oscar.apps.order.models import Order, PaymentEventType
 from oscar.apps.payment.exceptions import UnableToTakePayment
 from oscar.apps.payment.models import Source, SourceType
 
@@ -38,6 +38,11 @@ class CardPaymentView(PaymentDetailsView):
         kind, _ = SourceType.objects.get_or_create(name="Card")
         source = Source(source_type=kind, label=card, currency=total.currency, amount_debited=total.incl_tax)
         self.add_payment_source(source)
+
+
+def lock_order(order: Any) -> None:
+    """Call it first in each transaction that refunds, so that the transaction reads what the last one has left."""
+    Order.objects.select_for_update().get(pk=order.pk)
 
 
 def kept_units(line: Any) -> int:
@@ -74,9 +79,12 @@ def take_out(line: Any, units: int, cents_by_key: dict[str, int]) -> None:
 def keep_only(line: Any, units: int) -> int:
     """Refunds a line's units beyond this number, and restores their stock. Returns the units that the buyer keeps."""
     with transaction.atomic():
+        lock_order(line.order)
+        # The dashboard saves this line afterwards, and must not restore units that another refund has just taken.
+        line.refresh_from_db(fields=["num_allocated", "allocation_cancelled", *PRICE_FIELDS])
+
         kept = kept_units(line)
         if kept > units:
-            line.refresh_from_db(fields=["num_allocated", *PRICE_FIELDS])
             # Each unit has its own idempotency key, so it is refunded once, even if this transaction is lost.
             shares = {f"{line.pk}/{unit}": cents for unit, cents in enumerate(unit_cents(line)) if units <= unit < kept}
             take_out(line, kept - units, shares)
@@ -100,6 +108,7 @@ def reprice(line: Any, units: int, factor: Fraction) -> int:
 def refund_overpayment(order: Any, cents: int) -> None:
     """A repeated call refunds nothing."""
     with transaction.atomic():
+        lock_order(order)
         if not order.payment_events.filter(event_type__name="Overpayment refunded").exists():
             refund(order, "Overpayment refunded", {"overpayment": cents})
 

@@ -67,6 +67,12 @@ def checked(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> Lin
     return line if product.is_sale_only or line.price_cents <= product.usual_cents else None
 
 
+def has_other_price(line: Line, cart: list[Line]) -> bool:
+    """qiang checks only the sum of a sale's lines. A buyer could make one of them dear, and then return it."""
+    same_sale = [it for it in cart if it.promotion_id and it.promotion_id == line.promotion_id and it.has_sale_price]
+    return any(it.price_cents != line.price_cents for it in same_sale)
+
+
 def sale_lines(cart: list[Line]) -> list[qiang.Line]:
     return [
         qiang.Line(line.promotion_id, line.quantity, line.quantity * line.price_cents, CURRENCY, sku_ids=[line.sku])

@@ -1,6 +1,6 @@
 """Everything that the shop asks qiang about an order.
 
-docs/guides/checkout.md explains the purchase, checkout-stock.md the real stock, and checkout-refunds.md the rest.
+docs/guides/checkout-cart.md explains the purchase, and checkout-refunds.md the rest.
 
 Invariant: a paid unit is shipped only if the warehouse has it and qiang has sold it. Otherwise it is refunded, even if
 the shop crashes.
@@ -20,6 +20,7 @@ from qiang import ApiError, AsyncClient, AsyncSalesView, Granted, QiangError, Re
 from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
+from .shortage import SHORTAGES, possible_units, refused_sales
 
 # How long a buyer waits for qiang. After a timeout she tries again, with the same order number.
 RESERVE_TIMEOUT_S = 2.0
@@ -31,8 +32,6 @@ STOCK_LEAD = timedelta(seconds=1)
 TIME_TO_PAY_MIN = timedelta(seconds=10)
 # The time to pay for a cart without sale lines.
 TIME_TO_PAY_ORDINARY = timedelta(minutes=15)
-# After these refusals, a buyer can have only the units that she holds.
-NOT_ON_SALE = ("not_started", "ended", "stopped", "deleted")
 
 
 @dataclass(frozen=True)
@@ -42,21 +41,8 @@ class CartRefusal:
     kept: Collection[str] = ()
     # The SKUs that get today's prices even if their promotion is in `kept`, because several SKUs can share one.
     repriced: Collection[str] = ()
-    # The new quantities of the SKUs whose sale takes no more orders.
+    # The new quantities of the SKUs whose sale or pool has too few units for her.
     reduced: Mapping[str, int] = field(default_factory=dict)
-
-
-def held_units(cart: list[Line], refusal: Refusal) -> dict[str, int]:
-    """By SKU, the units that the order holds of the refused sale. The first lines get them."""
-    items = refusal.order.items if refusal.order else []
-    left = sum(it.quantity for it in items if it.promotion_id == refusal.promotion_id)
-
-    units = {}
-    for line in cart:
-        if line.promotion_id == refusal.promotion_id:
-            units[line.sku] = min(line.quantity, left)
-            left -= units[line.sku]
-    return units
 
 
 class Checkout:
@@ -78,6 +64,9 @@ class Checkout:
                 return CartRefusal("out_of_stock", sale_units(cart))
 
             if items := sale_lines(cart):
+                if items != sale_lines(self.db.cart(order_id)):
+                    # This checkout may change the hold and then fail, while the earlier payment page is still open.
+                    self.db.outdate_payment_page(order_id)
                 try:
                     result, held = await self.reserve(order_id, ip, items)
                 except ApiError as error:
@@ -90,10 +79,8 @@ class Checkout:
                     if result.code == "order_returned":
                         # The cart needs this order's real stock under its next number.
                         self.db.cancel(order_id)
-                    if result.code in NOT_ON_SALE and result.promotion_id in held:
-                        units = held_units(cart, result)
-                        reduced = {sku: quantity for sku, quantity in units.items() if quantity}
-                        return CartRefusal(result.code, held, units.keys() - reduced.keys(), reduced)
+                    if result.code in SHORTAGES:
+                        return await self.reduce(items, result, held)
                     # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
                     return CartRefusal(result.code, held, repriced=[result.sku_id] if result.sku_id else [])
                 deadline, pay_by = await self.deadlines(result)
@@ -122,6 +109,17 @@ class Checkout:
             # A line of this shop has one price, so it gives up the units that it holds at the old one.
             _, held = await self.reserve(order_id, ip, [it for it in items if it.promotion_id != result.promotion_id])
         return result, held
+
+    async def reduce(self, items: list[qiang.Line], refusal: Refusal, held: set[str]) -> CartRefusal:
+        """A refused line keeps its price for the units that she can have. Without any, it gets today's."""
+        sales = {it.promotion_id for it in items}
+        if len(sales) > 1:
+            promotions = self.qiang.list_promotions(promotion_ids=list(sales), timeout=RESERVE_TIMEOUT_S)
+            sales = refused_sales([it async for it in promotions], refusal)
+
+        units = possible_units(items, sales, refusal)
+        reduced = {sku: quantity for sku, quantity in units.items() if quantity}
+        return CartRefusal(refusal.code, held | sales, units.keys() - reduced.keys(), reduced)
 
     async def deadlines(self, grant: Granted) -> tuple[datetime, datetime]:
         """The end of the payment page, and the order's `pay_by`."""
@@ -156,13 +154,12 @@ class Checkout:
         Returns the reason for a refusal, or None.
         """
         order = self.db.order(order_id)
-        is_late = order and datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC)
-        if (
-            order
-            and is_late
-            and (refusal := await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id)))
-        ):
-            return refusal.code
+        if order and (order["is_outdated"] or datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC)):
+            # qiang may no longer hold what the page shows, and a refusal now costs no refund.
+            refusal = await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id))
+            if refusal:
+                return refusal.code
+
         if not order or self.db.why_final(order_id):
             return self.db.why_final(order_id)
         if card:
@@ -176,6 +173,8 @@ class Checkout:
             result = await self.qiang.settle(order_id, paid, keys={"card": self.db.card(order_id)})
             self.db.record_result(order_id, result.sold, result.unsold_reasons)
         else:
+            if sale_lines(self.db.cart(order_id)):
+                await self.cancel(order_id, "stock")
             self.db.record_result(order_id, sold=[], reasons={})
 
     async def paid_units(self, order_id: str) -> Counter[str] | None:
@@ -205,6 +204,11 @@ class Checkout:
             if refusal := "not_on_sale" if lacks_sale(line) else self.db.why_not_given(order_id, line, instead_of):
                 return refusal
             if line.promotion_id:
+                # `take` checks no SKU.
+                promotions = self.qiang.list_promotions(promotion_ids=[line.promotion_id])
+                if not [it async for it in promotions if line.sku in it.sku_ids]:
+                    return "sku_mismatch"
+
                 await self.resell(order_id)
                 sold, old = self.db.sold(order_id), self.db.exchanged_units(order_id, line.quantity, instead_of)
                 wanted = sold + sale_units([line]) - old

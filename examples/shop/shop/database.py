@@ -1,6 +1,8 @@
 """The shop's own data in SQLite: the real stock, the orders, their jobs and refunds, and the position in the feed.
 
 Invariant: each public method is one transaction. A unit leaves a paid order only together with its refund or exchange.
+
+The shop is one thread, so its transactions never overlap. With several, each would first lock the order's row.
 """
 
 import logging
@@ -29,6 +31,8 @@ CREATE TABLE IF NOT EXISTS orders (
     refunded_cents INTEGER NOT NULL DEFAULT 0,
     -- The end of the payment page, which is before qiang's `pay_by`.
     pay_by TEXT NOT NULL,
+    -- Whether a later checkout may have changed the hold, so that the payment page must reserve again.
+    is_outdated INTEGER NOT NULL DEFAULT FALSE,
     -- When an unpaid order gives its stock back, which is just before qiang's `pay_by`. Null once it has, or is paid.
     stock_until TEXT,
     reason TEXT
@@ -78,6 +82,7 @@ class Order(TypedDict):
     total_cents: int
     refunded_cents: int
     pay_by: str
+    is_outdated: bool
     stock_until: str | None
     reason: Literal["expired", "user"] | None
 
@@ -132,6 +137,10 @@ class Database:
         """Takes no lock. What the order has already deducted counts as available."""
         own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
         return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
+
+    def outdate_payment_page(self, order_id: str) -> None:
+        with self._sql:
+            self._update(order_id, is_outdated=True)
 
     def save_cart(
         self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime
@@ -195,7 +204,7 @@ class Database:
 
     def paid_lines(self, order_id: str) -> list[qiang.Line]:
         """Leaves out the lines whose stock was gone when the payment arrived."""
-        return sale_lines([_line(row) for row in self._lines(order_id) if row["kept"]])
+        return sale_lines([_line(row) for row in self._lines(order_id) if not row["unsold_reason"]])
 
     def card(self, order_id: str) -> str:
         return str(self._sql.execute("SELECT card FROM orders WHERE order_id = ?", (order_id,)).fetchone()[0])
@@ -207,6 +216,10 @@ class Database:
     def record_result(self, order_id: str, sold: Sequence[qiang.Line], reasons: Mapping[str, str]) -> None:
         """Refunds all of the payment that is not sold. A repeated settle may lack the reasons."""
         with self._sql:
+            for line in self._lines(order_id):
+                if not line["unsold_reason"] and self._has_units_for(line):
+                    self._allocate(line, line["quantity"])
+
             gone = [line for line in self._lines(order_id) if not line["kept"]]
             for line in gone:
                 self._owe(line, line["quantity"] * line["price_cents"])
@@ -338,9 +351,11 @@ class Database:
             self._sql.execute("REPLACE INTO feed VALUES (1, ?, ?)", (position.cursor, position.history))
 
     def _accept(self, order_id: str) -> None:
-        """An order that has given its stock back deducts it again, for each line that the warehouse still has."""
+        """A sale line whose stock has returned takes it only with its result. qiang may hold it for another buyer."""
         for line in self._lines(order_id):
-            if self._stock(line["sku"]) + line["kept"] >= line["quantity"]:
+            if not self._has_units_for(line):
+                self._sql.execute("UPDATE lines SET unsold_reason = 'out_of_stock' WHERE rowid = ?", (line["rowid"],))
+            elif not line["promotion_id"]:
                 self._allocate(line, line["quantity"])
         self._update(order_id, state="held", payment="paid", reason=None, stock_until=None)
         self._queue(order_id)
@@ -376,17 +391,22 @@ class Database:
         paid_units = [line for line in lines for _ in range(line["kept"])]
         sold_units = paid_units[: sold.quantity]
         charged_cents = sum(line["price_cents"] for line in sold_units)
-        if sold.total_cents is None or sold.total_cents == charged_cents or not charged_cents:
+        if sold.total_cents is None or not charged_cents:
             return
-        self._owe(lines[0], sum(line["price_cents"] for line in paid_units) - sold.total_cents)
+
+        # qiang may also have sold a line whose stock has gone meanwhile. That line is refunded whole.
+        sold_cents = sold.total_cents * len(sold_units) // sold.quantity
+        if sold_cents == charged_cents:
+            return
+        self._owe(lines[0], sum(line["price_cents"] for line in paid_units) - sold_cents)
 
         # The units get their real price, so that a return refunds the rest of the payment.
-        reason = "payment_too_high" if sold.total_cents < charged_cents else None
+        reason = "payment_too_high" if sold_cents < charged_cents else None
         for line in lines:
             self._allocate(line, sold_units.count(line))
             self._sql.execute(
                 "UPDATE lines SET price_cents = ?, unsold_reason = ? WHERE rowid = ?",
-                (line["price_cents"] * sold.total_cents // charged_cents, reason, line["rowid"]),
+                (line["price_cents"] * sold_cents // charged_cents, reason, line["rowid"]),
             )
 
     def _owe(self, line: sqlite3.Row, cents: int) -> None:
@@ -418,6 +438,9 @@ class Database:
 
     def _stock(self, sku: str) -> int:
         return int(self._sql.execute("SELECT units FROM stock WHERE sku = ?", (sku,)).fetchone()[0])
+
+    def _has_units_for(self, line: sqlite3.Row) -> bool:
+        return bool(self._stock(line["sku"]) + line["kept"] >= line["quantity"])
 
     def _release(self, order_id: str) -> None:
         for line in self._lines(order_id):

@@ -15,7 +15,7 @@ from aiohttp.typedefs import Handler
 from qiang import AsyncSalesView, QiangError
 
 from .address import buyer_address
-from .cart import checked, lacks_sale, parse_cart, parse_line, sale_units
+from .cart import checked, has_other_price, lacks_sale, parse_cart, parse_line, sale_units
 from .catalogue import CURRENCY, PRODUCTS, Product
 from .checkout import CartRefusal, Checkout
 from .database import Order
@@ -94,11 +94,11 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
             return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
         reserved = db.cart(order_id)
         lines = {line: checked(line, view, reserved) for line in submitted}
-        if outdated := [line for line, offered in lines.items() if not offered]:
+        cart = [line for line in lines.values() if line]
+        if outdated := [line for line, offered in lines.items() if not offered or has_other_price(offered, cart)]:
             kept, repriced = sale_units(submitted + reserved), [line.sku for line in outdated]
             code = "not_on_sale" if any(map(lacks_sale, outdated)) else "price_changed"
             return refusal_response(CartRefusal(code, kept, repriced))
-        cart = [line for line in lines.values() if line]
         db.open_cart(order_id, pin_of(request))
         refusal = await checkout.check_out(order_id, buyer, ip_of(request), cart)
         return refusal_response(refusal) if refusal else order_response(order_id)

@@ -45,6 +45,7 @@ const QUANTITY_MAX = 99;
 /** @type {Record<string, string | undefined>} */
 const REFUSALS = {
   sold_out: "Sold out. Units come back when other buyers do not pay.",
+  too_few: "Too few units are left, so we have reduced your cart.",
   out_of_stock: "Some of these goods are out of stock.",
   stock_taken: "Another buyer has just taken some of these goods.",
   price_changed: "A price has changed. Please check your cart.",
@@ -242,7 +243,8 @@ async function act(method, path, body, onResponse) {
   try {
     const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
     const { code, kept, repriced, reduced } = await response.json();
-    if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
+    const isReduced = code === "sold_out" && Object.keys(reduced ?? {}).length > 0;
+    if (!response.ok) refusal = REFUSALS[isReduced ? "too_few" : code] ?? "This offer is not available.";
     // After a 503, the grab may still be granted, so a retry must use the same order id.
     if (response.status !== 503) onResponse?.({ code, kept, repriced, reduced });
   } catch {

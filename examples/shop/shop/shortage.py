@@ -1,0 +1,39 @@
+"""How many units a buyer can still have after a refusal. Both example shops reduce their carts with it.
+
+Invariant: a line keeps the units that her order holds of its sale.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from qiang import Line, Promotion, Refusal
+
+# After these refusals, a buyer can have only the units that she holds, and those that remain.
+SHORTAGES = ("sold_out", "not_started", "ended", "stopped", "deleted")
+
+
+def refused_sales(promotions: Iterable[Promotion], refusal: Refusal) -> set[str]:
+    """A pool's refusal names the pool, and applies to all its members."""
+    return {it.promotion_id for it in promotions if refusal.promotion_id in (it.promotion_id, *(it.pools or ()))}
+
+
+def possible_units(lines: list[Line], sales: Collection[str], refusal: Refusal) -> dict[str, int]:
+    """By SKU, the units that she can have of the refused sales. The first lines get them."""
+    items = refusal.order.items if refusal.order and refusal.order.state == "held" else ()
+    held = Counter(
+        {it.promotion_id: it.quantity for it in items if refusal.promotion_id in (it.promotion_id, *it.pools)}
+    )
+    refused = {sku: line for line in lines if line.promotion_id in sales for sku in line.sku_ids or ()}
+
+    units = {}
+    for sku, line in refused.items():
+        units[sku] = min(line.quantity, held[line.promotion_id])
+        held[line.promotion_id] -= units[sku]
+
+    # A held unit that she no longer wants is free for another member of its pool.
+    free = held.total() + (refusal.remaining or 0) if refusal.code == "sold_out" else 0
+    for sku, line in refused.items():
+        more = min(line.quantity - units[sku], free)
+        units[sku] += more
+        free -= more
+    return units
