@@ -73,7 +73,7 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
         let page = format!("docs/guides/{guide}.md");
         reader.walk(&page, &DocExamples::parse(&read(&page)).blocks);
     }
-    for guide in ["checkout", "checkout-refunds", "from-redis"] {
+    for guide in ["checkout", "checkout-cart", "checkout-refunds", "from-redis"] {
         reader.run_sh_blocks(&format!("docs/guides/{guide}.md"));
     }
     run_guide_examples(&reader.redis_port());
@@ -81,10 +81,11 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
 
 #[test]
 fn the_chinese_pages_show_only_tested_examples() {
-    let translations: [(&str, &[&str], &[&str]); 6] = [
+    let translations: [(&str, &[&str], &[&str]); 7] = [
         ("README.zh-CN.md", &["README.md"], &["console"]),
         ("docs/zh-CN/getting-started.md", &["docs/getting-started.md"], &["console"]),
         ("docs/zh-CN/checkout.md", &["docs/guides/checkout.md"], &["sh", "json"]),
+        ("docs/zh-CN/checkout-cart.md", &["docs/guides/checkout-cart.md"], &["sh", "json"]),
         ("docs/zh-CN/checkout-refunds.md", &["docs/guides/checkout-refunds.md"], &["sh", "json"]),
         (
             "docs/zh-CN/production.md",

@@ -156,7 +156,7 @@ fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
     let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
     let code = code.concat();
     for (page, excerpts) in
-        [("docs/guides/checkout-refunds.md", 3), ("docs/guides/checkout-feed.md", 2)]
+        [("docs/guides/checkout-refunds.md", 2), ("docs/guides/checkout-feed.md", 2)]
     {
         let (text, blocks) = (read(page), blocks(page, "python"));
         assert_eq!(blocks.len(), excerpts, "{page}");
