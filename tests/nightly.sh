@@ -273,7 +273,7 @@ run_nightly() {
             shops)
                 check "shop-$from" test_shop shop --seed "$from" --rounds 5
                 check "oscar-$from" test_shop oscar --seed "$from"
-                check "minimal-$from" test_minimal_shop --seed "$from"
+                check "minimal-$from" test_minimal_shop "$from"
                 ;;
             site)
                 check site test_site
@@ -324,9 +324,12 @@ test_shop() {
     examples/python shop tests/shops/run.py "$@"
 }
 
+# Runs all scenarios and races of the minimal shop, on SQLite and on PostgreSQL.
 test_minimal_shop() {
+    use_seed "$1"
     build_binary
-    examples/python shop tests/shops/minimal_run.py "$@"
+    TEST_ALL_SCENARIOS=1 run_cargo test --workspace --test black_box -- shop::minimal::
+    echo "TEST_SEED=$1"
 }
 
 # Builds the manual's site, and uses its search, diagrams and API reference in a browser.

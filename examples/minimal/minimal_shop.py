@@ -1,20 +1,21 @@
-"""The smallest complete shop. docs/guides/checkout.md explains it, and it does nothing beyond that page.
+"""The smallest complete shop: a "Buy now" button, and orders that never change.
 
-Each sale has one SKU, and its units are set aside from the ordinary stock. Your web framework calls the methods of
-`Shop`, from any thread. `main`, at the end, makes one purchase.
+docs/guides/checkout.md explains it. A sale needs one SKU and a price, and no limit by card. Your web
+framework calls `Shop` from any thread or process, and offers "Try again" after an exception.
+`main` makes one purchase. Only PostgreSQL needs a driver, which `examples/python minimal` installs.
 """
 
 import contextlib
+import hmac
 import logging
 import os
+import secrets
 import sqlite3
 import sys
-import threading
-import time
-import uuid
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import qiang
 
@@ -25,444 +26,289 @@ TIMEOUT_S = 2
 SETTLE_MARGIN = timedelta(minutes=2)
 # This must exceed the payment provider's shortest deadline.
 TIME_TO_PAY_MIN = timedelta(minutes=2)
-TIME_TO_PAY_ORDINARY = timedelta(minutes=15)
 
 SCHEMA = """
-CREATE TABLE IF NOT EXISTS products (sku TEXT PRIMARY KEY, cents INT, units INT CHECK (units >= 0), sale_only INT);
-CREATE TABLE IF NOT EXISTS set_aside (promotion_id TEXT PRIMARY KEY, sku TEXT, units INT CHECK (units >= 0));
-CREATE TABLE IF NOT EXISTS carts (cart_id TEXT PRIMARY KEY, pin TEXT, order_id TEXT);
-CREATE TABLE IF NOT EXISTS cart_lines (
-    cart_id TEXT, sku TEXT, quantity INT, promotion_id TEXT, total_cents INT, has_sale_price INT,
-    PRIMARY KEY (cart_id, sku));
-CREATE TABLE IF NOT EXISTS lost_sales (cart_id TEXT, sku TEXT, promotion_id TEXT);
--- A payment is `started`, then `queued` while its sale lines wait for qiang, then `settled`. Or it is a `duplicate`.
-CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY, cart_id TEXT, order_id TEXT, state TEXT, card TEXT);
--- `charged_cents` is after coupons and tax. Once the payment is settled, ship the `kept` units.
-CREATE TABLE IF NOT EXISTS lines (
-    payment_id TEXT, sku TEXT, quantity INT, promotion_id TEXT, total_cents INT, has_sale_price INT,
-    charged_cents INT, in_stock INT DEFAULT 0, kept INT DEFAULT 0, PRIMARY KEY (payment_id, sku));
-CREATE TABLE IF NOT EXISTS refunds (
-    payment_id TEXT, sku TEXT, units INT, cents INT, reason TEXT, idempotency_key TEXT, paid INT);
+CREATE TABLE IF NOT EXISTS products (sku TEXT PRIMARY KEY, units INT CHECK (units >= 0));
+CREATE TABLE IF NOT EXISTS sales (sale_id TEXT PRIMARY KEY, sku TEXT, units INT CHECK (units >= 0));
+CREATE TABLE IF NOT EXISTS order_counters (pin TEXT, sale_id TEXT, used INT, PRIMARY KEY (pin, sale_id));
+-- An order is `unpaid`, `paid`, and then `settled`. Only in that state, ship its `kept` units.
+CREATE TABLE IF NOT EXISTS orders (
+    order_id TEXT PRIMARY KEY, pin TEXT, sale_id TEXT, sku TEXT, quantity INT, unit_cents BIGINT,
+    state TEXT, payment_id TEXT UNIQUE, kept INT);
+CREATE INDEX IF NOT EXISTS orders_by_state ON orders (state, sale_id, pin);
+CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS refunds (refund_id TEXT PRIMARY KEY, payment_id TEXT, cents BIGINT, reason TEXT, sent INT)
 """
 
-Db = sqlite3.Connection
-Row = sqlite3.Row
-
-
-@dataclass
-class Offer:
-    promotion_id: str | None
-    cents: int
-    has_sale_price: bool
-    buyable: bool
+Row = dict[str, Any]
+# Runs a statement with the values of its `?`, and returns its rows.
+Sql = Callable[..., list[Row]]
 
 
 @dataclass
 class PaymentPage:
-    """Open the provider's page with these values."""
+    """Open the provider's page with these values. If it `outlives_hold`, warn of a possible refund."""
 
-    payment_id: str
+    order_id: str
     cents: int
     deadline: datetime
+    outlives_hold: bool
+
+
+@dataclass
+class Refused:
+    """Show a message for the code. For `unpaid_order`, show that order with Pay and Cancel."""
+
+    code: str
+    remaining: int | None = None
+    order_id: str | None = None
 
 
 class Shop:
-    def __init__(self, path: str, client: qiang.Client, pay_refund: Callable[[str, int, str], None]) -> None:
-        """`pay_refund` calls the payment provider with a payment's id, an amount and an idempotency key."""
-        self.path = path
+    """Every change of state is a conditional write, so only one of two concurrent calls makes it."""
+
+    def __init__(self, database: str, client: qiang.Client, secret: bytes) -> None:
+        """`database` is an SQLite file or a PostgreSQL URL. All processes have the same `secret`."""
+        self.database = database
         self.qiang = client
         self.view = client.sales_view(CHANNEL)
-        self.pay_refund = pay_refund
-        with self.transaction() as db:
-            db.executescript(SCHEMA)
+        self.secret = secret
+
+        self.pool = None
+        if database.startswith(("postgres://", "postgresql://")):
+            from psycopg_pool import ConnectionPool
+
+            self.pool = ConnectionPool(database, open=True)
 
     @contextlib.contextmanager
-    def transaction(self) -> Iterator[Db]:
-        """Locks the database, so never call qiang inside it."""
-        with contextlib.closing(sqlite3.connect(self.path, timeout=30)) as db, db:
-            db.row_factory = Row
-            db.execute("BEGIN IMMEDIATE")
-            yield db
-
-    # Product pages and the cart. They only read the view, so they never wait for qiang.
-
-    def offer(self, db: Db, sku: str, skipped: Collection[str] = ()) -> Offer:
-        product = one(db, "SELECT * FROM products WHERE sku = ?", sku)
-        offers = []
-        for sale in self.view.sales(sku):
-            applies = sale.buyable if product["sale_only"] else sale.price and sale.price_state == "promotion"
-            if applies and sale.currency in (CURRENCY, None) and units_set_aside(db, sale.promotion_id, sku):
-                cents = sale.price.promotion_cents if sale.price else product["cents"]
-                if cents <= product["cents"] and sale.promotion_id not in skipped:
-                    offers.append(Offer(sale.promotion_id, cents, bool(sale.price), bool(sale.buyable)))
-
-        usual = Offer(None, product["cents"], False, not product["sale_only"])
-        return min(offers, key=lambda it: (not it.buyable, it.cents), default=usual)
-
-    def give_todays_offer(self, db: Db, cart_id: str, sku: str) -> None:
-        lost = rows(db, "SELECT promotion_id FROM lost_sales WHERE cart_id = ? AND sku = ?", cart_id, sku)
-        offer = self.offer(db, sku, skipped=[it["promotion_id"] for it in lost])
-        db.execute(
-            """UPDATE cart_lines SET promotion_id = ?, total_cents = quantity * ?, has_sale_price = ?
-            WHERE cart_id = ? AND sku = ?""",
-            (offer.promotion_id, offer.cents, offer.has_sale_price, cart_id, sku),
-        )
-
-    def correct(self, db: Db, line: Row, units: int) -> None:
-        """The buyer can have only this many units at the line's price."""
-        if 0 < units < line["quantity"]:
-            resize(db, line["cart_id"], line["sku"], units)
+    def transaction(self) -> Iterator[Sql]:
+        if self.pool:
+            with self.pool.connection() as db:
+                yield lambda statement, *values: rows(db.execute(statement.replace("?", "%s"), values))
         else:
-            self.give_todays_offer(db, line["cart_id"], line["sku"])
+            with contextlib.closing(sqlite3.connect(self.database, timeout=30)) as db, db:
+                yield lambda statement, *values: rows(db.execute(statement, values))
 
-    def new_cart(self, pin: str) -> str:
-        with self.transaction() as db:
-            db.execute("INSERT INTO carts VALUES (?, ?, ?)", (cart_id := new_id(), pin, new_id()))
-        return cart_id
+    def sql(self, statement: str, *values: object) -> list[Row]:
+        with self.transaction() as sql:
+            return sql(statement, *values)
 
-    def set_quantity(self, cart_id: str, sku: str, quantity: int) -> None:
-        """Only a new line gets today's offer. The others keep their promotion and their price."""
-        with self.transaction() as db:
-            if not resize(db, cart_id, sku, quantity):
-                db.execute("INSERT INTO cart_lines (cart_id, sku, quantity) VALUES (?, ?, ?)", (cart_id, sku, quantity))
-                db.execute("DELETE FROM lost_sales WHERE cart_id = ? AND sku = ?", (cart_id, sku))
-                self.give_todays_offer(db, cart_id, sku)
-            db.execute("DELETE FROM cart_lines WHERE cart_id = ? AND quantity <= 0", (cart_id,))
+    # What a buyer does.
 
-    def decline_sale(self, cart_id: str, sku: str) -> None:
-        """The buyer has reached a limit, and buys the line without its sale."""
-        with self.transaction() as db:
-            lose_sale(db, cart_id, sku)
-            self.give_todays_offer(db, cart_id, sku)
+    def offers(self, sku: str) -> dict[str, int]:
+        """The unit price of each sale that gets a button. A sold-out one may hold her own units."""
+        return {
+            sale.promotion_id: sale.price.promotion_cents
+            for sale in self.view.sales(sku)
+            if sale.buyable or sale.reason == "sold_out"
+            if sale.price and sale.currency == CURRENCY and self.units_set_aside(sale.promotion_id, sku)
+        }
 
-    def show_cart(self, cart_id: str) -> list[Row]:
-        with self.transaction() as db:
-            for line in cart_lines(db, cart_id):
-                if not line["promotion_id"]:
-                    self.give_todays_offer(db, cart_id, line["sku"])
-            return cart_lines(db, cart_id)
+    def buy(self, pin: str, ip: str, sale_id: str, sku: str, quantity: int, unit_cents: int) -> PaymentPage | Refused:
+        """The buttons "Buy now" and "Try again". The last four arguments come from the form."""
+        if quantity < 1 or unit_cents < 0:
+            return Refused("invalid_request")
 
-    # The checkout.
+        # Read the counter first. A click that sees it raised then also sees the order that raised it.
+        counters = self.sql("SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?", pin, sale_id)
+        used = counters[0]["used"] if counters else 0
+        open_orders = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?"
+        for earlier in self.sql(open_orders, sale_id, pin):
+            if earlier["state"] == "unpaid":
+                return Refused("unpaid_order", order_id=earlier["order_id"])
+            self.release(earlier["order_id"], "downstream")
 
-    def check_out(self, cart_id: str, ip: str, percent_off: int = 0) -> PaymentPage | str:
-        """Returns the payment page, or the reason to show the cart again. `percent_off` is a coupon."""
-        with self.transaction() as db:
-            cart = one(db, "SELECT * FROM carts WHERE cart_id = ?", cart_id)
-            lines = cart_lines(db, cart_id)
-            if reason := self.check_cart(db, cart, lines):
-                return reason
+        # Every retry and device gets the same number, until an order is stored under it.
+        order_id = hmac.new(self.secret, repr((pin, sale_id, used)).encode(), "sha256").hexdigest()[:32]
+        order: Row = {"order_id": order_id, "pin": pin, "sale_id": sale_id, "sku": sku}
+        order |= {"quantity": quantity, "unit_cents": unit_cents}
+        result = self.reserve(order, ip, revision=1)
 
-        deadline = datetime.now(UTC) + TIME_TO_PAY_ORDINARY
-        if items := [sale_line(line) for line in lines if line["promotion_id"]]:
-            result = self.reserve(cart, ip, items)
-            if isinstance(result, str):
-                return result
-            if isinstance(result, qiang.Refusal):
-                return self.handle_refusal(cart, ip, result)
-            deadline = max(result.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN)
-        else:
-            # This releases the units of an earlier checkout. Ordinary goods do not wait for it.
-            threading.Thread(target=self.reserve, args=(cart, ip, [])).start()
-        return self.start_payment(cart, lines, percent_off, deadline)
+        # Only the request that stores the order may use its hold, or cancel it.
+        if isinstance(result, PaymentPage):
+            return result if self.store(order, used, "unpaid") else Refused("try_again")
+        if result.order_id:
+            # An attempt whose answer was lost has left another order under this number.
+            if self.store(order, used, "abandoned"):
+                self.release(order_id, "downstream")
+            return Refused("try_again")
+        return result
 
-    def reserve(self, cart: Row, ip: str, items: list[qiang.Line]) -> qiang.Granted | qiang.Refusal | str:
-        order_id, pin = cart["order_id"], cart["pin"]
-        try:
-            return self.qiang.reserve(
-                order_id=order_id, pin=pin, ip=ip, channel=CHANNEL, items=items, keys={"card": order_id}
-            )
-        except qiang.ApiError as error:
-            logging.error("cannot reserve order %s, and a retry cannot help: %s", order_id, error)
-            return error.code
-        except qiang.QiangError:
-            return "unavailable"
+    def pay(self, pin: str, ip: str, order_id: str) -> PaymentPage | Refused:
+        """The button "Pay". The library's rising revision holds an expired order again."""
+        unpaid = self.sql("SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
+        return self.reserve(unpaid[0], ip, revision=None) if unpaid else Refused("not_unpaid")
 
-    def check_cart(self, db: Db, cart: Row, lines: list[Row]) -> str | None:
-        if is_final(db, cart["order_id"]):
-            return "order_confirmed"
-        for line in lines:
-            product = one(db, "SELECT * FROM products WHERE sku = ?", line["sku"])
-            if not line["promotion_id"] and (product["sale_only"] or product["units"] < line["quantity"]):
-                return "out_of_stock"
+    def cancel(self, pin: str, order_id: str) -> bool:
+        """The button "Cancel", also for staff. Returns False if the order is no longer unpaid."""
+        unpaid = self.sql("SELECT 1 FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
+        return self.release(order_id, "user") if unpaid else False
 
-            left = units_set_aside(db, line["promotion_id"], line["sku"])
-            if line["promotion_id"] and left < line["quantity"]:
-                self.correct(db, line, left)
-                return "sold_out"
+    def units_set_aside(self, sale_id: str, sku: str) -> int:
+        sales = self.sql("SELECT units FROM sales WHERE sale_id = ? AND sku = ?", sale_id, sku)
+        return int(sales[0]["units"]) if sales else 0
 
-            usual_total = line["quantity"] * product["cents"]
-            if not line["has_sale_price"] and line["total_cents"] != usual_total:
-                update = "UPDATE cart_lines SET total_cents = ? WHERE cart_id = ? AND sku = ?"
-                db.execute(update, (usual_total, cart["cart_id"], line["sku"]))
-                return "price_changed"
-            if line["total_cents"] > usual_total:
-                self.give_todays_offer(db, cart["cart_id"], line["sku"])
-                return "price_changed"
-        return None if lines else "empty_cart"
+    def reserve(self, order: Row, ip: str, revision: int | None) -> PaymentPage | Refused:
+        """A refusal has `order_id` if qiang already knows this number."""
+        order_id, pin, quantity = order["order_id"], order["pin"], order["quantity"]
+        if (units := self.units_set_aside(order["sale_id"], order["sku"])) < quantity:
+            return Refused("sold_out", remaining=units)
 
-    def handle_refusal(self, cart: Row, ip: str, refusal: qiang.Refusal) -> str:
-        order = refusal.order
-        held = {it.promotion_id: it.quantity for it in order.items} if order and order.state == "held" else {}
-        own_units = held.pop(refusal.promotion_id or "", 0)
-        units = 0 if refusal.code in ("price_changed", "sku_mismatch") else own_units + (refusal.remaining or 0)
+        cents = quantity * order["unit_cents"]
+        line = qiang.Line(order["sale_id"], quantity, cents, CURRENCY, sku_ids=[order["sku"]])
+        result = self.qiang.reserve(order_id=order_id, pin=pin, ip=ip, channel=CHANNEL, items=[line], revision=revision)
+        if isinstance(result, qiang.Refusal):
+            code = "sold_out" if result.sold_out else result.code
+            return Refused(code, result.remaining, order_id if result.order else None)
 
-        with self.transaction() as db:
-            if is_final(db, cart["order_id"]):
-                return "order_confirmed"
-            if refusal.code in ("order_returned", "order_confirmed", "order_mismatch"):
-                db.execute("UPDATE carts SET order_id = ? WHERE order_id = ?", (new_id(), cart["order_id"]))
+        safe, earliest = result.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN
+        return PaymentPage(order_id, cents, max(safe, earliest), outlives_hold=safe < earliest)
 
-            for line in cart_lines(db, cart["cart_id"]):
-                is_refused = line["promotion_id"] == refusal.promotion_id
-                if is_refused and not units and refusal.code in ("sku_mismatch", "ended", "deleted"):
-                    lose_sale(db, cart["cart_id"], line["sku"])
-                if line["promotion_id"] not in held:
-                    self.correct(db, line, units if is_refused else 0)
+    def store(self, order: Row, used: int, state: str) -> bool:
+        """Uses up the order's number. Returns False if another request has done so first."""
+        count = """INSERT INTO order_counters VALUES (?, ?, 1) ON CONFLICT (pin, sale_id)
+            DO UPDATE SET used = order_counters.used + 1 WHERE order_counters.used = ? RETURNING used"""
+        with self.transaction() as sql:
+            if not sql(count, order["pin"], order["sale_id"], used):
+                return False
+            sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)", *order.values(), state)
+        return True
 
-        if own_units and refusal.code == "price_changed":
-            # Held units keep their old price, so release them. The order keeps its other units.
-            self.reserve(cart, ip, [qiang.Line(*it) for it in held.items()])
-        return refusal.code
-
-    def start_payment(self, cart: Row, lines: list[Row], percent_off: int, deadline: datetime) -> PaymentPage | str:
-        """Copies the granted lines, because the cart may change while the payment page is open."""
-        page = PaymentPage(new_id(), 0, deadline)
-        with self.transaction() as db:
-            if is_final(db, cart["order_id"]):
-                return "order_confirmed"
-            payment = (page.payment_id, cart["cart_id"], cart["order_id"])
-            db.execute("INSERT INTO payments VALUES (?, ?, ?, 'started', NULL)", payment)
-
-            for line in lines:
-                charged = line["total_cents"] * (100 - percent_off) // 100
-                page.cents += charged
-                db.execute(
-                    """INSERT INTO lines VALUES
-                    (:payment_id, :sku, :quantity, :promotion_id, :total_cents, :has_sale_price, :charged, 0, 0)""",
-                    dict(line, payment_id=page.payment_id, charged=charged),
-                )
-        return page
+    def release(self, order_id: str, reason: str) -> bool:
+        """qiang comes first, so after a failure her next click still finds the order."""
+        self.qiang.cancel(order_id, reason=reason)
+        cancel = "UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state IN ('unpaid', 'abandoned')"
+        return bool(self.sql(f"{cancel} RETURNING state", order_id))
 
     # Payments and refunds.
 
-    def record_payment(self, payment_id: str, card: str) -> None:
-        """The payment provider's callback. It may be repeated."""
-        with self.transaction() as db:
-            payment = one(db, "SELECT * FROM payments WHERE payment_id = ?", payment_id)
-            if payment["state"] != "started":
-                return
-            lines = rows(db, "SELECT * FROM lines WHERE payment_id = ?", payment_id)
-            state = "queued" if any(line["promotion_id"] for line in lines) else "settled"
-            if is_final(db, payment["order_id"]):
-                state = "duplicate"
-            db.execute("UPDATE payments SET state = ?, card = ? WHERE payment_id = ?", (state, card, payment_id))
+    def record_payment(self, order_id: str, payment_id: str, cents: int) -> None:
+        """The provider's webhook. Only the first notice of a payment counts."""
+        pay = """UPDATE orders SET state = 'paid', payment_id = ?
+            WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ? RETURNING state"""
+        with self.transaction() as sql:
+            is_first = sql("INSERT INTO payments VALUES (?) ON CONFLICT DO NOTHING RETURNING payment_id", payment_id)
+            if is_first and not sql(pay, payment_id, order_id, cents):
+                queue_refund(sql, payment_id, payment_id, cents, "unexpected_payment")
 
-            for line in lines:
-                if state == "duplicate":
-                    refund(db, line, 0, line["charged_cents"], "second_payment")
-                elif not take_stock(db, line):
-                    refund(db, line, 0, line["charged_cents"], "out_of_stock")
-
-    def settle(self, payment: Row) -> None:
-        payment_id = payment["payment_id"]
-        with self.transaction() as db:
-            lines = rows(db, "SELECT * FROM lines WHERE payment_id = ? AND in_stock", payment_id)
-        paid = {line["promotion_id"]: line for line in lines if line["promotion_id"]}
-        items = [sale_line(line) for line in paid.values()]
-        result = self.qiang.settle(payment["order_id"], items, keys={"card": payment["card"]}) if items else None
-        if not items:
-            self.qiang.cancel(payment["order_id"], reason="stock")
-
-        with self.transaction() as db:
-            update = "UPDATE payments SET state = 'settled' WHERE payment_id = ? AND state = 'queued'"
-            is_first_result = db.execute(update, (payment_id,)).rowcount
-            if result and is_first_result:
-                for unsold in result.unsold:
-                    line = paid[unsold.promotion_id]
-                    reason = result.unsold_reasons.get(unsold.promotion_id, "unsold")
-                    refund(db, line, unsold.quantity, paid_for(line, unsold), reason)
+    def record_chargeback(self, payment_id: str) -> None:
+        """The order must not ship, even if its `settle` is still running."""
+        stop = "UPDATE orders SET state = 'charged_back' WHERE payment_id = ? AND state IN ('paid', 'settled')"
+        self.sql(stop, payment_id)
 
     def settle_payments(self) -> None:
-        """Call it several times a second, from one worker. A job that fails stays in its table."""
-        with self.transaction() as db:
-            queued = rows(db, "SELECT * FROM payments WHERE state = 'queued'")
-        for payment in queued:
+        """Call it several times a second. An order that fails is tried again in the next call."""
+        for order in self.sql("SELECT * FROM orders WHERE state = 'paid'"):
             try:
-                self.settle(payment)
+                self.settle(order)
+            except qiang.ApiError as error:
+                logging.error("cannot settle order %s, which needs a person: %s", order["order_id"], error)
             except qiang.QiangError as error:
-                # An ApiError, such as order_not_found, needs a person.
-                level = logging.ERROR if isinstance(error, qiang.ApiError) else logging.WARNING
-                logging.log(level, "cannot settle order %s yet: %s", payment["order_id"], error)
+                logging.warning("cannot settle order %s yet: %s", order["order_id"], error)
 
-    def pay_refunds(self) -> None:
-        """Call it in the same way from a second worker, so that refunds never wait for qiang."""
-        with self.transaction() as db:
-            due = rows(db, "SELECT * FROM refunds WHERE NOT paid")
-        for it in due:
+    def settle(self, order: Row) -> None:
+        order_id, sale_id, payment_id = order["order_id"], order["sale_id"], order["payment_id"]
+        result = self.qiang.settle(order_id, {sale_id: order["quantity"]})
+        sold = sum(line.quantity for line in result.sold)
+
+        with self.transaction() as sql:
+            first = "UPDATE orders SET state = 'settled' WHERE order_id = ? AND state = 'paid' RETURNING state"
+            if not sql(first, order_id):
+                return
+
+            take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND units >= ? RETURNING units"
+            kept = sold if sql(take, sold, sale_id, sold) else 0
+            sql("UPDATE orders SET kept = ? WHERE order_id = ?", kept, order_id)
+
+            reason = "out_of_stock" if kept < sold else result.unsold_reasons.get(sale_id, "unsold")
+            queue_refund(sql, payment_id, payment_id, (order["quantity"] - kept) * order["unit_cents"], reason)
+
+    def send_refunds(self, send: Callable[[str, int, str], None]) -> None:
+        """Call it from a second worker, so that refunds never wait for qiang."""
+        for refund in self.sql("SELECT * FROM refunds WHERE sent = 0"):
             try:
-                self.pay_refund(it["payment_id"], it["cents"], it["idempotency_key"])
+                send(refund["payment_id"], refund["cents"], refund["refund_id"])
             except Exception:
-                logging.exception("cannot refund payment %s yet", it["payment_id"])
-                continue
-            with self.transaction() as db:
-                db.execute("UPDATE refunds SET paid = 1 WHERE idempotency_key = ?", (it["idempotency_key"],))
+                logging.exception("cannot refund payment %s yet", refund["payment_id"])
+            else:
+                self.sql("UPDATE refunds SET sent = 1 WHERE refund_id = ?", refund["refund_id"])
 
-    def take_back(self, payment_id: str, sku: str) -> None:
-        """The buyer returns a line. qiang is not involved."""
-        with self.transaction() as db:
-            line = one(db, "SELECT * FROM lines WHERE payment_id = ? AND sku = ?", payment_id, sku)
-            if line["kept"]:
-                refund(db, line, line["kept"], line["charged_cents"], "returned")
+    # What staff do.
 
-    # What staff do before and after a sale.
+    def take_back(self, order_id: str) -> bool:
+        """The buyer returns her order. Returns False unless it is settled."""
+        give_back = "UPDATE orders SET state = 'returned' WHERE order_id = ? AND state = 'settled' RETURNING *"
+        with self.transaction() as sql:
+            for order in sql(give_back, order_id):
+                sql("UPDATE products SET units = units + ? WHERE sku = ?", order["kept"], order["sku"])
+                payment_id, cents = order["payment_id"], order["kept"] * order["unit_cents"]
+                queue_refund(sql, f"return-{payment_id}", payment_id, cents, "returned")
+                return True
+        return False
 
-    def set_aside(self, promotion_id: str, sku: str, units: int) -> None:
+    def set_aside(self, sale_id: str, sku: str, units: int) -> None:
         """Call it before you create the sale in qiang, and before you add units there."""
-        with self.transaction() as db:
-            db.execute("UPDATE products SET units = units - ? WHERE sku = ?", (units, sku))
-            db.execute("INSERT OR IGNORE INTO set_aside VALUES (?, ?, 0)", (promotion_id, sku))
-            update = "UPDATE set_aside SET units = units + ? WHERE promotion_id = ? AND sku = ?"
-            if not db.execute(update, (units, promotion_id, sku)).rowcount:
-                raise ValueError(f"the sale {promotion_id} already has another SKU")
+        add = """INSERT INTO sales VALUES (?, ?, ?) ON CONFLICT (sale_id)
+            DO UPDATE SET units = sales.units + excluded.units WHERE sales.sku = excluded.sku RETURNING sku"""
+        take = "UPDATE products SET units = units - ? WHERE sku = ? AND units >= ? RETURNING sku"
+        with self.transaction() as sql:
+            if not (sql(add, sale_id, sku, units) and sql(take, units, sku, units)):
+                raise ValueError(f"the sale {sale_id} has another SKU, or the stock lacks {units} of {sku}")
 
-    def close_sale(self, staff: qiang.Client, promotion_id: str) -> bool:
-        """`staff` has the role `merchandiser`. Repeat the call until it returns True, also after an error."""
-        # 1. Wait.
-        sale = find_sale(staff, promotion_id)
-        if (sale and (sale.state not in ("ended", "deleted") or sale.held)) or self.has_queued(promotion_id):
+    def close_sale(self, sale_id: str) -> bool:
+        """Returns False while the sale is running, or any of its units are held or settling."""
+        try:
+            sale = self.qiang.get_promotion(sale_id)
+            if sale.state not in ("ended", "deleted") or sale.held:
+                return False
+        except qiang.ApiError as error:
+            if error.code != "promotion_not_found":
+                raise
+
+        # This check comes second, because a hold may have become a payment meanwhile.
+        if self.sql("SELECT 1 FROM orders WHERE state = 'paid' AND sale_id = ?", sale_id):
             return False
 
-        # 2. Remove the remaining units from qiang, and read again.
-        if sale and sale.state == "ended" and sale.remaining:
-            staff.change_promotion(promotion_id, add_quantity=-sale.remaining, expected_version=sale.version)
-            return self.close_sale(staff, promotion_id)
-
-        # 3. Move the shop's own count to the ordinary stock.
-        with self.transaction() as db:
-            for left in rows(db, "SELECT * FROM set_aside WHERE promotion_id = ?", promotion_id):
-                db.execute("UPDATE products SET units = units + ? WHERE sku = ?", (left["units"], left["sku"]))
-            db.execute("DELETE FROM set_aside WHERE promotion_id = ?", (promotion_id,))
+        with self.transaction() as sql:
+            for left in sql("DELETE FROM sales WHERE sale_id = ? RETURNING *", sale_id):
+                sql("UPDATE products SET units = units + ? WHERE sku = ?", left["units"], left["sku"])
         return True
 
-    def has_queued(self, promotion_id: str) -> bool:
-        with self.transaction() as db:
-            queued = "SELECT 1 FROM payments JOIN lines USING (payment_id) WHERE state = 'queued' AND promotion_id = ?"
-            return bool(rows(db, queued, promotion_id))
+
+def queue_refund(sql: Sql, refund_id: str, payment_id: str, cents: int, reason: str) -> None:
+    """`refund_id` is the provider's idempotency key."""
+    if cents:
+        sql("INSERT INTO refunds VALUES (?, ?, ?, ?, 0)", refund_id, payment_id, cents, reason)
 
 
-def sale_line(line: Row) -> qiang.Line:
-    total_cents, currency = (line["total_cents"], CURRENCY) if line["has_sale_price"] else (None, None)
-    return qiang.Line(line["promotion_id"], line["quantity"], total_cents, currency, sku_ids=(line["sku"],))
-
-
-def paid_for(line: Row, unsold: qiang.Line) -> int:
-    """The part of the line's charge that the buyer has paid for `unsold`."""
-    if unsold.total_cents is None:
-        return int(line["charged_cents"] * unsold.quantity // line["quantity"])
-    return int(line["charged_cents"] * unsold.total_cents // max(line["total_cents"], 1))
-
-
-def take_stock(db: Db, line: Row) -> bool:
-    """A sale line takes its units from those that are set aside, and any other line from the ordinary stock."""
-    stock = "set_aside" if line["promotion_id"] else "products"
-    which = "promotion_id = :promotion_id" if line["promotion_id"] else "sku = :sku"
-    update = f"UPDATE {stock} SET units = units - :quantity WHERE {which} AND units >= :quantity"
-    if not db.execute(update, dict(line)).rowcount:
-        return False
-    key = (line["payment_id"], line["sku"])
-    db.execute("UPDATE lines SET in_stock = 1, kept = quantity WHERE payment_id = ? AND sku = ?", key)
-    return True
-
-
-def refund(db: Db, line: Row, units: int, cents: int, reason: str) -> None:
-    """Takes units out of a line, and queues a refund. A line never gives back more than it still has."""
-    key = (line["payment_id"], line["sku"])
-    units = min(units, one(db, "SELECT kept FROM lines WHERE payment_id = ? AND sku = ?", *key)[0])
-    db.execute("UPDATE lines SET kept = kept - ? WHERE payment_id = ? AND sku = ?", (units, *key))
-    # An ordinary line has no stock that is set aside, and neither has a sale that is closed.
-    put_back = "UPDATE set_aside SET units = units + ? WHERE promotion_id = ? AND sku = ?"
-    if not db.execute(put_back, (units, line["promotion_id"], line["sku"])).rowcount:
-        db.execute("UPDATE products SET units = units + ? WHERE sku = ?", (units, line["sku"]))
-
-    refunded = one(db, "SELECT coalesce(sum(cents), 0) FROM refunds WHERE payment_id = ? AND sku = ?", *key)[0]
-    if cents := min(cents, line["charged_cents"] - refunded):
-        db.execute("INSERT INTO refunds VALUES (?, ?, ?, ?, ?, ?, 0)", (*key, units, cents, reason, new_id()))
-
-
-def cart_lines(db: Db, cart_id: str) -> list[Row]:
-    return rows(db, "SELECT * FROM cart_lines WHERE cart_id = ?", cart_id)
-
-
-def resize(db: Db, cart_id: str, sku: str, quantity: int) -> bool:
-    """Keeps the line's price for each unit. Returns False if the cart has no such line."""
-    update = """UPDATE cart_lines SET quantity = ?, total_cents = total_cents / quantity * ?
-        WHERE cart_id = ? AND sku = ?"""
-    return bool(db.execute(update, (quantity, quantity, cart_id, sku)).rowcount)
-
-
-def lose_sale(db: Db, cart_id: str, sku: str) -> None:
-    """The line never gets its current sale again, even if the view still shows it."""
-    current = "SELECT cart_id, sku, promotion_id FROM cart_lines WHERE cart_id = ? AND sku = ?"
-    db.execute(f"INSERT INTO lost_sales {current}", (cart_id, sku))
-
-
-def units_set_aside(db: Db, promotion_id: str | None, sku: str) -> int:
-    return int(one(db, "SELECT total(units) FROM set_aside WHERE promotion_id = ? AND sku = ?", promotion_id, sku)[0])
-
-
-def is_final(db: Db, order_id: str) -> bool:
-    return bool(rows(db, "SELECT 1 FROM payments WHERE order_id = ? AND state != 'started'", order_id))
-
-
-def find_sale(client: qiang.Client, promotion_id: str) -> qiang.Promotion | None:
-    try:
-        return client.get_promotion(promotion_id)
-    except qiang.ApiError as error:
-        if error.code == "promotion_not_found":
-            return None
-        raise
-
-
-def rows(db: Db, query: str, *values: object) -> list[Row]:
-    return db.execute(query, values).fetchall()
-
-
-def one(db: Db, query: str, *values: object) -> Row:
-    (row,) = rows(db, query, *values)
-    return row
-
-
-def new_id() -> str:
-    return uuid.uuid4().hex
+def rows(cursor: Any) -> list[Row]:
+    names = [column[0] for column in cursor.description or ()]
+    return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
 
 
 def main(node: str, database: str) -> None:
     """A new buyer buys two watches from the guide's sale."""
     with qiang.Client([node], token=os.environ.get("QIANG_TOKEN"), timeout=TIMEOUT_S) as client:
-        shop = Shop(database, client, pay_refund=lambda payment_id, cents, key: print("refunded", cents))
-        with shop.transaction() as db:
-            is_new = db.execute("INSERT OR IGNORE INTO products VALUES ('steel-watch', 129900, 500, 0)").rowcount
-        if is_new:
+        shop = Shop(database, client, secret=secrets.token_bytes())
+        for statement in SCHEMA.split(";"):
+            shop.sql(statement)
+        if shop.sql("INSERT INTO products VALUES ('steel-watch', 500) ON CONFLICT DO NOTHING RETURNING sku"):
             shop.set_aside("watch", "steel-watch", 100)
+
         shop.view.wait_until_fresh(10)
+        if (unit_cents := shop.offers("steel-watch").get("watch")) is None:
+            sys.exit(f"the sale watch is not on offer: {shop.view.error or 'create it as the guide shows'}")
+        page = shop.buy(secrets.token_hex(8), "203.0.113.9", "watch", "steel-watch", 2, unit_cents)
+        if isinstance(page, Refused):
+            sys.exit(f"the purchase was refused: {page.code}")
 
-        cart_id = shop.new_cart(pin=new_id())
-        shop.set_quantity(cart_id, "steel-watch", 2)
-        page = shop.check_out(cart_id, ip="203.0.113.9")
-        if isinstance(page, str):
-            sys.exit(f"the checkout was refused: {page}")
-
-        shop.record_payment(page.payment_id, card=new_id())
-        while shop.has_queued("watch"):
-            shop.settle_payments()
-            time.sleep(0.1)
-        shop.pay_refunds()
-        with shop.transaction() as db:
-            line = one(db, "SELECT * FROM lines WHERE payment_id = ?", page.payment_id)
-        print(f"charged {page.cents}, ship {line['kept']} of {line['sku']}")
+        shop.record_payment(page.order_id, f"payment-{page.order_id}", page.cents)
+        shop.settle_payments()
+        (order,) = shop.sql("SELECT * FROM orders WHERE order_id = ?", page.order_id)
+        print(f"charged {page.cents}, {order['state']}, ship {order['kept']} of {order['sku']}")
 
 
 if __name__ == "__main__":
     if len(sys.argv) != 3:
-        sys.exit("usage: minimal_shop.py http://127.0.0.1:7400 shop.db")
+        sys.exit("usage: minimal_shop.py http://127.0.0.1:7400 shop.db|postgresql://HOST/DATABASE")
     main(sys.argv[1], sys.argv[2])

@@ -1,61 +1,20 @@
-"""The scenarios of `examples/minimal/minimal_shop.py`: its own, and those of the other shops that apply to it."""
+"""What happens to `examples/minimal/minimal_shop.py`, one call at a time. `minimal_races.py` has the races."""
 
-from collections.abc import Awaitable, Callable
+import asyncio
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
-from qiang import Limits, Price
+from qiang import Limits, Rate
 
-import scenarios
 from minimal_shop import SETTLE_MARGIN, TIME_TO_PAY_MIN, TIMEOUT_S
-from minimal_site import CRASHES
-from minimal_stage import MinimalBuyer, MinimalStage
-from scenarios import CABLE, MUG, SNEAKERS
-from shop.catalogue import CURRENCY
-from stage import SALE, WITHIN_S
+from minimal_stage import IP, PRICE, STOCK, Buyer, MinimalStage, Scenario, price
+from stage import eventually
 
-Scenario = Callable[[MinimalStage], Awaitable[None]]
-
-# The other scenarios need what this shop lacks: several SKUs in a sale, the real stock, the change feed, a cart in the
-# browser, or a section of checkout-refunds.md.
-SCENARIOS: list[Scenario] = [
-    scenarios.the_usual_price_returns_after_the_sell_out,
-    scenarios.twenty_buyers_compete_for_five_units,
-    scenarios.a_declined_card_is_followed_by_a_good_one,
-    scenarios.the_cart_is_edited,
-    scenarios.an_order_expires,
-    scenarios.an_order_is_cancelled,
-    scenarios.the_shop_refunds_one_of_two_sale_lines,
-    scenarios.the_shop_refunds_the_only_sale_line_of_a_mixed_order,
-    scenarios.a_late_payment_finds_its_units,
-    scenarios.a_late_payment_finds_the_sale_sold_out,
-    scenarios.one_of_two_sales_is_called_off,
-    scenarios.a_buyer_returns_after_support_has_cancelled_her_order,
-    scenarios.sales_for_the_app_and_in_other_currencies_are_skipped,
-    scenarios.a_buyer_goes_back_to_the_cart_with_the_last_unit,
-    scenarios.the_shop_dies_after_reserving_a_limited_unit_and_a_last_one,
-    scenarios.a_payment_arrives_while_qiang_is_down,
-    scenarios.twelve_buyers_check_out_while_qiang_is_down,
-    scenarios.the_shop_starts_and_refunds_while_qiang_is_down,
-    scenarios.a_page_is_still_open_after_the_expiry_and_the_unit_is_free,
-    scenarios.a_bank_transfer_arrives_after_the_usual_deadline,
-    scenarios.the_limit_counts_the_card_that_pays,
-    scenarios.a_buyer_keeps_the_last_unit_when_the_price_of_another_line_changes,
-    scenarios.an_ended_sale_keeps_its_holder_and_its_late_payer,
-    scenarios.the_shop_dies_between_a_refund_and_its_commit,
-    scenarios.a_cart_keeps_its_sale_before_the_view_has_loaded,
-    scenarios.ordinary_goods_sell_before_the_view_has_loaded,
-    scenarios.an_unsold_line_is_refunded_with_its_total,
-    scenarios.an_unsold_line_without_a_total_is_refunded_at_the_charged_price,
-    scenarios.an_unsold_line_without_units_is_refunded_as_an_overpayment,
-    scenarios.a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
-    scenarios.a_release_without_a_price_keeps_its_start_its_limit_and_its_stock,
-    scenarios.a_release_is_not_sold_while_qiang_is_down,
-    scenarios.the_catalogue_has_fallen_below_the_price_of_the_sale,
-    scenarios.a_holder_adds_a_unit_after_the_end_of_the_sale,
-    scenarios.a_holder_adds_a_unit_after_the_sale_is_stopped,
-    scenarios.a_buyer_pays_for_two_units_and_holds_a_dearer_one,
-]
+SCENARIOS: list[Scenario] = []
 QUICK_SCENARIOS: list[Scenario] = []
+ONE_EACH = Limits(per_pin=1)
 
 
 def scenario(function: Scenario) -> Scenario:
@@ -65,371 +24,663 @@ def scenario(function: Scenario) -> Scenario:
 
 def quick(function: Scenario) -> Scenario:
     QUICK_SCENARIOS.append(function)
-    return function
+    return scenario(function)
 
 
-async def holder(s: MinimalStage, **units: int) -> MinimalBuyer:
-    await s.reserves(buyer := s.buyer(), **units)
-    return buyer
+# Offers and refusals.
 
 
-def reasons(s: MinimalStage, buyer: MinimalBuyer) -> list[str]:
-    return [it for (it,) in s.query("SELECT reason FROM refunds WHERE payment_id = ?", buyer.page["payment_id"])]
-
-
-# The end of a sale.
-
-
-@scenario
 @quick
-async def staff_reopen_a_sale_whose_unsold_units_have_gone_back(s: MinimalStage) -> None:
-    before, sale, bob = s.free_stock("mug"), await s.sale("mug", 4), s.buyer()
-    await bob.choose(mug=1)
-    await s.pays(await s.reserves(mug=1), SALE, mug=1)
-    await s.end(sale)
-    assert await s.try_to_close(sale, with_shop_token=True) == "forbidden"
-    await s.closes(sale)
-    assert s.free_stock("mug") == before - 1
+async def the_refused_buyers_of_a_rush_write_nothing(s: MinimalStage) -> None:
+    await s.sale(5)
+    buyers, before = [s.buyer() for _ in range(20)], sum(await s.in_both("writes"))
+    refusals = await asyncio.gather(*(s.buy(it, on=s.processes[number % 2]) for number, it in enumerate(buyers)))
+    assert (refusals.count(None), refusals.count("sold_out")) == (5, 15), refusals
+    # A grant writes its counter and its order.
+    assert sum(await s.in_both("writes")) - before == 2 * 5
 
-    await s.qiang.merge_promotion(sale, ends_at=datetime.now(UTC) + timedelta(hours=1))
-    assert await s.checks_out(bob) == "sold_out"
-    await s.pays(await s.reserves(bob), MUG, mug=1)
+    for buyer in (it for it in buyers if it.page):
+        await s.pays(buyer)
+        await s.gets(buyer, 1)
 
 
-@scenario
 @quick
-async def buyers_return_units_before_and_after_the_closing(s: MinimalStage) -> None:
-    before, sale = s.free_stock("mug"), await s.sale("mug", 4)
-    await s.pays(ann := await s.reserves(mug=1), SALE, mug=1)
-    await s.pays(bob := await s.reserves(mug=2), 2 * SALE, mug=2)
-    await ann.get_refund("mug")
-    assert (s.set_aside(sale), s.free_stock("mug")) == (2, before - 4)
-
-    await s.end(sale)
-    await s.closes(sale)
+async def a_buyer_wants_more_units_than_are_left(s: MinimalStage) -> None:
+    await s.sale(3)
+    ann, bob = await s.holder(), s.buyer()
+    # The first refusal is qiang's, and the second is the shop's.
     for _ in range(2):
-        await bob.get_refund("mug")
-    s.expect(ann, 0)
-    await s.gets(bob, 0)
-    assert (s.free_stock("mug"), (await s.qiang.get_promotion(sale)).remaining) == (before, 0)
+        refusal = await s.ask(s.first, "buy", *s.form(bob, 3))
+        assert (refusal["code"], refusal["remaining"]) == ("sold_out", 2)
+        await s.pays(ann)
+        await s.gets(ann, 1)
+    await s.customer(2)
 
 
 @scenario
+async def a_sold_out_sale_does_not_invite_a_retry_after_its_rate_limit(s: MinimalStage) -> None:
+    await s.sale(1, rate=Rate(attempts=1, window_ms=3_600_000))
+    ann = await s.holder()
+    assert [await s.buy(s.buyer()) for _ in range(2)] == ["sold_out"] * 2
+    await s.cancel(ann)
+
+
 @quick
-async def staff_add_units_in_qiang_only(s: MinimalStage) -> None:
-    sale = await s.sale("mug", 4)
-    await s.qiang.merge_promotion(sale, add_quantity=1)
-    ann, bob = await holder(s, mug=4), s.buyer()
-    await s.reserves(bob, mug=1, cable=1)
-    await s.pays(ann, 4 * SALE, mug=4)
-    await s.pays(bob, CABLE, cable=1)
-    assert reasons(s, bob) == ["out_of_stock"]
-    await s.holds(sale, 0)
+async def a_buyer_edits_the_form(s: MinimalStage) -> None:
+    await s.sale(9)
+    dear_sku, ann = s.sku, s.buyer()
+    await s.sale(9, limits=ONE_EACH)
+    for units, cents, code in [
+        (1, 1, "price_changed"),
+        (1, -1, "invalid_request"),
+        (0, PRICE, "invalid_request"),
+        (-1, PRICE, "invalid_request"),
+        (2, PRICE, "pin_limit"),
+        (10**30, PRICE, "sold_out"),
+    ]:
+        assert await s.buy(ann, units, cents) == code
+    for sale_id, sku in [(s.sale_id, dear_sku), ("unknown", s.sku), ("", s.sku)]:
+        assert await s.press(ann, "buy", ann.pin, IP, sale_id, sku, 1, PRICE) == "sold_out"
+
+    assert await s.buy(ann) is None
+    stranger = Buyer("stranger", ann.page)
+    assert await s.press_pay(stranger) == "not_unpaid"
+    assert not await s.cancel(stranger)
+    await s.pays(ann)
+    await s.gets(ann, 1)
+    assert await s.buy(ann) == "pin_limit"
 
 
 @scenario
-async def nobody_is_charged_for_units_that_only_qiang_has(s: MinimalStage) -> None:
-    sale, ann, bob = await s.sale("mug", 2), s.buyer(), s.buyer()
-    await s.qiang.merge_promotion(sale, add_quantity=5)
-    await ann.choose(mug=3)
-    await bob.choose(mug=1)
-    assert await s.checks_out(ann) == "sold_out"
-    await s.pays(await s.reserves(ann), 2 * SALE, mug=2)
+async def sales_that_the_shop_cannot_sell_get_no_button(s: MinimalStage) -> None:
+    await s.sale(9)
+    others: dict[str, dict[str, Any]] = {
+        "app": {"channels": ["app"]},
+        "euros": {"price": price(1, "EUR")},
+        "no-price": {"price": None},
+        "tomorrow": {"starts_at": datetime.now(UTC) + timedelta(days=1)},
+        "not-set-aside": {},
+    }
+    for name, terms in others.items():
+        terms.setdefault("price", price(1))
+        await s.qiang.create_promotion(name, quantity=1, sku_ids=[s.sku], **terms)
+        if name != "not-set-aside":
+            await s.first.call("set_aside", name, s.sku, 1)
 
-    assert await s.checks_out(bob) == "sold_out"
-    assert await bob.totals() == {"mug": MUG}
-    await s.pays(await s.reserves(bob), MUG, mug=1)
+    # Once the shop shows this price, it has also read the other sales.
+    await s.change(price={"promotion_cents": 900})
+    await s.shows({s.sale_id: 900})
+    ann = s.buyer()
+    assert await s.press(ann, "buy", ann.pin, IP, "tomorrow", s.sku, 1, 1) == "not_started"
+
+
+@scenario
+async def a_sale_with_a_limit_by_card_is_reported_as_an_error(s: MinimalStage) -> None:
+    await s.sale(9, limits=Limits(per_key={"card": 1}))
+    assert await s.buy(s.buyer()) == "invalid_request"
+
+
+@scenario
+async def a_sale_is_stopped_and_deleted_while_its_page_is_open(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann = await s.holder()
+    await s.qiang.stop_promotion(s.sale_id)
+    assert await s.buy(s.buyer()) == "stopped"
+    assert await s.press_pay(ann) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+    await s.qiang.delete_promotion(s.sale_id)
+    assert await s.buy(s.buyer()) == "deleted"
+
+
+@scenario
+async def a_held_sku_is_removed_from_its_sale(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann = await s.holder()
+    await s.change(sku_ids=["another"])
+    assert [await s.buy(s.buyer()), await s.press_pay(ann)] == ["sku_mismatch"] * 2
+    # Her payment has started.
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+@quick
+async def a_free_order_needs_its_grant(s: MinimalStage) -> None:
+    await s.sale(1, price=price(0))
+    ann = s.buyer()
+    assert [await s.buy(ann, cents=0), await s.buy(s.buyer(), cents=0)] == [None, "sold_out"]
+    await s.first.call("record_payment", ann.order_id, ann.order_id, 0)
+    await s.gets(ann, 1, cents=0)
+
+
+# Lost answers.
+
+
+@quick
+async def the_button_finds_the_last_unit_after_a_lost_answer(s: MinimalStage) -> None:
+    await s.sale(1, limits=ONE_EACH)
+    await s.loses_answer(ann := s.buyer())
+    # The new process has only seen the sale sold out.
+    await s.shows({s.sale_id: PRICE})
+    assert await s.buy(s.buyer()) == "sold_out"
+
+    assert await s.press(ann, "buy", ann.pin, "198.51.100.7", s.sale_id, s.sku, 1, PRICE, on=s.second) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+    await s.shows({})
+
+
+async def lost_attempt(s: MinimalStage, units: int = 1) -> Buyer:
+    """A buyer with a hold that the shop has not stored. It is quicker than a crash."""
+    ann = await s.holder(units)
+    for table in ("orders", "order_counters"):
+        await s.sql(f"DELETE FROM {table} WHERE pin = ?", ann.pin)
+    return ann
+
+
+@quick
+async def a_lost_attempt_differs_from_the_next_click(s: MinimalStage) -> None:
+    await s.sale(9, limits=Limits(per_pin=2))
+    # She asks for fewer units, for too many, and for a price that she has made up.
+    for units, cents in [(1, PRICE), (3, PRICE), (2, 1)]:
+        ann = await lost_attempt(s, 2)
+        assert await s.buy(ann, units, cents) == "try_again"
+        await s.holds(0)
+        assert await s.buy(ann, 2) is None
+        await s.pays(ann)
+        await s.gets(ann, 2)
+
+
+@quick
+async def the_price_falls_after_a_lost_answer(s: MinimalStage) -> None:
+    await s.sale(1, limits=ONE_EACH)
+    ann = await lost_attempt(s)
+    await s.change(price={"promotion_cents": 500})
+    await s.comes_back(ann, cents=500)
+    await s.pays(ann)
+    await s.gets(ann, 1, cents=500)
+
+
+@scenario
+async def a_lost_attempt_expires(s: MinimalStage) -> None:
+    await s.sale(1, limits=ONE_EACH)
+    ann = await lost_attempt(s)
+    await s.expire()
+    await s.comes_back(ann)
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+@quick
+async def the_sku_of_a_lost_attempt_leaves_its_sale(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = await lost_attempt(s)
+    await s.change(sku_ids=["another"])
+    assert [await s.buy(ann), await s.buy(ann)] == ["try_again", "sku_mismatch"]
+
+
+# Pay and Cancel.
+
+
+@quick
+async def a_buyer_cancels_to_change_her_order(s: MinimalStage) -> None:
+    await s.sale(2, limits=Limits(per_pin=2))
+    ann = await s.holder()
+    refusal = await s.ask(s.second, "buy", *s.form(ann, 2))
+    assert (refusal["code"], refusal["order_id"]) == ("unpaid_order", ann.order_id)
+    assert await s.cancel(ann)
+    assert (await s.qiang.get_order(ann.order_id)).reason == "user"
+
+    # A shop may delete its cancelled orders.
+    await s.sql("DELETE FROM orders WHERE order_id = ?", ann.order_id)
+    assert await s.buy(ann, 2) is None
+    await s.pays(ann)
+    await s.gets(ann, 2)
+
+
+@scenario
+async def pay_holds_an_expired_order_again_at_its_own_price_only(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = await s.holder()
+    await s.expire()
+    assert await s.press_pay(ann) is None
+    await s.holds(1)
+
+    await s.expire()
+    await s.change(price={"promotion_cents": 1_500})
+    assert await s.press_pay(ann) == "price_changed"
+    await s.cancel(ann)
+    assert await s.buy(ann, cents=1_500) is None
+    await s.pays(ann)
+    await s.gets(ann, 1, cents=1_500)
+
+
+@scenario
+async def a_hoarder_meets_the_limit_of_unpaid_orders(s: MinimalStage) -> None:
+    await s.sale(9, limits=Limits(unpaid_per_pin=1))
+    ann = await s.holder()
+    await s.expire()
+    assert await s.press_pay(ann) == "unpaid_limit"
+    await s.cancel(ann)
+    assert await s.buy(ann) == "unpaid_limit"
+
+
+@scenario
+async def a_buyer_returns_after_support_has_cancelled_her_order(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = await s.holder()
+    assert await s.qiang.cancel(ann.order_id, reason="user")
+    assert await s.press_pay(ann) == "order_returned"
+    await s.cancel(ann)
+    assert await s.buy(ann) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+@scenario
+async def an_unpaid_order_that_qiang_has_purged_is_cancelled(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = s.buyer()
+    ann.page = {"order_id": "purged"}
+    await s.sql("INSERT INTO orders VALUES ('purged', ?, ?, ?, 1, 1, 'unpaid', NULL, 0)", ann.pin, s.sale_id, s.sku)
+    assert await s.cancel(ann)
+
+
+@quick
+async def the_payment_page_ends_before_pay_by_or_warns(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = await s.holder()
+    pay_by = (await s.qiang.get_order(ann.order_id)).pay_by
+    assert pay_by and datetime.fromisoformat(ann.page["deadline"]) == pay_by - SETTLE_MARGIN
+    assert not ann.page["outlives_hold"]
+
+    now = datetime.now(UTC)
+    await s.move_pay_by(ann.order_id, SETTLE_MARGIN + TIME_TO_PAY_MIN / 2)
+    assert await s.press_pay(ann) is None
+    assert datetime.fromisoformat(ann.page["deadline"]) >= now + TIME_TO_PAY_MIN
+    assert ann.page["outlives_hold"]
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+# Payments and refunds.
+
+
+@quick
+async def a_late_notice_arrives_just_before_that_of_the_last_holder(s: MinimalStage) -> None:
+    await s.sale(1)
+    late = await s.holder()
+    await s.expire()
+    bob = await s.holder()
+    for buyer in (late, bob):
+        await s.pays(buyer)
+    await s.gets(bob, 1)
+    await s.gets(late, 0)
+
+
+@quick
+async def a_late_payment_finds_some_of_its_units(s: MinimalStage) -> None:
+    await s.sale(3)
+    late = await s.holder(3)
+    await s.expire()
+    await s.customer()
+    await s.pays(late)
+    await s.first.call("settle_payments")
+    await s.gets(late, 2)
+    assert await s.reasons(late) == ["sold_out"]
+
+    # The return refunds only the rest.
+    assert await s.first.call("take_back", late.order_id)
+    await s.gets(late, 0)
+
+
+@scenario
+async def an_ended_sale_keeps_its_holder_and_its_late_payer(s: MinimalStage) -> None:
+    await s.sale(9)
+    late = await s.holder()
+    await s.expire()
+    ann = await s.holder()
+    await s.end()
+    assert [await s.press_pay(it) for it in (ann, late)] == [None, "ended"]
+    for buyer in (ann, late):
+        await s.pays(buyer)
+        await s.gets(buyer, 1)
+
+
+@quick
+async def payments_arrive_for_a_cancelled_order_and_with_a_wrong_amount(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann, bob = await s.holder(), await s.holder()
+    await s.cancel(ann)
+    await s.pays(ann)
+    await s.pays(Buyer(bob.pin, bob.page | {"cents": 1}))
+    for buyer in (ann, bob):
+        await s.gets(buyer, 0)
+        assert await s.reasons(buyer) == ["unexpected_payment"]
+
+    await s.pays(bob)
+    await s.gets(bob, 1)
+    assert await s.press_pay(bob) == "not_unpaid"
+
+
+@scenario
+async def a_sale_is_called_off_while_a_payment_is_settling(s: MinimalStage) -> None:
+    await s.sale(1)
+    await s.pays(ann := await s.holder())
+    assert not await s.first.call("take_back", ann.order_id)
+    await s.qiang.call_off_promotion(s.sale_id)
+    await s.gets(ann, 0)
+
+
+@quick
+async def a_refunded_payment_pays_no_order_after_a_restore(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann = await lost_attempt(s)
+    notice = await s.pays(ann)
+    await s.gets(ann, 0)
+
+    # Her new order has the number of the one that the restore has lost.
+    assert await s.buy(ann) is None
+    assert ann.order_id == notice[0]
+    await s.first.call("record_payment", *notice)
+    await s.gets(ann, 0)
+    await s.cancel(ann)
+
+
+@quick
+async def a_restore_loses_an_order_that_qiang_has_sold(s: MinimalStage) -> int:
+    await s.sale(9)
+    ann = await lost_attempt(s)
+    await s.qiang.settle(lost := ann.order_id, {s.sale_id: 1})
+    await s.comes_back(ann)
+    assert ann.order_id != lost
+    await s.pays(ann)
+    await s.gets(ann, 1)
+    return 1
+
+
+@quick
+async def an_order_that_qiang_has_lost_needs_a_person(s: MinimalStage) -> None:
+    await s.sale(9)
+    lost = "INSERT INTO orders VALUES ('lost', 'cai', ?, ?, 1, ?, 'paid', 'cai/1', 0)"
+    await s.sql(lost, s.sale_id, s.sku, PRICE)
+    await s.pays(ann := await s.holder())
+
+    async def check() -> None:
+        await s.first.call("settle_payments")
+        assert "ERROR:root:cannot settle order lost, which needs a person" in s.log()
+        assert await s.units(ann) == 1
+
+    await eventually(check)
+    assert await s.reasons(Buyer("cai")) == []
+    assert await s.sql("DELETE FROM orders WHERE order_id = 'lost' AND state = 'paid' RETURNING state")
+
+
+# The stock, and the end of a sale.
+
+
+@quick
+async def staff_add_units_in_qiang_only(s: MinimalStage) -> int:
+    await s.sale(4)
+    await s.change(add_quantity=5)
+    bob = await s.holder()
+    await s.customer(4)
+    assert [await s.buy(s.buyer()), await s.press_pay(bob)] == ["sold_out"] * 2
+
+    await s.pays(bob)
+    await s.gets(bob, 0)
+    assert await s.reasons(bob) == ["out_of_stock"]
+    return 1
 
 
 @scenario
 async def staff_add_units_in_the_shop_and_then_in_qiang(s: MinimalStage) -> None:
-    sale = await s.sale("mug", 1)
-    await s.call("set_aside", sale, "mug", 2)
-    await s.qiang.merge_promotion(sale, add_quantity=2)
-    await s.pays(await s.reserves(mug=3), 3 * SALE, mug=3)
+    await s.sale(1)
+    for sku, units in [(s.sku, STOCK), ("another", 1)]:
+        assert await s.first.call("set_aside", s.sale_id, sku, units) == {"code": "ValueError"}
+    await s.first.call("set_aside", s.sale_id, s.sku, 2)
+    await s.change(add_quantity=2)
+    await s.customer(3)
 
 
-@scenario
 @quick
-async def the_shop_dies_at_each_step_of_the_closing(s: MinimalStage) -> None:
-    before, sale = s.free_stock("mug"), await s.sale("mug", 4)
-    await s.pays(await s.reserves(mug=1), SALE, mug=1)
-    await s.end(sale)
+async def the_close_waits_for_the_end_the_holder_and_a_settle(s: MinimalStage) -> None:
+    await s.sale(4)
+    assert await s.try_to_close() is False
+    late = await s.holder()
+    await s.expire()
+    ann = await s.holder()
+    await s.end()
+    assert await s.try_to_close() is False
+    await s.pays(ann)
+    await s.gets(ann, 1)
 
-    # The units that qiang still has, and those that are set aside.
-    for crash, expected in zip(CRASHES, [(3, 3), (0, 3), (0, 3), (0, 0)], strict=True):
-        await s.dies_while_closing(sale, crash)
-        assert ((await s.qiang.get_promotion(sale)).remaining, s.set_aside(sale)) == expected, crash
-        assert s.free_stock("mug") + s.set_aside(sale) == before - 1, crash
-
-    await s.closes(sale)
-    assert s.free_stock("mug") == before - 1
-
-
-@scenario
-async def the_closing_waits_for_the_end_the_holder_and_a_queued_settle(s: MinimalStage) -> None:
-    sale = await s.sale("mug", 4)
-    assert await s.try_to_close(sale) is False
-    late = await s.reserves(mug=1)
-    await s.expire(sale)
-    ann = await s.reserves(mug=1)
-    await s.end(sale)
-    assert await s.try_to_close(sale) is False
-    await s.pays(ann, SALE, mug=1)
-
-    s.network.loses_settles = True
-    assert await late.pay() is None
-    assert await s.try_to_close(sale) is False
-    s.network.loses_settles = False
-    await s.gets(late, SALE, mug=1)
-    await s.closes(sale)
+    await s.pays(late)
+    assert await s.try_to_close() is False
+    await s.gets(late, 1)
+    assert await s.try_to_close() is True
+    assert await s.stocks() == (STOCK - 2, 0)
 
 
-@scenario
-async def a_late_payment_arrives_after_the_closing(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 1), await s.reserves(mug=1, cable=1)
-    await s.expire(sale)
-    await s.end(sale)
-    await s.closes(sale)
-    await s.pays(ann, CABLE, cable=1)
-
-
-@scenario
-async def a_deleted_and_an_unknown_sale_are_closed_without_a_removal(s: MinimalStage) -> None:
-    before, sale = s.free_stock("mug"), await s.sale("mug", 4)
-    await s.qiang.delete_promotion(sale)
-    await s.call("set_aside", "never-created", "mug", 3)
-    # The shop's token could remove nothing.
-    for promotion_id in (sale, "never-created"):
-        assert await s.try_to_close(promotion_id, with_shop_token=True) is True
-    assert s.free_stock("mug") == before
-
-
-# Refunds. Each buyer has a coupon, and pays on a page that an earlier checkout has opened.
-
-
-async def with_coupon(s: MinimalStage, **units: int) -> MinimalBuyer:
-    (buyer := s.buyer()).percent_off = 10
-    await s.reserves(buyer, **units)
-    return buyer
-
-
-async def checks_out_in_another_tab(s: MinimalStage, buyer: MinimalBuyer, **units: int) -> None:
-    page = buyer.page
-    await s.reserves(buyer, **units)
-    buyer.page = page
-
-
-@scenario
 @quick
-async def an_unsold_line_is_refunded_by_its_total(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 9), await with_coupon(s, mug=2)
-    # She now holds one dearer unit, so half of her payment would be too much.
-    await scenarios.hold_instead(s, sale, 1, cents=1_500)
-    await s.pays(ann, 1_350, mug=1)
-    assert reasons(s, ann) == ["not_held"]
+async def staff_reopen_a_closed_sale_and_a_late_payment_arrives(s: MinimalStage) -> int:
+    await s.sale(4)
+    late = await s.holder()
+    await s.expire()
+    await s.end()
+    assert await s.try_to_close() is True
+
+    await s.change(ends_at=datetime.now(UTC) + timedelta(hours=1))
+    assert [await s.buy(s.buyer()), await s.press_pay(late)] == ["sold_out"] * 2
+    await s.pays(late)
+    await s.gets(late, 0)
+    return 1
 
 
 @scenario
-@quick
-async def an_unsold_line_without_a_total_is_refunded_by_its_units(s: MinimalStage) -> None:
-    await s.sale("sneakers", 9, is_shown=False, price=None)
-    await s.shows_buy_button("sneakers")
-    ann = await with_coupon(s, sneakers=3)
-    await checks_out_in_another_tab(s, ann, sneakers=1)
-    await s.pays(ann, SNEAKERS * 9 // 10, sneakers=1)
+async def buyers_return_units_before_and_after_the_close(s: MinimalStage) -> None:
+    await s.sale(4)
+    ann, bob = await s.customer(), await s.customer(2)
+    assert await s.first.call("take_back", ann.order_id)
+    assert await s.stocks() == (STOCK - 3, 1)
+
+    await s.end()
+    assert await s.try_to_close() is True
+    assert await s.first.call("take_back", bob.order_id)
+    assert await s.stocks() == (STOCK, 0)
+    for buyer in (ann, bob):
+        await s.gets(buyer, 0)
 
 
 @scenario
-@quick
-async def an_overpayment_is_refunded(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 9), await with_coupon(s, mug=2)
-    await s.expire(sale)
-    await s.qiang.merge_promotion(sale, price={"promotion_cents": 800})
-    await s.shows("mug", 800)
-    assert await s.checks_out(ann) == "price_changed"
-    await checks_out_in_another_tab(s, ann)
-    await s.pays(ann, 2 * 720, mug=2)
-    assert reasons(s, ann) == ["payment_too_high"]
+async def a_sale_that_was_never_created_is_closed(s: MinimalStage) -> None:
+    await s.sale(4)
+    await s.first.call("set_aside", "never-created", s.sku, 3)
+    assert await s.ask(s.first, "close_sale", "never-created") is True
+    assert await s.stocks() == (STOCK - 4, 4)
+
+
+# Outages of qiang.
 
 
 @scenario
-async def a_line_comes_back_while_its_settle_is_queued(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 1), await s.reserves(mug=1, cable=1)
-    s.network.loses_settles = True
-    assert await ann.pay() is None
-    await ann.get_refund("mug")
-    await s.qiang.call_off_promotion(sale)
-    s.network.loses_settles = False
-    await s.is_idle()
-    s.returned_unsold[sale] = 1
-    await s.gets(ann, CABLE, cable=1)
-    assert s.set_aside(sale) == 1
+async def a_payment_and_a_cancel_arrive_while_qiang_is_down(s: MinimalStage) -> None:
+    await s.sale(2, limits=ONE_EACH)
+    ann, bob = await s.holder(), await s.holder()
+    s.network.cut()
+    await s.pays(ann)
+    await s.in_both("settle_payments")
+    assert (await s.units(ann), await s.reasons(ann)) == (0, [])
+    assert await s.first.call("cancel", bob.pin, bob.order_id) == {"code": "unavailable"}
+
+    s.network.is_down = False
+    await s.gets(ann, 1)
+    assert await s.buy(bob) == "unpaid_order"
+    await s.cancel(bob)
 
 
 @scenario
-async def a_callback_is_repeated_and_a_second_page_is_paid(s: MinimalStage) -> None:
-    await s.sale("mug", 9)
-    ann = await holder(s, mug=1, cable=1)
-    first_page = ann.page
-    await s.reserves(ann)
-    for page in (ann.page, ann.page, first_page, first_page):
-        ann.page = page
-        await s.pays(ann, SALE + CABLE, mug=1, cable=1)
-    assert await ann.check_out() == "order_confirmed"
+async def twelve_buyers_click_while_qiang_is_down(s: MinimalStage) -> None:
+    await s.sale(50)
+    buyers = [s.buyer() for _ in range(12)]
+    s.network.cut()
+    # Together, the timeouts would take far longer. No click holds a connection or a lock meanwhile.
+    async with asyncio.timeout(4 * TIMEOUT_S):
+        crowd = asyncio.gather(*(s.first.call("buy", *s.form(it)) for it in buyers))
+        await asyncio.sleep(0.1)
+        await s.first.call("set_aside", s.sale_id, s.sku, 1)
+        assert not crowd.done()
+        assert await crowd == [{"code": "unavailable"}] * 12
+
+    s.network.is_down = False
+    await s.customer()
 
 
 @scenario
-async def a_payment_arrives_after_the_buyer_has_given_up(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 1), await holder(s, mug=1, cable=1)
-    await ann.cancel()
-    await s.holds(sale, 0)
-    await s.pays(ann, CABLE, cable=1)
-    assert reasons(s, ann) == ["order_cancelled"]
-
-
-@scenario
-async def ordinary_orders_and_refunds_do_not_wait_for_queued_settles(s: MinimalStage) -> None:
-    # Each settle waits for its timeout. Together, they take longer than a scenario waits for a result.
-    crowd = WITHIN_S // TIMEOUT_S + 5
-    await s.sale("mug", crowd)
-    buyers = [await s.reserves(mug=1) for _ in range(crowd)]
-    s.network.loses_settles = True
-    for buyer in buyers:
-        assert await buyer.pay() is None
-        s.expect(buyer, SALE)
-
-    await s.pays(ann := await s.reserves(cable=1), CABLE, cable=1)
-    await ann.get_refund("cable")
+async def the_shop_starts_and_refunds_while_qiang_is_down(s: MinimalStage) -> None:
+    await s.sale(2)
+    ann = await s.customer()
+    s.network.cut()
+    await s.first.restart()
+    await s.shows({})
+    assert await s.first.call("buy", *s.form(s.buyer())) == {"code": "unavailable"}
+    assert await s.first.call("close_sale", s.sale_id) == {"code": "unavailable"}
+    assert await s.first.call("take_back", ann.order_id)
     await s.gets(ann, 0)
 
-    s.network.loses_settles = False
+    s.network.is_down = False
+    await s.shows({s.sale_id: PRICE})
+
+
+@scenario
+async def an_open_page_sells_before_the_view_has_loaded(s: MinimalStage) -> None:
+    await s.sale(1)
+    s.network.loses_polls = True
+    await s.first.restart()
+    await s.customer()
+    s.network.loses_polls = False
+
+
+@scenario
+async def refunds_do_not_wait_for_queued_settles(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann, buyers = await s.customer(), [await s.holder() for _ in range(3)]
+    s.network.loses_settles = True
     for buyer in buyers:
-        s.expect(buyer, SALE, mug=1)
-    await s.has_money_right()
+        await s.pays(buyer)
+
+    settling = asyncio.create_task(s.first.call("settle_payments"))
+    assert await s.first.call("take_back", ann.order_id)
+    await s.first.call("refund_at_provider")
+    assert s.money(ann) == 0 and not settling.done()
+
+    s.network.loses_settles = False
+    await settling
+    for buyer in buyers:
+        await s.gets(buyer, 1)
 
 
-# The cart and the checkout.
+# Crashes.
+
+Crash = Callable[..., Awaitable[None]]
 
 
-@scenario
-async def a_buyer_wants_more_units_than_are_left(s: MinimalStage) -> None:
-    await s.sale("mug", 2)
-    ann, bob = await s.reserves(mug=1), s.buyer()
-    await bob.choose(mug=2)
-    assert await s.checks_out(bob) == "sold_out"
-    assert await bob.totals() == {"mug": SALE}
-    await s.reserves(bob)
+async def crashes(s: MinimalStage) -> AsyncIterator[Crash]:
+    """Yields a function that makes a call and dies at its next step, until the call has no more."""
+    has_died = True
 
-    # Now nothing remains, but she holds a unit.
-    await ann.choose(mug=2)
-    assert await s.checks_out(ann) == "sold_out"
-    for buyer in (ann, bob):
-        await s.pays(await s.reserves(buyer), SALE, mug=1)
+    async def crash(name: str, *values: object) -> None:
+        nonlocal has_died
+        has_died = await s.dies_at(step, name, *values)
 
-
-@scenario
-async def a_holder_adds_more_units_than_are_left(s: MinimalStage) -> None:
-    await s.sale("mug", 3)
-    ann, bob = await s.reserves(mug=1), await s.reserves(mug=1)
-    await ann.choose(mug=3)
-    assert await s.checks_out(ann) == "sold_out"
-    await s.pays(await s.reserves(ann), 2 * SALE, mug=2)
-    await s.pays(bob, SALE, mug=1)
-
-
-@scenario
-async def a_cheaper_sale_has_no_units_set_aside(s: MinimalStage) -> None:
-    price = Price(original_cents=MUG, promotion_cents=SALE // 2, currency=CURRENCY)
-    await s.qiang.create_promotion("not-set-aside", quantity=5, sku_ids=["mug"], price=price)
-    await s.sale("mug", 5)
-    await s.pays(await s.reserves(mug=1), SALE, mug=1)
-    await s.qiang.delete_promotion("not-set-aside")
+    for step in itertools.count(1):
+        yield crash
+        await s.compare_books()
+        if not has_died:
+            assert step > 2, "the call has done nothing"
+            return
 
 
 @scenario
-async def ordinary_goods_ignore_a_sale_without_a_price(s: MinimalStage) -> None:
-    await s.sale("mug", 1, is_shown=False, price=None)
-    # Once the shop shows this sale, it has also read the earlier one.
-    await s.sale("cable", 1)
-    await s.pays(await s.reserves(mug=2), 2 * MUG, mug=2)
+async def the_shop_dies_at_each_step_of_buy_now(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1, limits=ONE_EACH)
+        await crash("buy", *s.form(ann := s.buyer()))
+        await s.comes_back(ann)
+        await s.pays(ann)
+        await s.gets(ann, 1)
 
 
 @scenario
-async def the_catalogue_rises_for_lines_without_a_sale_price(s: MinimalStage) -> None:
-    await s.sale("sneakers", 1, is_shown=False, price=None)
-    await s.shows_buy_button("sneakers")
-    ann, bob = await s.reserves(sneakers=1), await s.reserves(cable=1)
-    # She holds the last pair, so today's offer would take it from her.
-    await s.shows_buy_button("sneakers", False)
-
-    s.query("UPDATE products SET cents = cents + 100")
-    assert [await s.checks_out(it) for it in (ann, bob)] == ["price_changed"] * 2
-    await s.pays(await s.reserves(ann), SNEAKERS + 100, sneakers=1)
-    await s.pays(await s.reserves(bob), CABLE + 100, cable=1)
-    s.query("UPDATE products SET cents = cents - 100")
+async def the_shop_dies_at_each_step_of_giving_up_a_lost_attempt(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(2, limits=Limits(per_pin=2))
+        await crash("buy", *s.form(ann := await lost_attempt(s), 2))
+        await s.comes_back(ann, 2)
+        await s.pays(ann)
+        await s.gets(ann, 2)
 
 
 @scenario
+async def the_shop_dies_at_each_step_of_a_cancel(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1, limits=ONE_EACH)
+        ann = await s.holder()
+        await crash("cancel", ann.pin, ann.order_id)
+        await s.cancel(ann)
+        assert await s.buy(ann) is None
+        await s.cancel(ann)
+
+
+@scenario
+async def the_shop_dies_at_each_step_of_a_notice(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1)
+        notice = s.charge(ann := await s.holder())
+        await crash("record_payment", *notice)
+        await s.second.call("record_payment", *notice)
+        await s.gets(ann, 1)
+
+
+@scenario
+async def the_shop_dies_at_each_step_of_a_settle(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(2)
+        ann = await s.holder(2)
+        assert await s.qiang.change_order(ann.order_id, items={s.sale_id: 1})
+        await s.pays(ann)
+        await crash("settle_payments")
+        await s.gets(ann, 1)
+
+
+@scenario
+async def the_shop_dies_at_each_step_of_a_return(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1)
+        ann = await s.customer()
+        await crash("take_back", ann.order_id)
+        await s.second.call("take_back", ann.order_id)
+        await s.gets(ann, 0)
+
+
+@scenario
+async def the_shop_dies_at_each_step_of_a_refund(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1)
+        ann = await s.customer()
+        assert await s.first.call("take_back", ann.order_id)
+        await crash("refund_at_provider")
+        await s.gets(ann, 0)
+
+
 @quick
-async def a_held_sku_is_removed_from_its_sale(s: MinimalStage) -> None:
-    sale, ann, bob = await s.sale("mug", 9), await holder(s, mug=1), await holder(s, mug=1)
-    s.network.loses_polls = True
-    await s.qiang.merge_promotion(sale, sku_ids=["lamp"])
-    assert await s.checks_out(ann) == "sku_mismatch"
-    assert await ann.totals() == {"mug": MUG}
-    s.network.loses_polls = False
-    await s.pays(await s.reserves(ann), MUG, mug=1)
-    # His payment has started.
-    await s.pays(bob, SALE, mug=1)
-
-
-@scenario
-async def a_sale_is_deleted_while_its_line_is_in_a_cart(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 1), s.buyer()
-    await ann.choose(mug=1)
-    s.network.loses_polls = True
-    await s.qiang.delete_promotion(sale)
-    assert await s.checks_out(ann) == "deleted"
-    assert await ann.totals() == {"mug": MUG}
-    s.network.loses_polls = False
-    await s.pays(await s.reserves(ann), MUG, mug=1)
-
-
-@scenario
-async def a_held_line_is_dearer_than_the_catalogue_and_the_sale(s: MinimalStage) -> None:
-    sale, _ = await s.sale("mug", 9), await s.sale("cable", 1)
-    ann = await s.reserves(mug=1, cable=1)
-    s.query("UPDATE products SET cents = 900 WHERE sku = 'mug'")
-    await s.qiang.merge_promotion(sale, price={"promotion_cents": 800})
-    await s.shows("mug", 800)
-
-    # The shop refuses the line's old price, and then qiang refuses the new one for the held unit.
-    assert [await s.checks_out(ann) for _ in range(2)] == ["price_changed"] * 2
-    await s.pays(await s.reserves(ann), 800 + SALE, mug=1, cable=1)
-    s.query("UPDATE products SET cents = ? WHERE sku = 'mug'", MUG)
-
-
-@scenario
-async def a_sale_begins_and_a_buyer_at_its_limit_declines_it(s: MinimalStage) -> None:
-    await (ann := s.buyer()).choose(mug=2)
-    await s.sale("mug", 9, limits=Limits(per_pin=1))
-    assert await ann.totals() == {"mug": 2 * SALE}
-    assert await s.checks_out(ann) == "pin_limit"
-    await ann.call("decline_sale", await ann.cart_id(), "mug")
-    assert await ann.totals() == {"mug": 2 * MUG}
-    await s.pays(await s.reserves(ann), 2 * MUG, mug=2)
-
-
-@scenario
-async def the_payment_page_ends_before_pay_by_but_not_at_once(s: MinimalStage) -> None:
-    sale, ann = await s.sale("mug", 1), await s.reserves(mug=1)
-    order_id = await s.order_id(sale)
-    pay_by = (await s.qiang.get_order(order_id)).pay_by
-    assert pay_by and ann.deadline == pay_by - SETTLE_MARGIN
-
-    now = datetime.now(UTC)
-    assert await s.qiang.change_order(order_id, pay_by=now + SETTLE_MARGIN)
-    await s.reserves(ann)
-    assert ann.deadline and ann.deadline >= now + TIME_TO_PAY_MIN
-    await s.pays(ann, SALE, mug=1)
+async def the_shop_dies_at_each_step_of_the_close(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(4)
+        await s.customer()
+        await s.end()
+        await crash("close_sale", s.sale_id)
+        assert await s.stocks() in [(STOCK - 4, 3), (STOCK - 1, 0)]
+        assert await s.try_to_close() is True
+        assert await s.stocks() == (STOCK - 1, 0)

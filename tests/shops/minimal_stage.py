@@ -1,168 +1,321 @@
-"""The buyers and the staff of `examples/minimal/minimal_shop.py`, whose sales have a stock that is set aside."""
+"""Two processes of `examples/minimal/minimal_shop.py` on one database: their buyers, their faults and their books.
 
-from collections import Counter
-from datetime import UTC, datetime
+Each scenario has its own product and its own sale. Jobs run only when it asks, and then in both processes at once.
+"""
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+import random
+import signal
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import aiohttp
+from qiang import ApiError, AsyncClient, Price
 
-from buyers import Buyer
-from stage import SALE, Stage, eventually
+from minimal_shop import CURRENCY, SCHEMA, Row
+from network import Network
+from shop.provider import Provider
+from stage import MONEY, WITHIN_S, eventually, query
+
+STOCK = 100
+PRICE = 1_000
+IP = "203.0.113.9"
+# The pause at each step of a race. It is far longer than a statement, so the two calls overlap.
+RACE_PAUSE_S = 0.01
 
 
-class MinimalBuyer(Buyer):
-    FEED = ""
-    GETS_NOTICES = False
-    ORDERS = """SELECT pin, payment_id, (SELECT sum(charged_cents) FROM lines WHERE payment_id = p.payment_id)
-            - (SELECT coalesce(sum(cents), 0) FROM refunds WHERE payment_id = p.payment_id), 0
-        FROM payments p JOIN carts USING (cart_id) WHERE state != 'started'"""
-    LINES = """SELECT pin, sku, promotion_id, kept, total_cents / quantity
-        FROM payments JOIN carts USING (cart_id) JOIN lines USING (payment_id) WHERE state = 'settled'"""
-    STOCK = "SELECT sku, units FROM products"
-    FREE_STOCK = "SELECT units FROM products WHERE sku = ?"
-    ADD_STOCK = "UPDATE products SET units = units + ? WHERE sku = ?"
-    # This shop only logs.
-    ALERTS = "SELECT NULL, NULL WHERE 0"
-    JOBS = "SELECT payment_id FROM payments WHERE state = 'queued' UNION ALL SELECT sku FROM refunds WHERE NOT paid"
-    REFUND_COMMIT = "UPDATE ON refunds"
+def price(cents: int, currency: str = CURRENCY) -> Price:
+    return Price(original_cents=5 * PRICE, promotion_cents=cents, currency=currency)
 
-    def __init__(self, name: str, url: str) -> None:
-        super().__init__(name, url)
-        self.percent_off = 0
-        # The payment page that she has open.
-        self.page: dict[str, Any] = {}
-        self._cart_id: str | None = None
-        self._paid_id = ""
+
+class Process:
+    def __init__(self, command: list[str], port: int) -> None:
+        self._command, self._url = [*command, f"--port={port}"], f"http://127.0.0.1:{port}"
+        self._process: asyncio.subprocess.Process | None = None
+        self.pause_s = 0.0
+        # The step at which the next call kills the process, or 0.
+        self.crash_at = 0
+
+    async def start(self) -> None:
+        self._process = await asyncio.create_subprocess_exec(*self._command, stdout=asyncio.subprocess.PIPE)
+        assert self._process.stdout
+        await self._process.stdout.readuntil(b"Ctrl-C stops")
+
+    async def kill(self) -> None:
+        if self._process:
+            with contextlib.suppress(ProcessLookupError):
+                self._process.kill()
+            await self._process.wait()
+
+    async def start_after_crash(self) -> None:
+        assert self._process and await asyncio.wait_for(self._process.wait(), WITHIN_S) == -signal.SIGKILL
+        await self.start()
+
+    async def restart(self) -> None:
+        await self.kill()
+        await self.start()
 
     async def call(self, name: str, *values: object) -> Any:
-        async with self.http.post(f"/{name}", json=values, raise_for_status=True) as response:
+        faults = {"crash_at": self.crash_at, "pause_s": self.pause_s}
+        self.crash_at = 0
+        async with aiohttp.request("POST", f"{self._url}/{name}", json=values, params=faults) as response:
+            response.raise_for_status()
             return await response.json()
 
-    async def cart_id(self) -> str:
-        self._cart_id = self._cart_id or await self.call("new_cart", self.name)
-        return self._cart_id
 
-    async def price(self, sku: str) -> int:
-        return int((await self.call("offer", sku))["cents"])
+@dataclasses.dataclass
+class Buyer:
+    pin: str
+    # Her last payment page.
+    page: Row = dataclasses.field(default_factory=dict)
 
-    async def has_buy_button(self, sku: str) -> bool:
-        return bool((await self.call("offer", sku))["buyable"])
-
-    def take_new_cart(self) -> None:
-        self._cart_id = None
-
-    async def choose(self, **units: int) -> None:
-        for sku, quantity in units.items():
-            await self.call("set_quantity", await self.cart_id(), sku, quantity)
-
-    async def totals(self) -> dict[str, int]:
-        """She looks at her cart."""
-        return dict(await self.call("show_cart", await self.cart_id()))
-
-    async def check_out(self) -> str | None:
-        page = await self.call("check_out", await self.cart_id(), "203.0.113.9", self.percent_off)
-        if isinstance(page, str):
-            return page
-        self.page, self.deadline = page, datetime.fromisoformat(page["deadline"])
-        return None
-
-    async def pay(self, card: str = "") -> str | None:
-        self._paid_id = self.page["payment_id"]
-        refusal: str | None = await self.call("pay", self._paid_id, self.page["cents"], card or self.name)
-        return refusal
-
-    async def cancel(self) -> None:
-        await self.call("give_up", await self.cart_id())
-
-    async def get_refund(self, sku: str) -> None:
-        await self.call("take_back", self._paid_id, sku)
-
-    # The shop lacks these features, so no scenario that uses them applies to it.
-
-    async def catalogue(self) -> str:
-        raise NotImplementedError
-
-    async def see_new_prices(self) -> None:
-        raise NotImplementedError
-
-    async def pay_on_delivery(self) -> str | None:
-        raise NotImplementedError
-
-    async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
-        raise NotImplementedError
-
-    async def sign_in(self) -> None:
-        raise NotImplementedError
+    @property
+    def order_id(self) -> str:
+        return str(self.page["order_id"])
 
 
-class MinimalStage(Stage):
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
-        # By sale, the units that came back before their settle, which then did not sell them.
-        self.returned_unsold = Counter[str]()
+class MinimalStage:
+    def __init__(self, command: list[str], port: int, folder: str, qiang: AsyncClient, network: Network) -> None:
+        self.qiang, self.network = qiang, network
+        self._payments, self._log = f"{folder}/payments.db", Path(f"{folder}/shop.log")
+        self._provider = Provider(self._payments)
 
-    def buyer(self) -> MinimalBuyer:
-        buyer = super().buyer()
-        assert isinstance(buyer, MinimalBuyer)
-        return buyer
+        command = [*command, f"--provider={self._payments}", f"--log={self._log}"]
+        self.first, self.second = self.processes = Process(command, port), Process(command, port + 1)
+        self._numbers = itertools.count()
+        # The id of the current sale, and of its product.
+        self.sale_id = ""
+        self.sku = ""
+        # Whether the first process is killed during the next jobs.
+        self.kills_shop = False
 
-    async def call(self, name: str, *values: object) -> Any:
-        assert isinstance(self.visitor, MinimalBuyer)
-        return await self.visitor.call(name, *values)
+    async def start(self) -> None:
+        await asyncio.gather(*(it.start() for it in self.processes))
+        for statement in SCHEMA.split(";"):
+            await self.sql(statement)
 
-    async def sale(self, sku: str, units: int, *, is_shown: bool = True, **terms: Any) -> str:
-        sale = await super().sale(sku, units, is_shown=False, **terms)
-        await self.call("set_aside", sale, sku, units)
-        if is_shown:
-            await self.shows(sku, SALE)
-        return sale
+    async def close(self) -> None:
+        for process in self.processes:
+            await process.kill()
 
-    def set_aside(self, sale: str) -> int:
-        return int(self.query("SELECT total(units) FROM set_aside WHERE promotion_id = ?", sale)[0][0])
+    def log(self) -> str:
+        return self._log.read_text()
 
-    async def end(self, sale: str) -> None:
+    async def sql(self, statement: str, *values: object) -> list[Row]:
+        return list(await self.second.call("sql", statement, *values))
+
+    async def in_both(self, name: str, *values: object) -> list[Any]:
+        return await asyncio.gather(*(it.call(name, *values) for it in self.processes))
+
+    # Staff.
+
+    async def sale(self, units: int, **terms: Any) -> None:
+        number = next(self._numbers)
+        self.sale_id, self.sku = f"sale-{number}", f"sku-{number}"
+        await self.sql("INSERT INTO products VALUES (?, ?)", self.sku, STOCK)
+        await self.second.call("set_aside", self.sale_id, self.sku, units)
+
+        terms = {"sku_ids": [self.sku], "price": price(PRICE), **terms}
+        await self.qiang.create_promotion(self.sale_id, quantity=units, **terms)
+
+    async def change(self, **terms: Any) -> None:
+        await self.qiang.merge_promotion(self.sale_id, **terms)
+
+    async def move_pay_by(self, order_id: str, ahead: timedelta) -> None:
+        assert await self.qiang.change_order(order_id, pay_by=datetime.now(UTC) + ahead)
+
+    async def expire(self) -> None:
+        """Lets the sale's only held order expire."""
+        (order,) = [it async for it in self.qiang.list_orders(promotion_id=self.sale_id, state="held")]
+        ahead = timedelta(seconds=0.1)
+        while True:
+            try:
+                await self.move_pay_by(order.order_id, ahead)
+                return await self.holds(0)
+            except ApiError:
+                # On a busy machine, the deadline can pass before the request arrives.
+                ahead *= 2
+                assert ahead.seconds < WITHIN_S
+
+    async def end(self) -> None:
         async def has_ended() -> None:
-            assert (await self.qiang.get_promotion(sale)).state == "ended"
+            assert (await self.qiang.get_promotion(self.sale_id)).state == "ended"
 
-        await self.qiang.merge_promotion(sale, ends_at=datetime.now(UTC))
+        await self.change(ends_at=datetime.now(UTC))
         await eventually(has_ended)
 
-    async def try_to_close(self, sale: str, *, with_shop_token: bool = False) -> bool | str:
-        result: bool | str = await self.call("close_sale", sale, None, with_shop_token)
-        return result
+    async def try_to_close(self) -> bool:
+        is_closed: bool = await self.ask(self.first, "close_sale", self.sale_id)
+        return is_closed
 
-    async def closes(self, sale: str) -> None:
-        async def is_closed() -> None:
-            assert (result := await self.try_to_close(sale)) is True, result
+    # Buyers.
 
-        await eventually(is_closed)
+    def buyer(self) -> Buyer:
+        return Buyer(f"buyer-{next(self._numbers)}")
 
-    async def dies_while_closing(self, sale: str, crash: str) -> None:
-        async def dies() -> None:
+    def form(self, buyer: Buyer, units: int = 1, cents: int = PRICE) -> tuple[object, ...]:
+        return buyer.pin, IP, self.sale_id, self.sku, units, cents
+
+    async def ask(self, process: Process, name: str, *values: object) -> Any:
+        """The shop waits only briefly for qiang, so on a busy machine a call may need a retry."""
+        results = []
+
+        async def check() -> None:
+            results.append(await process.call(name, *values))
+            assert results[-1] != {"code": "unavailable"}
+
+        await eventually(check)
+        return results[-1]
+
+    async def press(self, buyer: Buyer, name: str, *values: object, on: Process | None = None) -> str | None:
+        """Returns the code of a refusal."""
+        result = await self.ask(on or self.first, name, *values)
+        if "code" in result:
+            return str(result["code"])
+        buyer.page = result
+        return None
+
+    async def buy(self, buyer: Buyer, units: int = 1, cents: int = PRICE, on: Process | None = None) -> str | None:
+        return await self.press(buyer, "buy", *self.form(buyer, units, cents), on=on)
+
+    async def press_pay(self, buyer: Buyer) -> str | None:
+        return await self.press(buyer, "pay", buyer.pin, IP, buyer.order_id)
+
+    async def cancel(self, buyer: Buyer) -> bool:
+        is_cancelled: bool = await self.ask(self.first, "cancel", buyer.pin, buyer.order_id)
+        return is_cancelled
+
+    async def holder(self, units: int = 1) -> Buyer:
+        buyer = self.buyer()
+        assert (refusal := await self.buy(buyer, units)) is None, refusal
+        return buyer
+
+    async def comes_back(self, buyer: Buyer, units: int = 1, cents: int = PRICE) -> None:
+        """On another device, she presses "Buy now", and then what the page offers, until she can pay."""
+        result = await self.ask(self.second, "buy", *self.form(buyer, units, cents))
+        if result.get("code") == "try_again":
+            result = await self.ask(self.second, "buy", *self.form(buyer, units, cents))
+        if result.get("code") == "unpaid_order":
+            result = await self.ask(self.second, "pay", buyer.pin, IP, result["order_id"])
+        assert "code" not in result, result
+        buyer.page = result
+
+    async def loses_answer(self, buyer: Buyer, units: int = 1) -> None:
+        """qiang grants her units, and the process dies before it learns of that."""
+        self.network.loses_responses = True
+        attempt = asyncio.create_task(self.buy(buyer, units))
+        await self.holds(units)
+
+        attempt.cancel()
+        await self.first.restart()
+        self.network.loses_responses = False
+
+    def charge(self, buyer: Buyer) -> tuple[str, str, int]:
+        """She pays on her page. Returns the provider's notice."""
+        payment_id = f"{buyer.pin}/{next(self._numbers)}"
+        self._provider.charge(payment_id, buyer.page["cents"], buyer.pin)
+        return buyer.order_id, payment_id, buyer.page["cents"]
+
+    async def pays(self, buyer: Buyer) -> tuple[str, str, int]:
+        await self.first.call("record_payment", *(notice := self.charge(buyer)))
+        return notice
+
+    async def customer(self, units: int = 1) -> Buyer:
+        await self.pays(buyer := await self.holder(units))
+        await self.gets(buyer, units)
+        return buyer
+
+    # Faults.
+
+    async def race(self, *calls: Awaitable[Any]) -> list[Any]:
+        for process in self.processes:
+            process.pause_s = RACE_PAUSE_S
+        results = await asyncio.gather(*calls)
+
+        for process in self.processes:
+            process.pause_s = 0
+        return results
+
+    async def dies_at(self, step: int, name: str, *values: object) -> bool:
+        """Returns False if the call has fewer steps, and has finished."""
+        while True:
+            self.first.crash_at = step
             try:
-                result = await self.call("close_sale", sale, crash, False)
+                if await self.first.call(name, *values) != {"code": "unavailable"}:
+                    return False
             except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
-                return
-            # The end of a sale raises its version a moment later, so the removal can get `version_conflict`.
-            raise AssertionError(f"the closing has returned {result}, and has not crashed {crash}")
+                await self.first.start_after_crash()
+                return True
 
-        await eventually(dies)
-        await self.kill_shop()
-        await self.start_shop()
+    async def run_jobs(self) -> None:
+        if self.kills_shop:
+            print("  killing the shop")
+            self.kills_shop = False
+            await self.dies_at(random.randint(1, 6), "settle_payments")
 
-    async def compare_books(self, sales: list[str]) -> None:
-        """This shop never reports a return, so qiang must have sold the kept units and the returned ones."""
-        await super().compare_books([])
-        sold = """SELECT total(kept), total(units)
-            FROM lines JOIN payments USING (payment_id)
-            LEFT JOIN (SELECT * FROM refunds WHERE reason = 'returned') USING (payment_id, sku)
-            WHERE promotion_id = ? AND state = 'settled'"""
-        for sale in sales:
-            ((kept, returned),), promotion = self.query(sold, sale), await self.qiang.get_promotion(sale)
-            returned -= self.returned_unsold[sale]
-            assert kept + returned == promotion.confirmed, f"{kept} are kept and {returned} returned of {promotion}"
+        async def check() -> None:
+            for job in ("settle_payments", "refund_at_provider"):
+                await self.in_both(job)
+            jobs = "SELECT order_id FROM orders WHERE state = 'paid' UNION SELECT refund_id FROM refunds WHERE sent = 0"
+            assert not (left := await self.sql(jobs)), left
 
-    async def end_scenario(self) -> None:
-        await super().end_scenario()
-        for (sale,) in self.query("SELECT promotion_id FROM set_aside"):
-            await self.closes(sale)
+        await eventually(check)
+
+    # The books.
+
+    async def shows(self, offers: dict[str, int]) -> None:
+        async def check() -> None:
+            assert (shown := await self.first.call("offers", self.sku)) == offers, shown
+
+        await eventually(check)
+
+    async def holds(self, units: int) -> None:
+        async def check() -> None:
+            assert (sale := await self.qiang.get_promotion(self.sale_id)).held == units, sale
+
+        await eventually(check)
+
+    async def total(self, column: str, rows: str, value: str) -> int:
+        return sum(row[column] for row in await self.sql(f"SELECT {column} FROM {rows} = ?", value))
+
+    async def stocks(self) -> tuple[int, int]:
+        """The ordinary stock, and the units that are set aside."""
+        ordinary = await self.total("units", "products WHERE sku", self.sku)
+        return ordinary, await self.total("units", "sales WHERE sku", self.sku)
+
+    def money(self, buyer: Buyer) -> int:
+        """What the provider has charged her, less its refunds."""
+        return sum(
+            cents for payment_id, cents in query(self._payments, MONEY) if payment_id.startswith(f"{buyer.pin}/")
+        )
+
+    async def units(self, buyer: Buyer) -> int:
+        return await self.total("kept", "orders WHERE state = 'settled' AND pin", buyer.pin)
+
+    async def gets(self, buyer: Buyer, units: int, cents: int = PRICE) -> None:
+        """After the jobs, she has these units, and has paid this price for each and nothing more."""
+        await self.run_jobs()
+        assert (found := (await self.units(buyer), self.money(buyer))) == (units, units * cents), found
+
+    async def reasons(self, buyer: Buyer) -> list[str]:
+        refunds = await self.sql("SELECT reason FROM refunds WHERE payment_id LIKE ?", f"{buyer.pin}/%")
+        return [it["reason"] for it in refunds]
+
+    async def compare_books(self, only_in_qiang: int = 0) -> None:
+        """No unit is lost or made, and qiang has sold what the shop has. It is not told of returns."""
+        await self.run_jobs()
+        gone = await self.total("kept", "orders WHERE state != 'returned' AND sku", self.sku)
+        assert sum(stocks := await self.stocks()) + gone == STOCK, f"{stocks} are in stock, and {gone} are gone"
+
+        sold = await self.total("kept", "orders WHERE sku", self.sku)
+        sale = await self.qiang.get_promotion(self.sale_id)
+        assert (sale.confirmed, sale.held) == (sold + only_in_qiang, 0), f"the shop has sold {sold} of {sale}"
+
+
+# A scenario returns the units that qiang has sold and the shop has not, if there are any.
+Scenario = Callable[[MinimalStage], Awaitable[int | None]]
