@@ -1,5 +1,7 @@
 """Calls that two processes of `examples/minimal/minimal_shop.py` get at the same time."""
 
+import itertools
+
 from qiang import Limits
 
 from minimal_stage import PRICE, STOCK, MinimalStage, Scenario
@@ -123,18 +125,28 @@ async def a_sale_is_closed_twice(s: MinimalStage) -> None:
 
 
 @race
-async def the_close_meets_a_punctual_payment(s: MinimalStage) -> None:
+async def the_close_is_overtaken_by_a_punctual_payment(s: MinimalStage) -> None:
     await s.sale(9)
     ann = await s.holder()
     await s.end()
-
-    async def pay() -> None:
-        await s.second.call("record_payment", *s.charge(ann))
-        await s.second.call("settle_payments")
-
-    async def close() -> None:
-        for _ in range(10):
-            await s.try_to_close()
-
-    await s.race(pay(), close())
+    async with s.stalls_at(1, "close_sale", s.sale_id):
+        await s.pays(ann)
+        # Her job has reached qiang, and has not stored its result yet.
+        await s.qiang.settle(ann.order_id, {s.sale_id: 1})
     await s.gets(ann, 1)
+
+
+@race
+async def a_click_is_overtaken_after_each_of_its_transactions(s: MinimalStage) -> None:
+    await s.sale(9)
+    for transaction in itertools.count(1):
+        ann = s.buyer()
+        async with s.stalls_at(transaction, "buy", *s.form(ann)) as click:
+            has_stalled = not click.done()
+            await s.comes_back(ann)
+
+        assert len(await s.sql("SELECT 1 FROM orders WHERE pin = ?", ann.pin)) == 1
+        await s.pays(ann)
+        await s.gets(ann, 1)
+        if not has_stalled:
+            return

@@ -1,8 +1,8 @@
 """Serves `examples/minimal/minimal_shop.py` over HTTP, as a web framework would, so that a scenario can kill it.
 
-`POST /NAME` calls a method of `Site` with the JSON list in the body as its arguments. Two parameters disturb the call
-at its steps, which are its SQL statements and the ends of its transactions: `crash_at=N` kills the process at the Nth
-step, and `pause_s` waits at each, so that two calls overlap.
+`POST /NAME` calls a method of `Site` with the JSON list in the body as its arguments. Its parameters disturb the call
+at its steps, which are its SQL statements and the ends of its transactions. `crash_at=N` kills the process at the Nth
+step, and `pause_s` waits at each, so that two calls overlap. `stall_at=N` waits for `resume` after the Nth transaction.
 """
 
 import argparse
@@ -34,6 +34,7 @@ class Call(threading.local):
     """The call that this thread is running."""
 
     steps_until_crash = 0
+    transactions_until_stall = 0
     pause_s = 0.0
 
     def step(self) -> None:
@@ -52,6 +53,7 @@ class Site(Shop):
         super().__init__(arguments.database, client, b"the secret of all processes")
         self._provider = Provider(arguments.provider)
         self._writes = 0
+        self._stall: threading.Event | None = None
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[Sql]:
@@ -65,14 +67,30 @@ class Site(Shop):
             yield disturbed
         call.step()
 
+        call.transactions_until_stall -= 1
+        if call.transactions_until_stall == 0:
+            self._stall = threading.Event()
+            self._stall.wait()
+            self._stall = None
+
+    def is_stalled(self) -> bool:
+        return bool(self._stall)
+
+    def resume(self) -> None:
+        if self._stall:
+            self._stall.set()
+
     def writes(self) -> int:
         return self._writes
 
     def refund_at_provider(self) -> None:
         self.send_refunds(self._provider.refund)
 
-    def run(self, name: str, values: list[Any], crash_at: int, pause_s: float) -> Any:
-        call.steps_until_crash, call.pause_s = crash_at, pause_s
+    def run(self, name: str, values: list[Any], crash_at: int, stall_at: int, pause_s: float) -> Any:
+        call.steps_until_crash = crash_at
+        call.transactions_until_stall = stall_at
+        call.pause_s = pause_s
+
         try:
             result = getattr(self, name)(*values)
         except qiang.ApiError as error:
@@ -89,7 +107,7 @@ def main(arguments: argparse.Namespace) -> None:
     site, threads = Site(arguments), ThreadPoolExecutor(THREADS)
 
     async def handle(request: web.Request) -> web.Response:
-        faults = int(request.query["crash_at"]), float(request.query["pause_s"])
+        faults = int(request.query["crash_at"]), int(request.query["stall_at"]), float(request.query["pause_s"])
         result = threads.submit(site.run, request.match_info["name"], await request.json(), *faults)
         return web.json_response(await asyncio.wrap_future(result), dumps=functools.partial(json.dumps, default=str))
 

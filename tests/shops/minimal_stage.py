@@ -9,7 +9,7 @@ import dataclasses
 import itertools
 import random
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -38,8 +38,6 @@ class Process:
         self._command, self._url = [*command, f"--port={port}"], f"http://127.0.0.1:{port}"
         self._process: asyncio.subprocess.Process | None = None
         self.pause_s = 0.0
-        # The step at which the next call kills the process, or 0.
-        self.crash_at = 0
 
     async def start(self) -> None:
         self._process = await asyncio.create_subprocess_exec(*self._command, stdout=asyncio.subprocess.PIPE)
@@ -60,9 +58,8 @@ class Process:
         await self.kill()
         await self.start()
 
-    async def call(self, name: str, *values: object) -> Any:
-        faults = {"crash_at": self.crash_at, "pause_s": self.pause_s}
-        self.crash_at = 0
+    async def call(self, name: str, *values: object, crash_at: int = 0, stall_at: int = 0) -> Any:
+        faults = {"crash_at": crash_at, "stall_at": stall_at, "pause_s": self.pause_s}
         async with aiohttp.request("POST", f"{self._url}/{name}", json=values, params=faults) as response:
             response.raise_for_status()
             return await response.json()
@@ -241,12 +238,24 @@ class MinimalStage:
             process.pause_s = 0
         return results
 
+    @contextlib.asynccontextmanager
+    async def stalls_at(self, transaction: int, name: str, *values: object) -> AsyncIterator[asyncio.Task[Any]]:
+        """Runs the block after this transaction of the call. Yields the call, which is done if it has fewer."""
+        call = asyncio.create_task(self.first.call(name, *values, stall_at=transaction))
+
+        async def check() -> None:
+            assert call.done() or await self.first.call("is_stalled")
+
+        await eventually(check)
+        yield call
+        await self.first.call("resume")
+        await call
+
     async def dies_at(self, step: int, name: str, *values: object) -> bool:
         """Returns False if the call has fewer steps, and has finished."""
         while True:
-            self.first.crash_at = step
             try:
-                if await self.first.call(name, *values) != {"code": "unavailable"}:
+                if await self.first.call(name, *values, crash_at=step) != {"code": "unavailable"}:
                     return False
             except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
                 await self.first.start_after_crash()
