@@ -323,18 +323,27 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let manual = read("docs/operations/upgrade.md") + &read("docs/reference/older-releases.md");
-    for release in [
-        "b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36", "54e2d21",
-        "ae94f2d",
-    ] {
-        let released = read(&format!("tests/upgrade/settings-{release}.toml"));
+
+    // Releases with the same settings share the file of the first one.
+    let same_settings: [&[&str]; 5] = [
+        &["b78fc2d"],
+        &["5f2d23d"],
+        &["29ca5d2"],
+        &["66c8744"],
+        &["3429df9", "e18f3b3", "05fbf36", "54e2d21", "ae94f2d", "413a682"],
+    ];
+    for releases in same_settings {
+        let released = read(&format!("tests/upgrade/settings-{}.toml", releases[0]));
         load(&released, &[], &[]).expect("released settings still work");
         let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
-        // An older release has two rows, and the second one lists the settings.
-        let cell = format!("| {release} | ");
-        let row = manual.lines().rfind(|line| line.contains(&cell));
-        let listed = row.expect("a row").split('`').skip(1).step_by(2);
-        assert_eq!(listed.map(str::to_owned).collect::<BTreeSet<_>>(), newer, "{release}");
+
+        for release in releases {
+            // An older release has two rows, and the second one lists the settings.
+            let cell = format!("| {release} | ");
+            let row = manual.lines().rfind(|line| line.contains(&cell));
+            let listed = row.expect("a row").split('`').skip(1).step_by(2);
+            assert_eq!(listed.map(str::to_owned).collect::<BTreeSet<_>>(), newer, "{release}");
+        }
     }
 }
 
