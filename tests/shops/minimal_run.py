@@ -19,14 +19,13 @@ from network import Network
 from run import SCENARIOS_PER_KILL, start_node_with_tokens, token_in
 
 SITE = str(Path(__file__).with_name("minimal_site.py"))
-# How often each race runs, with and without --quick.
-QUICK_ROUNDS = 2
+# How often each race runs without --quick.
 ROUNDS = 20
 
 
 async def main(arguments: argparse.Namespace) -> None:
     print(f"seed {arguments.seed}")
-    scenarios = QUICK_SCENARIOS + RACES * QUICK_ROUNDS if arguments.quick else SCENARIOS + RACES * ROUNDS
+    scenarios = QUICK_SCENARIOS + RACES if arguments.quick else SCENARIOS + RACES * ROUNDS
     scenarios = [it for it in scenarios if arguments.only in it.__name__]
     assert scenarios, f"no scenario has {arguments.only!r} in its name"
     random.seed(arguments.seed)
@@ -56,7 +55,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=os.environ.get("TEST_SEED", "1"))
     parser.add_argument("--database", metavar="URL", help="an empty PostgreSQL database, instead of SQLite")
-    parser.add_argument("--quick", action="store_true", help="run fewer scenarios, and fewer rounds of each race")
+    parser.add_argument("--quick", action="store_true", help="run fewer scenarios, and each race once")
     parser.add_argument("--only", default="", metavar="TEXT", help="run only the scenarios with this in their names")
     parser.add_argument("--port", type=int, default=27600, help="the first of three ports; the peer port is 100 more")
     asyncio.run(main(parser.parse_args()))
