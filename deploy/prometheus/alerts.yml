@@ -37,6 +37,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has committed entries that the leader lacks: acknowledged writes are lost"
 
+      - alert: QiangReplicasDiffer
+        expr: max by (job) (qiang_replicas_differ) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has replicas with different states: a change of leader can lose orders"
+
       - alert: QiangStorageFaulted
         expr: qiang_storage_faulted == 1
         labels: {severity: critical}

@@ -107,6 +107,20 @@ tests:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
             exp_annotations: {summary: "n1 has a storage fault and rejects all writes"}
 
+  - name: replicas that differ raise one alert, however many nodes see them
+    interval: 5s
+    input_series:
+      - {series: 'qiang_replicas_differ{job="qiang", instance="n1"}', values: 0 1}
+      - {series: 'qiang_replicas_differ{job="qiang", instance="n2"}', values: 0 1}
+      - {series: 'qiang_replicas_differ{job="qiang", instance="n3"}', values: 0 0}
+    alert_rule_test:
+      - {eval_time: 0s, alertname: QiangReplicasDiffer}
+      - eval_time: 5s
+        alertname: QiangReplicasDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "qiang has replicas with different states: a change of leader can lose orders"}
+
   - name: only the diverged node is named, at once
     interval: 5s
     input_series:

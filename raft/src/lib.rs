@@ -60,6 +60,7 @@ pub use operation::node::Node;
 pub use operation::status::Reporter;
 pub use operation::status::readers::KnownReaders;
 pub use operation::status::redundancy::Redundancy;
+pub use operation::status::replica_comparison::DifferingReplicas;
 pub use operation::{backup, offline};
 pub use qiang_engine::Flow;
 pub use replication::clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;

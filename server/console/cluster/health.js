@@ -46,7 +46,7 @@ export function groupNames(groups) {
 
 /** @type {(cluster: Cluster, unready: string | null) => Child} */
 export function health(cluster, unready) {
-  const { nodes, second_life, disk_full, not_selling } = cluster;
+  const { nodes, second_life, disk_full, not_selling, differing_replicas, awaited_voter } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
   const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged, disk_stalled }) =>
@@ -56,6 +56,8 @@ export function health(cluster, unready) {
 
   const wrong = [
     second_life && t("health.second_life", second_life),
+    differing_replicas && t("health.replicas_differ", { sides: sideNames(differing_replicas.sides) }),
+    awaited_voter && t("health.awaited_voter", { id: awaited_voter }),
     ...primaryProblems(cluster),
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),
@@ -76,7 +78,7 @@ export function health(cluster, unready) {
 
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
-    lacksQuorum(cluster) && !second_life && wayBack(cluster),
+    lacksQuorum(cluster) && !second_life && !awaited_voter && wayBack(cluster),
   ];
 }
 
@@ -98,6 +100,9 @@ function hasNoneToSpare({ nodes }) {
   const current = voters.filter((node) => !isAway(node) && node.state !== "catching_up");
   return voters.length > 1 && (current.length - 1) * 2 <= voters.length;
 }
+
+/** @param {number[][]} sides */
+const sideNames = (sides) => sides.map((nodes) => `[${nodes.join(", ")}]`).join(" / ");
 
 /** @param {ClusterNode[]} nodes */
 const ids = (nodes) => nodes.map(({ id }) => id).join(", ");

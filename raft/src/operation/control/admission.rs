@@ -5,6 +5,7 @@
 //! - A node is admitted before it creates its data directory. So it never stores a number that the
 //!   cluster has given to another node.
 //! - A new node replaces a voter only if both are in the same data centre.
+//! - A node is admitted only if it supports the cluster's protocol.
 
 use std::sync::Arc;
 
@@ -54,6 +55,8 @@ impl Admitter {
             return Err("it is no longer the leader".to_owned());
         }
 
+        self.check_protocol(&candidate)?;
+
         let cluster = self.groups.cluster();
         let admitted_id = cluster.nodes.keys().copied().find(|id| has_token(*id, candidate.token));
         let node_id = match admitted_id {
@@ -91,6 +94,19 @@ impl Admitter {
             Err(why) => why,
         };
         Err(format!("cannot reach the node at its advertised address {address}: {why}"))
+    }
+
+    /// An older node could not talk to the members, but its admission would remove its predecessor.
+    fn check_protocol(&self, candidate: &NodeCandidate) -> Result<(), String> {
+        let (supported, used) = (candidate.protocol, self.groups.protocol_version());
+        if supported >= used {
+            return Ok(());
+        }
+
+        let version = self.meta.status.report().version;
+        Err(format!(
+            "this node is too old: it supports peer protocols up to {supported}, and the cluster uses protocol {used}. Install the leader's version, {version}, on this node"
+        ))
     }
 
     async fn add_candidate(

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_engine::protocol;
-use qiang_storage::GroupId;
+use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, timeout};
 
 use crate::base::peer::rpc::{MessageKind, RpcError};
@@ -22,6 +22,8 @@ use crate::operation::status::survey::local_members;
 use crate::replication::group::divergence::can_share_log;
 use crate::replication::group::groups::Groups;
 use crate::replication::group::vote_guard::Commit;
+use crate::replication::log::group_id::name;
+use crate::replication::log::log_store::LogStore;
 use crate::replication::log::types::LogId;
 
 /// The pause between two rounds. It is shorter than an election timeout.
@@ -34,17 +36,31 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// orders. With intact disks, a remembered commit delays no election.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3);
 
+/// For how many election timeouts the guard must block before the node warns. A voter that can lead
+/// is elected sooner, even a witness.
+const WARNED_AFTER_TIMEOUTS: u32 = 10;
+
 /// The task that sets one group's guard.
 pub struct CommitSurvey {
     groups: Arc<Groups>,
     group: GroupId,
     /// For each other voter: its last committed entry, and when it reported that.
     responses: BTreeMap<u64, (LogId, Instant)>,
+    /// Since when the guard has held up the election.
+    blocking_since: Option<Instant>,
+    /// The voter that the last warning named.
+    warned_of: Option<u64>,
 }
 
 impl CommitSurvey {
     pub fn new(groups: Arc<Groups>, group: GroupId) -> Self {
-        CommitSurvey { groups, group, responses: BTreeMap::new() }
+        CommitSurvey {
+            groups,
+            group,
+            responses: BTreeMap::new(),
+            blocking_since: None,
+            warned_of: None,
+        }
     }
 
     /// Runs until the guard is lifted.
@@ -61,7 +77,9 @@ impl CommitSurvey {
             {
                 return guard.lift();
             }
-            guard.require(newest);
+
+            guard.require(newest, newest.is_some_and(|commit| self.is_blocking(commit)));
+            self.warn_if_block_lasts(guard.awaited_voter());
 
             sleep_to_tick(ROUND_INTERVAL).await;
             let lacks_entries = newest.is_some_and(|commit| self.lacks(commit));
@@ -147,6 +165,46 @@ impl CommitSurvey {
         let since_contact = self.groups.since_leader_contact(self.group);
         let is_led = since_contact.is_some_and(|ago| ago < self.groups.timing.liveness_timeout());
         !is_led && self.lacks(commit)
+    }
+
+    /// Whether only the guard prevents an election: this node's log lacks `commit`, and a majority
+    /// of the voters responds without having committed it. With intact disks, one of that majority
+    /// has the entry in its log, and is soon elected.
+    fn is_blocking(&self, commit: Commit) -> bool {
+        let Ok(Members { voters, .. }) = local_members(&self.groups, self.group) else {
+            return false;
+        };
+        let own_last = self.groups.store.log(self.group).map(|log| LogStore::new(log).last());
+        let is_missing = matches!(own_last, Ok(Ok(last)) if last < Some(commit.entry));
+
+        let is_behind = |voter: &&u64| {
+            let response = self.responses.get(*voter);
+            **voter == self.groups.node_id
+                || response.is_some_and(|(entry, _)| *entry < commit.entry)
+        };
+        let behind = voters.iter().filter(is_behind).count();
+        self.is_awaited(commit) && is_missing && 2 * behind > voters.len()
+    }
+
+    fn warn_if_block_lasts(&mut self, awaited: Option<u64>) {
+        let Some(voter) = awaited else {
+            self.blocking_since = None;
+            return;
+        };
+
+        let blocked_for = self.blocking_since.get_or_insert_with(Instant::now).elapsed();
+        let election_timeout = Duration::from_millis(self.groups.timing.election_ms_max());
+        if blocked_for < WARNED_AFTER_TIMEOUTS * election_timeout || self.warned_of == awaited {
+            return;
+        }
+
+        self.warned_of = awaited;
+        let number = node_number(voter);
+        tracing::warn!(
+            group = name(self.group),
+            "refusing to elect a log that lacks entries which node {number} has committed: disks may have been rolled back. \
+             Keep node {number} running until the other nodes have caught up. Stopping it can give up the orders that only it has"
+        );
     }
 
     /// Whether the log with `newest` lacks an entry that this node or another voter has committed.

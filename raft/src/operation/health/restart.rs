@@ -18,6 +18,8 @@ pub struct ClusterHealth {
     pub stop: Option<String>,
     /// Two running nodes, of which the second does not respond to the first.
     pub broken_link: Option<(u64, u64)>,
+    /// Which replicas differ, if any do. A change of leader can then lose orders.
+    pub differing_replicas: Option<String>,
 }
 
 pub struct MemberHealth {
@@ -33,7 +35,11 @@ pub struct MemberHealth {
 impl ClusterHealth {
     /// Why no node should be stopped now.
     pub fn restart_obstacle(&self) -> Option<String> {
-        // A stalled disk comes first, because it can make all other nodes unready.
+        if let Some(differing) = &self.differing_replicas {
+            return Some(differing.clone());
+        }
+
+        // A stalled disk comes before readiness, because it can make all other nodes unready.
         if let Some(stalled) = self.disk_that("is stalled", |member| member.has_stalled_disk) {
             return Some(stalled);
         }

@@ -3,6 +3,7 @@
 pub mod event_log;
 pub mod readers;
 pub mod redundancy;
+pub mod replica_comparison;
 mod report;
 mod self_check;
 pub mod sites;
@@ -10,19 +11,21 @@ pub mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use qiang_engine::UnixMs;
-use qiang_storage::GroupLog;
+use qiang_storage::{GroupLog, node_number};
 
 use self::readers::KnownReaders;
 use self::redundancy::CertificateSource;
+use self::replica_comparison::DifferingReplicas;
 use self::self_check::ReloadSource;
 use self::sites::Confirmation;
 use crate::base::peer::Exclusion;
 use crate::operation::lineage::{Lineage, LineageState, LineageStatus, Replacement};
 use crate::replication::clock::agreed_time::AgreedTime;
 use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::GROUPS;
 
 /// Reports the status of a node.
 pub struct Reporter {
@@ -41,6 +44,7 @@ pub struct Reporter {
     archives_without_base: KnownReaders,
     reloads: OnceLock<ReloadSource>,
     settings: OnceLock<BTreeMap<String, String>>,
+    differing_replicas: Mutex<Option<DifferingReplicas>>,
 }
 
 impl Reporter {
@@ -67,6 +71,7 @@ impl Reporter {
             archives_without_base: KnownReaders::default(),
             reloads: OnceLock::new(),
             settings: OnceLock::new(),
+            differing_replicas: Mutex::default(),
         }
     }
 
@@ -93,6 +98,13 @@ impl Reporter {
 
     pub(crate) fn set_draining(&self) {
         self.draining.store(true, Ordering::Release);
+    }
+
+    /// The number of the voter without which this node elects no leader, because only that voter is
+    /// known to have some committed entries.
+    pub fn awaited_voter(&self) -> Option<u64> {
+        let awaited_in = |group| self.groups.vote_guard(group).awaited_voter();
+        GROUPS.into_iter().find_map(awaited_in).map(node_number)
     }
 
     /// This node's generation, and the others that it knows. `None` while it has none.

@@ -22,7 +22,8 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(700);
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Reporter {
-    /// Every node of the cluster with its status report, or `None` if it does not respond.
+    /// Every node of the cluster with its status report, or `None` if it does not respond. Each
+    /// survey also updates [`Reporter::differing_replicas`].
     pub async fn survey(&self) -> BTreeMap<u64, (NodeInfo, Option<NodeReport>)> {
         let cluster = self.groups.cluster();
         let mut nodes: BTreeMap<u64, NodeInfo> =
@@ -38,7 +39,10 @@ impl Reporter {
             };
             (id, (info, report))
         });
-        join_all(calls).await.into_iter().collect()
+        let survey: BTreeMap<_, _> = join_all(calls).await.into_iter().collect();
+
+        self.compare_replicas(survey.values().filter_map(|(_, report)| report.as_ref()));
+        survey
     }
 
     /// The nodes that can take part in commits. Being reachable is not enough: for example, a node

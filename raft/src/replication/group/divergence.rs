@@ -2,8 +2,8 @@
 //!
 //! A node may lose its log, or run on an old copy of its data. It may then elect itself in a higher
 //! term than the real leader's. Raft would accept it as the newer leader, and would truncate
-//! committed entries here. Two rules expose such a node: a real leader has all earlier commits, and
-//! terms never decrease within one log.
+//! committed entries here. Three rules expose such a node: a real leader has all earlier commits,
+//! terms never decrease within one log, and a log id names only one entry.
 //!
 //! Invariant: a message that breaks these rules never reaches Raft, so committed entries are never
 //! truncated.
@@ -11,16 +11,16 @@
 use std::cmp::Ordering;
 use std::io;
 
-use openraft::RaftMetrics;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::alias::VoteOf;
+use openraft::{EntryPayload, RaftMetrics};
 use qiang_storage::{GroupId, node_number};
 
 use crate::replication::group::groups::Groups;
 use crate::replication::log::group_id::name;
 use crate::replication::log::log_store::LogStore;
-use crate::replication::log::types::{LogId, TypeConfig};
+use crate::replication::log::types::{Entry, LogId, TypeConfig};
 
 impl Groups {
     /// Rejects an append if the leader's log contradicts the entries committed on this node. A
@@ -31,9 +31,8 @@ impl Groups {
         group: GroupId,
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
-        let entries = append.entries.iter().map(RaftEntry::log_id);
-        let leader_log_ids = append.prev_log_id.into_iter().chain(entries);
-        self.check_leader(group, &append.vote, append.leader_commit, leader_log_ids)
+        let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = append;
+        self.check_leader(group, vote, *leader_commit, *prev_log_id, entries)
     }
 
     /// Like [`Groups::check_append`], for a snapshot that ends at `last`.
@@ -43,7 +42,7 @@ impl Groups {
         leader: &VoteOf<TypeConfig>,
         last: Option<LogId>,
     ) -> Result<(), String> {
-        self.check_leader(group, leader, last, std::iter::empty())
+        self.check_leader(group, leader, last, None, &[])
     }
 
     /// Rejects a candidate if its last log id shows that it lacks entries committed on this node.
@@ -95,7 +94,8 @@ impl Groups {
         group: GroupId,
         leader: &VoteOf<TypeConfig>,
         commit: Option<LogId>,
-        mut leader_log_ids: impl Iterator<Item = LogId>,
+        prev_log_id: Option<LogId>,
+        entries: &[Entry],
     ) -> Result<(), String> {
         let log = self.log_store(group)?;
         let node = leader.leader_id.node_id;
@@ -114,17 +114,19 @@ impl Groups {
         let is_deposed = vote.is_some_and(|vote| *leader < vote);
         let state = self.divergence(group);
 
-        if commit.is_none_or(agrees) && (is_deposed || leader_log_ids.all(agrees)) {
-            // This message shows no contradiction, but a diverged leader's heartbeat may show none
-            // either. So if the leader is already rejected, reject this message too. Otherwise this
-            // node would count towards that leader's quorum, and would look like its follower.
-            if state.rejected_leader() != Some(leader.leader_id) {
-                return Ok(());
-            }
-        } else {
-            let has_committed = commit.is_some_and(|log_id| log_id.leader_id == leader.leader_id);
+        let mut log_ids = prev_log_id.into_iter().chain(entries.iter().map(RaftEntry::log_id));
+        let has_committed = commit.is_some_and(|log_id| log_id.leader_id == leader.leader_id);
+        if !(commit.is_none_or(agrees) && (is_deposed || log_ids.all(agrees))) {
             state.record(leader.leader_id, has_committed);
+        } else if !is_deposed && log.collides_with(entries) {
+            state.record_collision(leader.leader_id, has_committed);
+        } else if state.rejected_leader() != Some(leader.leader_id) {
+            return Ok(());
         }
+
+        // A diverged leader's heartbeat may show no contradiction. So once a leader is rejected,
+        // all its messages are. Otherwise this node would count towards that leader's quorum, and
+        // would look like its follower.
         Err(self.log_rejection(group, node))
     }
 
@@ -165,10 +167,7 @@ impl Groups {
         let (log, committed) = self.committed_log(group)?;
         let last =
             if committed.index <= index_max { committed } else { log.id_at(index_max).ok()?? };
-
-        // Before the legacy logs were merged, the same index named a different entry in each log.
-        let merged_at = self.store.log(group).ok()?.joined_up_to();
-        (Some(last.index) > merged_at).then_some(last)
+        (Some(last.index) > log.merged_at()).then_some(last)
     }
 
     /// Whether `peer_entry`, an entry that another node has committed, conflicts with this node's
@@ -248,6 +247,37 @@ impl LogStore {
         }
         can_share_log(log_id, committed)
     }
+
+    /// Whether this log has a different entry under the id of one of `entries`. That happens after
+    /// rolled-back nodes have elected a node in a term that it has led before. Raft compares only
+    /// ids, so it would keep the local entry, even an uncommitted one, and take this log for the
+    /// leader's. As in [`LogStore::is_compatible`], an unreadable entry is not a conflict.
+    fn collides_with(&self, entries: &[Entry]) -> bool {
+        let last_index = self.last_index();
+        let collides = |entry: &Entry| {
+            let local = self.entry_at(entry.index());
+            matches!(local, Ok(Some(local)) if is_collision(&local, entry))
+        };
+
+        // Entries overlap this log only while the leader searches for its end, or after a timeout.
+        entries
+            .iter()
+            .take_while(|entry| Some(entry.index()) <= last_index)
+            .filter(|entry| Some(entry.index()) > self.merged_at())
+            .any(collides)
+    }
+}
+
+/// Whether two entries have the same id, but different contents.
+fn is_collision(a: &Entry, b: &Entry) -> bool {
+    let has_same_contents = match (&a.payload, &b.payload) {
+        (EntryPayload::Normal(a), EntryPayload::Normal(b)) => a == b,
+        // Each node encodes a membership again, so two versions may store it differently.
+        (EntryPayload::Membership(_), EntryPayload::Membership(_))
+        | (EntryPayload::Blank, EntryPayload::Blank) => true,
+        _ => false,
+    };
+    a.log_id == b.log_id && !has_same_contents
 }
 
 fn error_text(error: impl std::fmt::Display) -> String {

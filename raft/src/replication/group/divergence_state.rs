@@ -3,7 +3,8 @@
 //! replica has diverged.
 //!
 //! Invariant: after a single contradiction, only the contradicting message is rejected. The
-//! leader's other messages are rejected only while the contradictions continue.
+//! leader's other messages are rejected only while the contradictions continue. A collision of log
+//! ids cannot be a race, so the first one suffices.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,14 +35,15 @@ pub struct Contradiction {
     pub leader: LeaderId<u64, u64>,
     /// Whether the leader has committed an entry of its own term. If so, a quorum has its log.
     pub has_committed: bool,
+    is_collision: bool,
     first_at: Instant,
     last_at: Instant,
 }
 
 impl Contradiction {
-    /// Whether the contradictions have continued for long enough to rule out a race.
+    /// Whether a race is ruled out, by a collision or because the contradictions have continued.
     pub fn is_confirmed(&self) -> bool {
-        self.last_at - self.first_at >= CONFIRMED_AFTER
+        self.is_collision || self.last_at - self.first_at >= CONFIRMED_AFTER
     }
 
     /// Whether the leader is still sending contradicting messages.
@@ -69,12 +71,23 @@ struct Findings {
 impl DivergenceState {
     /// Records that a message of `leader` contradicts the committed entries.
     pub fn record(&self, leader: LeaderId<u64, u64>, has_committed: bool) {
+        self.add(leader, has_committed, false);
+    }
+
+    /// Records that `leader` has sent an entry with the id of a different local entry. Its next
+    /// append may be in flight, and Raft would attach that to the local entries.
+    pub fn record_collision(&self, leader: LeaderId<u64, u64>, has_committed: bool) {
+        self.add(leader, has_committed, true);
+    }
+
+    fn add(&self, leader: LeaderId<u64, u64>, has_committed: bool, is_collision: bool) {
         let mut findings = self.lock();
         let now = Instant::now();
         let earlier = findings.contradiction.filter(Contradiction::is_current);
         findings.contradiction = Some(Contradiction {
             leader,
             has_committed,
+            is_collision: is_collision || earlier.is_some_and(|earlier| earlier.is_collision),
             first_at: earlier.map_or(now, |earlier| earlier.first_at),
             last_at: now,
         });

@@ -317,7 +317,8 @@ impl ShardGroup {
 
         let mut next_due_at = u64::MAX;
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
-            if sequencer.pending() == 0 {
+            // Pending changes are not in the log yet, and unloaded shards are empty.
+            if sequencer.pending() == 0 && !sequencer.is_unloaded() {
                 stats.publish_digest(index, shard.digest());
             }
             let orders = shard.order_count() as u64;

@@ -14,9 +14,6 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use qiang_storage::{GroupId, node_number};
-
-use crate::replication::log::group_id::name;
 use crate::replication::log::types::LogId;
 
 /// The last entry that a voter has committed. Commits are ordered by their entries.
@@ -27,50 +24,47 @@ pub struct Commit {
 }
 
 /// Which logs this node may help to elect in one group. Clones share the state.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct VoteGuard {
-    group: GroupId,
     state: Arc<Mutex<State>>,
 }
 
+#[derive(Default)]
 enum State {
     /// The other voters have not responded yet, so no log gets support.
+    #[default]
     Asking,
-    /// A log must reach `commit`. `logged_voter` is the voter that the last warning named.
-    Requires { commit: Option<Commit>, logged_voter: Option<u64> },
+    /// A log must reach `commit`. If `is_blocking`, no leader can be elected without its voter.
+    Requires { commit: Option<Commit>, is_blocking: bool },
     /// Raft's own rules apply until the process ends.
     Lifted,
 }
 
 impl VoteGuard {
-    /// A guard that supports no log yet.
-    pub fn new(group: GroupId) -> Self {
-        VoteGuard { group, state: Arc::new(Mutex::new(State::Asking)) }
-    }
-
     /// Fails unless this node may help to elect a log that ends at `last`.
     pub fn check(&self, last: Option<LogId>) -> Result<(), VoteWithheld> {
-        match &mut *self.lock() {
+        match &*self.lock() {
             State::Asking => Err(VoteWithheld::Asking),
-
-            State::Requires { commit: Some(commit), logged_voter } if last < Some(commit.entry) => {
-                if logged_voter.replace(commit.voter) != Some(commit.voter) {
-                    log_refusal(self.group, commit.voter);
-                }
+            State::Requires { commit: Some(commit), .. } if last < Some(commit.entry) => {
                 Err(VoteWithheld::LacksCommit)
             }
-
             State::Requires { .. } | State::Lifted => Ok(()),
         }
     }
 
-    /// From now on, supports only the logs that reach `newest`. A lifted guard stays lifted.
-    pub fn require(&self, newest: Option<Commit>) {
+    /// From now on, supports only the logs that reach `commit`. A lifted guard stays lifted.
+    pub fn require(&self, commit: Option<Commit>, is_blocking: bool) {
         let mut state = self.lock();
-        match &mut *state {
-            State::Asking => *state = State::Requires { commit: newest, logged_voter: None },
-            State::Requires { commit, .. } => *commit = newest,
-            State::Lifted => {}
+        if !matches!(*state, State::Lifted) {
+            *state = State::Requires { commit, is_blocking };
+        }
+    }
+
+    /// The voter whose entries hold up an election that the other voters could decide without it.
+    pub fn awaited_voter(&self) -> Option<u64> {
+        match &*self.lock() {
+            State::Requires { commit: Some(commit), is_blocking: true } => Some(commit.voter),
+            _ => None,
         }
     }
 
@@ -88,15 +82,6 @@ impl VoteGuard {
     }
 }
 
-fn log_refusal(group: GroupId, voter: u64) {
-    let number = node_number(voter);
-    tracing::warn!(
-        group = name(group),
-        "refusing to elect a log that lacks entries which node {number} has committed: disks may have been rolled back. \
-         Keep node {number} running until the other nodes have caught up. Stopping it can give up the orders that only it has"
-    );
-}
-
 /// Why this node does not support a candidate.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoteWithheld {
@@ -111,24 +96,23 @@ mod tests {
     use openraft::impls::leader_id_adv::LeaderId;
 
     use super::*;
-    use crate::replication::log::group_id::SALES_GROUP;
 
     fn id(term: u64, index: u64) -> LogId {
         LogId { leader_id: LeaderId { term, node_id: 1 }, index }
     }
 
     fn guard_that_requires(entry: LogId) -> VoteGuard {
-        let guard = VoteGuard::new(SALES_GROUP);
-        guard.require(Some(Commit { entry, voter: 3 }));
+        let guard = VoteGuard::default();
+        guard.require(Some(Commit { entry, voter: 3 }), true);
         guard
     }
 
     #[test]
     fn no_log_is_supported_before_the_voters_have_been_asked() {
-        let guard = VoteGuard::new(SALES_GROUP);
+        let guard = VoteGuard::default();
         assert_eq!(guard.check(Some(id(9, 900))), Err(VoteWithheld::Asking));
 
-        guard.require(None);
+        guard.require(None, false);
         assert_eq!(guard.check(None), Ok(()));
     }
 
@@ -148,9 +132,10 @@ mod tests {
 
     #[test]
     fn a_late_response_does_not_revive_a_lifted_guard() {
-        let guard = VoteGuard::new(SALES_GROUP);
+        let guard = VoteGuard::default();
         guard.lift();
-        guard.require(Some(Commit { entry: id(2, 100), voter: 3 }));
+        guard.require(Some(Commit { entry: id(2, 100), voter: 3 }), true);
         assert_eq!(guard.check(None), Ok(()));
+        assert_eq!(guard.awaited_voter(), None);
     }
 }

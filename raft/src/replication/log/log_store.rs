@@ -69,6 +69,22 @@ impl LogStore {
         values.first().map(|value| decode_log_id(index, value)).transpose()
     }
 
+    /// The entry at `index`, if the log has it.
+    pub fn entry_at(&self, index: u64) -> io::Result<Option<Entry>> {
+        Ok(self.read(index, index + 1, 1)?.pop())
+    }
+
+    /// The index of the last stored entry.
+    pub fn last_index(&self) -> Option<u64> {
+        self.log.last_index()
+    }
+
+    /// The index at which the legacy logs were merged into this one, if they were. Up to there, the
+    /// same index named a different entry in each log.
+    pub fn merged_at(&self) -> Option<u64> {
+        self.log.joined_up_to()
+    }
+
     /// The last log id that this node had when it left the group.
     pub fn tombstone(&self) -> io::Result<Option<LogId>> {
         self.log.tombstone().map(|marker| decode("the tombstone", &marker)).transpose()

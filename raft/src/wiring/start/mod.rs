@@ -50,6 +50,7 @@ use crate::operation::lineage::{Lineage, Observation};
 use crate::operation::node::{Node, NodeState};
 use crate::operation::status::Reporter;
 use crate::operation::status::event_log::EventLog;
+use crate::operation::status::replica_comparison::run_replica_comparison;
 use crate::operation::status::sites::Confirmation;
 use crate::replication::clock::agreed_time::AgreedTime;
 use crate::replication::clock::steady_time::SteadyTimeUpdater;
@@ -282,6 +283,7 @@ impl Node {
         self.add_task(spawn(self.groups().shards.clone().run_site_gate()));
         self.add_task(spawn(tasks.site_switcher.run()));
         self.add_task(spawn(tasks.divergence_monitor.run()));
+        self.add_task(spawn(run_replica_comparison(self.inner.status.clone())));
 
         let event_log = EventLog {
             status: self.inner.status.clone(),

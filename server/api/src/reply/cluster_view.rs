@@ -1,6 +1,7 @@
 //! The responses of `/v1/cluster` and its sub-routes, with methods that interpret them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,34 @@ pub struct ClusterView {
     pub disk_full: bool,
     /// Set while the cluster grants no new grabs, as far as the responding node can tell.
     pub not_selling: Option<NotSellingView>,
+    /// Set if the responding node has found replicas with different states at one log index.
+    pub differing_replicas: Option<DifferingReplicasView>,
+    /// The voter without which the responding node elects no leader, because that voter has
+    /// committed entries that a majority seems to have lost.
+    pub awaited_voter: Option<u64>,
+}
+
+/// Replicas that had different states after the same log entry.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DifferingReplicasView {
+    pub index: u64,
+    /// For each state, the nodes that had it.
+    pub sides: Vec<Vec<u64>>,
+}
+
+impl DifferingReplicasView {
+    /// The sides, such as `[1, 3] and [2]`.
+    pub fn named_sides(&self) -> String {
+        let sides: Vec<String> = self.sides.iter().map(|nodes| format!("{nodes:?}")).collect();
+        sides.join(" and ")
+    }
+}
+
+impl fmt::Display for DifferingReplicasView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (index, sides) = (self.index, self.named_sides());
+        write!(f, "the replicas differ: nodes {sides} have different states at log index {index}")
+    }
 }
 
 /// Why the cluster grants no new grabs.

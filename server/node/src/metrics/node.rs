@@ -124,6 +124,9 @@ impl NodeCollector {
 
         let help = "1 if this node has committed entries that the leader lacks: acknowledged writes are lost";
         page.gauge("diverged", help, status.divergence().is_some())?;
+        let help = "1 if this node has found replicas with different states at the same log index";
+        let differing = self.service.node().status().differing_replicas();
+        page.gauge("replicas_differ", help, differing.is_some())?;
         let help = "1 until this node has caught up with the leader, and votes if it should";
         page.gauge("catching_up", help, status.catching_up.0.is_some())?;
 

@@ -53,9 +53,22 @@ pub fn outsider_warning(view: &ClusterView) -> Option<String> {
     ))
 }
 
+/// Fails if a node has diverged, or if replicas have different states.
+pub fn check_replicas_agree(view: &ClusterView) -> Result<(), Failure> {
+    check_not_diverged(view)?;
+
+    let Some(differing) = &view.differing_replicas else {
+        return Ok(());
+    };
+    Err(Failure::Check(format!(
+        "{differing}. A change of leader can lose orders, and qiang cannot tell which side is right. \
+         Keep the data of every node, and follow \"Replicas that differ\" in docs/operations/damaged-disk.md"
+    )))
+}
+
 /// Fails if a node has committed entries that the leader lacks. This checks the replicas rather
 /// than the `diverged` field, because nodes of older versions do not send that field.
-pub fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
+fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
     let divergences: BTreeSet<String> = view
         .groups()
         .flat_map(|group| &group.replicas)

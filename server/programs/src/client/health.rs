@@ -25,6 +25,7 @@ pub fn health_of(view: &ClusterView, earlier: &ClusterView) -> ClusterHealth {
         lacks_other_dc: matches!(primary, Some(PrimaryState::Alone | PrimaryState::Waiting)),
         stop: stop.map(|stop| stop.detail.clone()),
         broken_link: view.broken_links().next(),
+        differing_replicas: view.differing_replicas.as_ref().map(ToString::to_string),
     }
 }
 

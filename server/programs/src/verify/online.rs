@@ -18,7 +18,7 @@ use super::change::CounterChange;
 use super::drift::{ShardReport, drift};
 use super::tally::{FlowTally, TalliedCounters};
 use crate::client::Client;
-use crate::client::cluster_view::check_not_diverged;
+use crate::client::cluster_view::check_replicas_agree;
 use crate::client::flow_reader::{FlowPage, HttpFlowReader};
 use crate::client::url::{url_encode, with_query};
 use crate::program::Failure;
@@ -41,10 +41,10 @@ const PAGE: usize = 500;
 /// is never rejected for that reason, because it means "the oldest available flow".
 const BEGINNING: u64 = 1;
 
-/// Compares all shards. First checks that no node has diverged, which the comparison cannot detect.
+/// Compares all shards. First checks that the replicas agree, which the comparison cannot detect.
 /// After a divergence, acknowledged grabs are lost, but the counters match the remaining flows.
 pub async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
-    check_not_diverged(&client.cluster(false).await?)?;
+    check_replicas_agree(&client.cluster(false).await?)?;
     let mut reports = Vec::new();
     for shard in 0..SHARDS {
         reports.push(verify_shard(client, shard, SETTLE_TIMEOUT).await?);

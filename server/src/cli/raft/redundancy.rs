@@ -16,7 +16,9 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     let is_member = outsider_warning(view).is_none();
 
     let voters = view.nodes.iter().filter(|node| node.voter && is_member);
-    let missing = voters.filter(|node| node.is_absent()).map(|node| {
+    // An awaited voter may have the only copy of some orders, so it must not be replaced.
+    let is_missing = |node: &&NodeView| node.is_absent() && view.awaited_voter != Some(node.id);
+    let missing = voters.filter(is_missing).map(|node| {
         format!(
             "voter {} is {}: restore or replace it before another node fails",
             node.id,

@@ -7,7 +7,9 @@ use qiang_raft::{Cause, divergence_in};
 
 /// One line for each sick node and each broken link, and the reason why there is no leader.
 pub(super) fn lines(view: &ClusterView) -> Vec<String> {
-    let nodes = view.nodes.iter().filter_map(|node| {
+    // The error gives the only safe steps for an awaited voter.
+    let repairable = view.nodes.iter().filter(|node| view.awaited_voter != Some(node.id));
+    let nodes = repairable.filter_map(|node| {
         let fault = disk_fault(node).or_else(|| stopped_shards(view, node))?;
         Some(format!("node {}: {fault}", node.id))
     });

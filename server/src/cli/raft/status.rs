@@ -4,7 +4,7 @@ use clap::Args;
 use jiff::Timestamp;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
-use qiang_programs::client::cluster_view::{check_not_diverged, outsider_warning};
+use qiang_programs::client::cluster_view::{check_replicas_agree, outsider_warning};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_raft::{Cause, IN_RECOVERY, WITNESS_DC};
@@ -67,8 +67,10 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     // Check for split brain first. Nodes that fenced themselves after a split brain have no quorum
     // either, and the quorum error would hide the real cause.
     check_split_brain(&view, client.server())?;
-    check_not_diverged(&view)?;
-    // Hanging disks can cost the quorum too, and the advice for a lost quorum would then mislead.
+    check_replicas_agree(&view)?;
+    // An awaited voter and hanging disks cost the quorum too, and the advice for a lost quorum
+    // would then mislead.
+    check_no_voter_is_awaited(&view)?;
     sales::fail_for(&view, &[Cause::DiskStalled])?;
     check_quorum(&view)?;
     primary::check_not_waiting(&view)?;
@@ -197,6 +199,19 @@ fn hold_notice(view: &ClusterView) -> Option<String> {
     } else {
         format!("expiry is held until {until} after an outage, so that late confirmations succeed")
     })
+}
+
+/// Fails if the responding node elects no leader without the entries of another node.
+pub(super) fn check_no_voter_is_awaited(view: &ClusterView) -> Result<(), Failure> {
+    let Some(voter) = view.awaited_voter else {
+        return Ok(());
+    };
+
+    Err(Failure::Check(format!(
+        "the election waits for node {voter}, which has committed entries that the other voters lack: their disks may have been rolled back.\n\
+         Keep node {voter} and its data until `qiang raft wait` succeeds. If it is stopped or replaced while they run, they continue without its orders.\n\
+         If node {voter} cannot lead, stop all other nodes first. Then repair and restart node {voter}, and start the others only after it"
+    )))
 }
 
 /// Fails if any group is known to have no leader with a quorum.

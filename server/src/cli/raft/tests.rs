@@ -183,6 +183,21 @@ fn a_removal_says_what_it_puts_at_risk() {
 }
 
 #[test]
+fn status_says_to_keep_the_voter_that_the_election_waits_for() {
+    let mut cluster = cluster();
+    cluster["nodes"][1]["state"] = json!("faulted");
+    let warnings = |cluster: &Value| redundancy::warnings(&view(cluster), jiff::Timestamp::now());
+    assert!(warnings(&cluster).concat().contains("voter 2 is faulted: restore or replace it"));
+    assert!(status::check_no_voter_is_awaited(&view(&cluster)).is_ok());
+
+    cluster["awaited_voter"] = json!(2);
+    assert_eq!(warnings(&cluster).concat(), "");
+    let advice = status::check_no_voter_is_awaited(&view(&cluster)).unwrap_err().to_string();
+    assert!(advice.contains("Keep node 2 and its data"), "{advice}");
+    assert!(advice.contains("stop all other nodes first"), "{advice}");
+}
+
+#[test]
 fn status_mentions_the_protocol_only_during_an_upgrade() {
     let notice = |protocol: u16, held: bool| {
         let mut cluster = cluster();

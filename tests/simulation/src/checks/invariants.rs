@@ -43,7 +43,7 @@ pub struct InvariantChecker {
 impl InvariantChecker {
     /// Checks that:
     /// - at most one node per Raft group has a lease;
-    /// - replicas at the same log index have the same digest;
+    /// - replicas at the same log index have the same digest, and no node reports otherwise;
     /// - the stock counters balance;
     /// - a node has stopped a Raft group only if its disk is full.
     ///
@@ -85,6 +85,10 @@ impl InvariantChecker {
                         ));
                     }
                 }
+            }
+
+            if let Some(differing) = process.node.status().differing_replicas() {
+                sim.trace.violate(format_args!("node {id} reports {differing:?}"));
             }
 
             process.node.read_view().for_each(|promotion| {

@@ -51,6 +51,8 @@ struct Run {
     sim: Arc<Sim>,
     buyers: Buyers,
     checker: InvariantChecker,
+    /// Whether the cluster has reported replicas that differ, which no repair of disks can mend.
+    needs_operator: bool,
 }
 
 /// Starts a cluster with buyers, runs `faults` on it, and then repairs all disks.
@@ -68,9 +70,10 @@ async fn play(
             buyers: Buyers::start(&sim).await?,
             sim: sim.clone(),
             checker: InvariantChecker::default(),
+            needs_operator: false,
         };
         faults(&mut run).await?;
-        run.repair().await
+        if run.needs_operator { Ok(()) } else { run.repair().await }
     };
     if let Err(why) = played.await {
         sim.trace.violate(why);

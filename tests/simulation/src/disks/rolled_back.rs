@@ -1,9 +1,11 @@
 //! Machines are rolled back to snapshots of their disks, again and again, while one voter with all
 //! orders stays reachable. That voter is the *keeper*. In some runs the keeper cannot be
-//! elected. Others let a node diverge, and then cut the power of the whole cluster.
+//! elected. Others let a node diverge, and then restart the leader or the whole cluster.
 //!
 //! Invariant: no rollback beside a keeper loses an order or a configuration, and sales resume after
 //! every rollback and every power cut.
+
+mod reused_ids;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -37,9 +39,6 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 /// The time until a node with the quorum's log withdraws its report of a divergence.
 const REVIEWED_WITHIN: Duration = Duration::from_secs(5);
 
-/// A stored entry starts with its version, its term and its leader.
-const ENTRY_ID_BYTES: usize = 17;
-
 type Snapshots = BTreeMap<u64, DiskSnapshot>;
 
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +48,8 @@ enum Fault {
     UnelectableKeeper,
     /// A power cut, after a node has diverged in this group.
     PowerCut(GroupId),
+    /// A node returns with other entries under the ids of the leader's.
+    ReusedTerm,
 }
 
 /// Five consecutive seeds have each layout, and thirty have each fault in each layout.
@@ -63,6 +64,7 @@ fn case_of(seed: u64) -> (Layout, Fault) {
     let fault = match seed % 6 {
         0 => Fault::PowerCut(META),
         3 => Fault::PowerCut(SALES),
+        4 => Fault::ReusedTerm,
         5 => Fault::UnelectableKeeper,
         _ => Fault::Rollbacks,
     };
@@ -85,6 +87,7 @@ pub async fn play(seed: u64, lasts: Duration) -> Trace {
             Fault::Rollbacks => run.survive_rollbacks(layout, lasts).await,
             Fault::UnelectableKeeper => run.survive_unelectable_keeper(layout).await,
             Fault::PowerCut(group) => run.survive_power_cut(group).await,
+            Fault::ReusedTerm => run.survive_reused_term().await,
         }
     };
     super::play(seed, layout, faults).await
@@ -222,6 +225,7 @@ impl Run {
             if self.buyers.granted() > granted_before {
                 return Err(format!("sales have resumed without the entries of node {keeper}"));
             }
+            self.expect_awaited(keeper).await?;
             self.sim.crash(keeper);
         }
         self.buyers.forget_grants_beyond(granted);
@@ -229,6 +233,20 @@ impl Run {
 
         self.sim.remove_machine(keeper);
         self.checker = InvariantChecker::default();
+        Ok(())
+    }
+
+    /// Waits until every other node tells an operator to keep `keeper`.
+    async fn expect_awaited(&self, keeper: u64) -> Result<(), String> {
+        let began = Instant::now();
+        for id in without(&self.sim.machines(), &[keeper]) {
+            while self.running(id)?.node.status().awaited_voter() != Some(keeper) {
+                if began.elapsed() >= NOTICED_WITHIN {
+                    return Err(format!("node {id} does not report that it waits for {keeper}"));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
         Ok(())
     }
 
@@ -255,8 +273,8 @@ impl Run {
         }
 
         if self.has_reused_ids(diverged, others[0]) {
-            self.sim.trace.note("both logs have the same leader and term, so no conflict shows");
-            return self.continue_without(diverged).await;
+            self.sim.trace.note("both logs have entries of the same leader and term");
+            return self.survive_return(diverged, false).await;
         }
         self.sim.start(diverged, false).await;
         self.expect_divergence(diverged, group).await?;
@@ -279,8 +297,22 @@ impl Run {
 
         // If the diverged node has won an election, the others report that until their next review.
         sleep(REVIEWED_WITHIN).await;
+        self.compare_replicas().await;
         self.checker = InvariantChecker::default();
         Ok(())
+    }
+
+    /// Lets every node compare the replicas, as `qiang status` does. Returns whether any differ.
+    async fn compare_replicas(&self) -> bool {
+        let mut do_differ = false;
+        for (_, Process { life, node, .. }) in self.sim.processes() {
+            let compare = async move {
+                node.status().survey().await;
+                node.status().differing_replicas().is_some()
+            };
+            do_differ |= life.spawn(compare).await.expect("it is not killed");
+        }
+        do_differ
     }
 
     /// Commits entries in `group` that only `holder` keeps, and leaves all machines stopped.
@@ -308,17 +340,25 @@ impl Run {
             }
         }
 
-        self.buyers.set_paused(true);
-        self.wait_until_current(holder).await?;
-        self.pass(Duration::from_secs(1)).await?;
-        let process = self.running(holder)?;
-        let indexes = [SALES, META].map(|group| committed_index(&process, group));
-
-        // A plain crash could lose the holder's commit mark, which is written without a sync.
-        self.sim.trace.note(format_args!("{holder} stops, and all others are rolled back"));
-        self.sim.roll_back_disk(holder, &self.sim.snapshot_disk(holder));
+        let indexes = self.stop_when_current(holder).await?;
+        self.sim.trace.note("all others are rolled back");
         self.roll_back(others, &snapshots);
         self.buyers.forget_grants_beyond(granted);
+        Ok(indexes)
+    }
+
+    /// Pauses the buyers, and stops a node once it has all entries. Returns its commit index in
+    /// each group.
+    async fn stop_when_current(&mut self, id: u64) -> Result<[Option<u64>; 2], String> {
+        self.buyers.set_paused(true);
+        self.wait_until_current(id).await?;
+        self.pass(Duration::from_secs(1)).await?;
+        let process = self.running(id)?;
+        let indexes = [SALES, META].map(|group| committed_index(&process, group));
+
+        // A plain crash could lose the commit mark, which is written without a sync.
+        self.sim.trace.note(format_args!("{id} stops"));
+        self.sim.roll_back_disk(id, &self.sim.snapshot_disk(id));
         Ok(indexes)
     }
 
@@ -340,24 +380,6 @@ impl Run {
             self.expect_grant("the last grant").await?;
         }
         Ok(())
-    }
-
-    /// Whether two nodes have different entries with the same id. That happens if rolled-back nodes
-    /// elect a node in a term that it has led before.
-    fn has_reused_ids(&self, one: u64, other: u64) -> bool {
-        let entries_of = |id, group| {
-            let (disk, _) = self.sim.storage_of(id).expect("the machine is not starting");
-            disk.synced_entries(group)
-        };
-
-        [SALES, META].into_iter().any(|group| {
-            let counterparts: BTreeMap<_, _> = entries_of(other, group).into_iter().collect();
-            entries_of(one, group).iter().any(|(index, entry)| {
-                counterparts.get(index).is_some_and(|counterpart| {
-                    counterpart[..ENTRY_ID_BYTES] == entry[..ENTRY_ID_BYTES] && counterpart != entry
-                })
-            })
-        })
     }
 
     fn roll_back(&self, ids: &[u64], snapshots: &Snapshots) {

@@ -11,6 +11,8 @@ mod early_loss;
 pub mod generations;
 mod host;
 mod mistakes;
+#[cfg(test)]
+mod old_image;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

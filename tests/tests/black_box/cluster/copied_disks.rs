@@ -65,6 +65,35 @@ fn two_rolled_back_voters_elect_the_third_which_has_the_orders() {
 }
 
 #[test]
+fn nodes_that_only_lag_do_not_warn_of_rolled_back_disks() {
+    let mut cluster = Cluster::of_four();
+    cluster.add(5, "witness");
+    cluster.settle();
+    cluster.node(1).promotion("tea").quantity(9).create();
+    for id in [3, 4] {
+        cluster.node_mut(id).kill();
+    }
+    for order in ["ann", "bob", "cai"] {
+        cluster.node(1).grab(order, order).of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+    }
+
+    // Only the witness is left with the orders, so nodes 3 and 4 refuse to elect each other.
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+    for id in [3, 4] {
+        cluster.node_mut(id).launch(false);
+    }
+    cluster.node_mut(3).wait_ready();
+    cluster.node(3).grab("dan", "dan").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+
+    for id in [3, 4] {
+        let log = cluster.node(id).log();
+        assert!(!log.contains("rolled back"), "{log}");
+    }
+}
+
+#[test]
 fn a_clone_exits_beside_its_original_which_can_still_move() {
     let mut cluster = three_zones();
     let old_address = cluster.node(2).peer_address();

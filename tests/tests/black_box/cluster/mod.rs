@@ -27,6 +27,7 @@ mod peer_tls;
 mod primary;
 mod redundancy;
 mod restored;
+mod reused_term;
 mod slow_link;
 mod upgrade;
 mod witness;

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::replication::log::log_store::encode_log_id;
-use crate::replication::log::types::Payload;
+use crate::replication::log::types::{Entry, Payload, encode_entry};
 use crate::replication::mailbox::LogEvent;
 use crate::testing::{groups, log_id};
 
@@ -236,6 +237,37 @@ async fn a_leader_is_accepted_if_the_local_entry_that_it_probes_is_damaged() {
     };
     let checked = groups.check_append(GROUP, &append);
     checked.expect("an unreadable entry is no evidence of divergence");
+}
+
+#[tokio::test]
+async fn an_entry_with_the_id_of_a_different_local_entry_rejects_its_leader_at_once() {
+    let entry = |index, text: &'static str| Entry {
+        log_id: log_id(index),
+        payload: match text {
+            "" => EntryPayload::Blank,
+            _ => EntryPayload::Normal(Payload(Bytes::from_static(text.as_bytes()))),
+        },
+    };
+    let append = |first: u64, texts: &[&'static str]| AppendEntriesRequest {
+        vote: Vote { leader_id: log_id(0).leader_id, committed: true },
+        prev_log_id: Some(log_id(first - 1)),
+        entries: (first..).zip(texts).map(|(index, text)| entry(index, text)).collect(),
+        leader_commit: None,
+    };
+
+    // Entry 2 is the last committed one.
+    for colliding in [append(1, &["bob"]), append(2, &[""]), append(2, &["ben", "cai"])] {
+        let (_dir, groups) = groups();
+        let log = groups.store.log(GROUP).expect("its log");
+        let local = (0..).zip(["", "ann", "ben", "cy"]).map(|(index, text)| entry(index, text));
+        log.append(0, local.map(|entry| encode_entry(&entry)).collect(), Box::new(|_| {}));
+        log.save_committed(2, encode_log_id(&log_id(2)));
+
+        let resent = append(1, &["ann", "ben", "cy", "dan"]);
+        groups.check_append(GROUP, &resent).expect("equal entries are no collision");
+        groups.check_append(GROUP, &colliding).expect_err("the entries collide");
+        groups.check_append(GROUP, &append(4, &["dan"])).expect_err("it follows a collision");
+    }
 }
 
 #[tokio::test]

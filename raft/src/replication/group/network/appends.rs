@@ -232,7 +232,7 @@ mod tests {
             peers: Peers::new(credentials, Arc::new(Tcp::default())),
             sites: Some(group.sites.clone()),
             election_hold: ElectionHold::default(),
-            vote_guard: VoteGuard::new(SALES_GROUP),
+            vote_guard: VoteGuard::default(),
         };
         let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
         group.read_view_index.store(4, Ordering::Release);

@@ -127,6 +127,8 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
     report.expiry_hold = node.expiry_hold();
     report.overdue_since = node.status().overdue_since();
     report.are_disks_full = node.are_disks_full();
+    report.differing_replicas = node.status().differing_replicas();
+    report.awaited_voter = node.status().awaited_voter();
     report.upgrade = UpgradeView {
         newest_protocol: node.upgrade().newest_protocol(),
         rollback_possible: node.upgrade().is_rollback_possible(),

@@ -10,15 +10,15 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::cluster_view::{
-    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, NotSellingView, ReaderView,
-    UpgradeView,
+    CertificateView, ClusterView, DifferingReplicasView, ExpiryHoldView, GroupView, NodeView,
+    NotSellingView, ReaderView, UpgradeView,
 };
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
 use qiang_raft::{
-    Cause, Cluster, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo, NodeReport, NotSelling,
-    Replacement, SelfCheck,
+    Cause, Cluster, DifferingReplicas, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo,
+    NodeReport, NotSelling, Replacement, SelfCheck,
 };
 use qiang_storage::node_number;
 
@@ -65,6 +65,8 @@ pub(super) struct ClusterReport {
     pub(super) overdue_since: Option<UnixMs>,
     pub(super) degraded_percent: Option<u32>,
     pub(super) are_disks_full: bool,
+    pub(super) differing_replicas: Option<DifferingReplicas>,
+    pub(super) awaited_voter: Option<u64>,
     pub(super) protocol: u16,
     pub(super) upgrade: UpgradeView,
     scope: Scope,
@@ -105,6 +107,8 @@ impl ClusterReport {
             overdue_since: None,
             degraded_percent: None,
             are_disks_full: false,
+            differing_replicas: None,
+            awaited_voter: None,
             protocol: protocol::OLDEST,
             upgrade: UpgradeView::default(),
             scope,
@@ -141,6 +145,10 @@ impl ClusterReport {
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
             not_selling: shards.first().and_then(|sales| self.not_selling(sales)),
+            differing_replicas: self.differing_replicas.as_ref().map(|differing| {
+                DifferingReplicasView { index: differing.index, sides: differing.sides.clone() }
+            }),
+            awaited_voter: self.awaited_voter,
             shards,
             meta,
             sinks: latest_progress(reports.iter().flat_map(|report| {

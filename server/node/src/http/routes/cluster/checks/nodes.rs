@@ -53,6 +53,11 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         );
     }
 
+    if let Some(differing) = &view.differing_replicas {
+        let sides = differing.named_sides();
+        found.fail(format!("the replicas on nodes {sides} differ"), SEE_STATUS);
+    }
+
     if let Some(stop) = &view.not_selling {
         found.fail(format!("sales have stopped: {}", stop.detail), SEE_STATUS);
     } else if !view.shards.iter().all(|shard| shard.deciding) {
