@@ -439,6 +439,13 @@ export const en = {
   "sheet.missed_start": "These sales start now, but column {column} ({heading}) has a future date: {example}",
   "sheet.missed_term": "Column {column} ({heading}) looks like “{field}”, but will not be imported: {example}",
   "sheet.old_rows": "Rows without a year that are read as past: {rows}. If one is a coming sale, write its year.",
+  "sheet.filtered_sale":
+    "{id} stays on sale, although its row is filtered out. If it must not sell, open it and press Stop.",
+  "sheet.doubled_sale":
+    "A new row has the start of {id}, but another SKU. If it only corrects the SKU, the stock would double.",
+  "sku_correction.update": "First edit the SKUs of that sale, and then choose the file again.",
+  "sku_correction.update_and_restore": "Instead, edit the SKUs of that sale, and keep the old SKU in the sheet.",
+  "sheet.open_sale": "Open {id}",
   "sheet.past_slots": "Left out: {count|time slot that is|time slots that are} already over.",
   "sheet.pool": "Stock that the slots share",
   "sheet.past": "{count} over",
@@ -758,6 +765,10 @@ export const en = {
   "health.none_to_spare": "No redundancy left. If one more node fails, sales will stop.",
   "health.idle": "Not serving: {groups}",
   "health.nodes": "Node {nodes}: {state}",
+  "health.replicas_differ":
+    "The replicas differ: nodes {sides} have different states. A change of leader can lose orders. Run `qiang status`.",
+  "health.awaited_voter":
+    "The election waits for node {id}, which may have the only copy of some orders. Keep it and its data, and run `qiang status`.",
   "health.memory_full": "Node {id} is out of memory. New orders are being declined.",
   "health.disk_stalled": "the disk is stalled",
   "health.disks_full": "Too few nodes have disk space. New orders are being declined.",
