@@ -1,12 +1,17 @@
+import java.lang.System.Logger.Level;
+import java.nio.charset.StandardCharsets;
+import java.security.GeneralSecurityException;
+import java.sql.ResultSet;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import java.util.Optional;
-import java.util.Set;
-import java.util.stream.Collectors;
+import java.util.function.Consumer;
+import javax.crypto.Mac;
+import javax.crypto.spec.SecretKeySpec;
 import qiang.client.ApiException;
 import qiang.client.Cancel;
 import qiang.client.Codes;
@@ -18,256 +23,367 @@ import qiang.client.Grant;
 import qiang.client.Line;
 import qiang.client.Order;
 import qiang.client.OrderChange;
+import qiang.client.Promotion;
 import qiang.client.QiangClient;
 import qiang.client.QiangException;
 import qiang.client.SalesView;
 import qiang.client.Settlement;
 
-/** Everything that a Java shop asks qiang. docs/zh-CN/checkout.md and the pages after it explain it. */
+/**
+ * A shop with a "Buy now" button, whose orders never change. docs/zh-CN/checkout.md explains it,
+ * and schema.sql has its tables. A sale must have one SKU and a price, and no limit by card.
+ *
+ * <p>Every change of state is a conditional write, so any thread of any process may call these
+ * methods. If a button's method throws, show "Try again", which repeats the same form.
+ */
 public final class FlashSale {
+    private static final System.Logger LOG = System.getLogger("FlashSale");
+    private static final String CHANNEL = "web";
     private static final String CURRENCY = "CNY";
 
-    /** The longest time from a payment to its settle. */
+    /** How long a buyer's request waits for qiang. */
+    private static final Duration TIMEOUT = Duration.ofSeconds(2);
+
+    /** The longest delay from a payment to its settle. */
     private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
 
-    /** How long before {@code pay_by} an order that is not final gives its real stock back to the next buyer. */
-    private static final Duration STOCK_LEAD = Duration.ofSeconds(1);
-
-    /** The time to pay that a buyer gets at least when she checks out again. It exceeds WeChat Pay's one minute. */
+    /** This must exceed the provider's shortest deadline, which is one minute at WeChat Pay. */
     private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(2);
 
-    /** The time to pay for a cart without sale lines. */
-    private static final Duration TIME_TO_PAY_ORDINARY = Duration.ofMinutes(15);
-
-    /** The shop's own database. Each method is one transaction. */
-    public interface Orders {
-        /** Whether the shop has tried to move the order's {@code pay_by}. */
-        boolean isExtended(String orderId);
-
-        void recordExtension(String orderId);
-
-        /** Whether the order is paid, or accepted without a payment. Its settle may still be queued. */
-        boolean isFinal(String orderId);
-
-        /** Stores the granted sale lines by SKU, in place of the earlier ones. Returns false if the order is final. */
-        boolean recordGrant(String orderId, Map<String, Line> cart);
-
-        /** Whether the warehouse has the cart's units, including those that this order has deducted. Takes no lock. */
-        boolean hasStock(String orderId);
-
-        /**
-         * Replaces the order's deduction with the cart's units. The shop gives them back at {@code until}, if the order
-         * is neither paid nor accepted by then.
-         */
-        Deduction deductStock(String orderId, Instant until);
-
-        /** What the buyer was charged for these units of a sale that has no price, after coupons and tax. */
-        long chargedCents(String orderId, String promotionId, long quantity);
-
-        /** What the buyer paid for this amount at the sale's prices, after coupons and tax. */
-        long afterCouponsAndTax(String orderId, String promotionId, long totalCents);
-
-        /** Stores the sold units, and records the refund. It ignores any result after the first. */
-        void recordResult(String orderId, Settlement settlement, long refundCents, Map<String, String> unsoldReasons);
-    }
-
-    /** What {@link Orders#deductStock} has done. */
-    public enum Deduction {
-        DEDUCTED,
-        /** Nothing, because the order has become final since the first check. */
-        FINAL,
-        /** The warehouse lacks a unit, so the order has given its stock back, and the cart has a new order number. */
-        RENUMBERED
-    }
-
-    /** How a product goes into a cart. The promotion is null for goods at the usual price. */
-    public record Offer(String promotionId, long priceCents, boolean hasSalePrice, boolean buyable) {
-        public Line saleLine(long quantity) {
-            return hasSalePrice
-                    ? new Line(promotionId, quantity, quantity * priceCents, CURRENCY)
-                    : new Line(promotionId, quantity);
+    /** The fields of the button's form. The buyer can forge them, so qiang checks them. */
+    public record Form(String saleId, String sku, int quantity, long unitCents) {
+        long cents() {
+            return Math.multiplyExact(unitCents, quantity);
         }
     }
 
-    /** The end of the payment page and {@code pay_by}, or else a refusal with the SKUs that keep their prices. */
-    public record Checkout(Instant deadline, Instant payBy, String refusal, Set<String> kept) {
-        static Checkout granted(Instant deadline, Instant payBy) {
-            return new Checkout(deadline, payBy, null, Set.of());
-        }
+    /** The result of "Buy now" and of "Pay". */
+    public sealed interface Outcome {}
 
-        static Checkout refused(String code, Set<String> kept) {
-            return new Checkout(null, null, code, kept);
+    /** The values for the provider's page. If it outlives the hold, warn of a possible refund. */
+    public record PaymentPage(String orderId, long cents, Instant deadline, boolean outlivesHold) implements Outcome {}
+
+    /** Show a message for the code. For `unpaid_order`, show the order with Pay and Cancel. */
+    public record Refused(String code, Long remaining, String orderId) implements Outcome {
+        Refused(String code) {
+            this(code, null, null);
+        }
+    }
+
+    /** Send it to the provider with {@code refundId} as the idempotency key. */
+    public record Refund(String refundId, String paymentId, long cents) {}
+
+    private record ShopOrder(String id, String pin, Form form, String state, String paymentId, int kept) {
+        static ShopOrder of(ResultSet row) throws SQLException {
+            Form form = new Form(
+                    row.getString("sale_id"), row.getString("sku"), row.getInt("quantity"), row.getLong("unit_cents"));
+            return new ShopOrder(
+                    row.getString("order_id"), row.getString("pin"), form, row.getString("state"),
+                    row.getString("payment_id"), row.getInt("kept"));
+        }
+    }
+
+    private record Stock(String sku, int units) {
+        static Stock of(ResultSet row) throws SQLException {
+            return new Stock(row.getString("sku"), row.getInt("units"));
         }
     }
 
     private final QiangClient qiang;
     private final QiangClient quick;
     private final SalesView view;
-    private final Orders orders;
+    private final Database db;
+    private final SecretKeySpec secret;
 
-    public FlashSale(QiangClient qiang, Orders orders) {
+    /** All processes have the same {@code secret}. */
+    public FlashSale(QiangClient qiang, Database db, byte[] secret) {
         this.qiang = qiang;
-        this.quick = qiang.withTimeout(Duration.ofSeconds(2));
-        this.view = qiang.salesView("web");
-        this.orders = orders;
+        this.quick = qiang.withTimeout(TIMEOUT);
+        this.view = qiang.salesView(CHANNEL);
+        this.db = db;
+        this.secret = new SecretKeySpec(secret, "HmacSHA256");
     }
 
-    public Offer offer(String sku, long usualCents, boolean saleOnly) {
-        Optional<Details.Availability> sale = saleOnly
-                ? view.sales(sku).stream()
-                        .filter(it -> it.buyable() && (it.price() == null || CURRENCY.equals(it.currency())))
-                        .findFirst()
-                : view.bestOffer(sku, CURRENCY).filter(it -> it.currentPriceCents() <= usualCents);
-        return sale.map(it -> new Offer(
-                        it.promotionId(),
-                        Objects.requireNonNullElse(it.currentPriceCents(), usualCents),
-                        it.price() != null,
-                        it.buyable()))
-                .orElse(new Offer(null, usualCents, false, !saleOnly));
+    // What a buyer does.
+
+    /** The unit price of each sale that gets a button. A sold-out one may hold her own units. */
+    public Map<String, Long> offers(String sku) throws SQLException {
+        Map<String, Long> prices = new LinkedHashMap<>();
+        for (Details.Availability sale : view.sales(sku)) {
+            boolean isRunning = sale.buyable() || Codes.SOLD_OUT.equals(sale.reason());
+            boolean hasPrice = sale.price() != null && CURRENCY.equals(sale.currency());
+            if (isRunning && hasPrice && unitsSetAside(sale.promotionId(), sku) > 0) {
+                prices.put(sale.promotionId(), sale.price().promotionCents());
+            }
+        }
+        return prices;
     }
 
-    /**
-     * The checkout of a shop that sets its sale units aside. {@code cart} has the sale lines by SKU.
-     * Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id.
-     */
-    public Checkout checkOut(String orderId, String pin, String ip, Map<String, Line> cart) {
-        if (orders.isFinal(orderId)) {
-            return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
+    /** The buttons "Buy now" and "Try again". */
+    public Outcome buy(String pin, String ip, Form form) throws SQLException {
+        if (form.quantity() < 1 || form.unitCents() < 0) {
+            return new Refused(Codes.INVALID_REQUEST);
         }
-        Checkout checkout = reserve(orderId, pin, ip, cart);
-        if (checkout.refusal() == null && !orders.recordGrant(orderId, cart)) {
-            return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
+
+        // Read the counter first. A click that sees it raised also sees the order that raised it.
+        int used = usedNumbers(pin, form.saleId());
+        String open = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?";
+        for (ShopOrder earlier : db.query(open, ShopOrder::of, form.saleId(), pin)) {
+            if (earlier.state().equals("unpaid")) {
+                return new Refused("unpaid_order", null, earlier.id());
+            }
+            release(earlier.id(), Cancel.Reason.DOWNSTREAM);
         }
-        return checkout;
+
+        // Only the request that stores the order may use its hold, or cancel it.
+        String orderId = orderNumber(pin, form.saleId(), used);
+        Outcome outcome = reserve(Grab.order(orderId).pin(pin).ip(ip).revision(1), orderId, form);
+        if (outcome instanceof Refused refused) {
+            if (refused.orderId() == null) {
+                return refused;
+            }
+            // An attempt whose answer was lost has left another order under this number.
+            if (store(orderId, pin, form, used, "abandoned")) {
+                release(orderId, Cancel.Reason.DOWNSTREAM);
+            }
+            return new Refused("try_again");
+        }
+        return store(orderId, pin, form, used, "unpaid") ? outcome : new Refused("try_again");
     }
 
-    private Checkout reserve(String orderId, String pin, String ip, Map<String, Line> cart) {
-        if (cart.isEmpty()) {
-            // This releases the units of an earlier checkout. Ordinary goods do not wait for it.
-            quick.async().reserve(grab(orderId, pin, ip, cart));
-            Instant deadline = Instant.now().plus(TIME_TO_PAY_ORDINARY);
-            return Checkout.granted(deadline, deadline.plus(SETTLE_MARGIN));
+    /** The button "Pay". The library's rising revision holds an expired order again. */
+    public Outcome pay(String pin, String ip, String orderId) throws SQLException {
+        ShopOrder order = unpaidOrder(pin, orderId);
+        if (order == null) {
+            return new Refused("not_unpaid");
         }
+        return reserve(Grab.order(orderId).pin(pin).ip(ip), orderId, order.form());
+    }
 
-        Detailed<GrabResult> reply;
+    /** The button "Cancel", also for staff. Returns false if the order is no longer unpaid. */
+    public boolean cancel(String pin, String orderId) throws SQLException {
+        return unpaidOrder(pin, orderId) != null && release(orderId, Cancel.Reason.USER);
+    }
+
+    private ShopOrder unpaidOrder(String pin, String orderId) throws SQLException {
+        String unpaid = "SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'";
+        return db.query(unpaid, ShopOrder::of, orderId, pin).stream().findFirst().orElse(null);
+    }
+
+    private long unitsSetAside(String saleId, String sku) throws SQLException {
+        List<Stock> stock = db.query("SELECT * FROM sales WHERE sale_id = ? AND sku = ?", Stock::of, saleId, sku);
+        return stock.isEmpty() ? 0 : stock.get(0).units();
+    }
+
+    private int usedNumbers(String pin, String saleId) throws SQLException {
+        String counter = "SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?";
+        return db.query(counter, row -> row.getInt("used"), pin, saleId).stream().findFirst().orElse(0);
+    }
+
+    /** Every retry and device gets the same number, until an order is stored under it. */
+    private String orderNumber(String pin, String saleId, int used) {
+        byte[] attempt = (pin + "\n" + saleId + "\n" + used).getBytes(StandardCharsets.UTF_8);
         try {
-            reply = quick.reserveWithDetails(grab(orderId, pin, ip, cart));
+            Mac hmac = Mac.getInstance(secret.getAlgorithm());
+            hmac.init(secret);
+            return HexFormat.of().formatHex(hmac.doFinal(attempt), 0, 16);
+        } catch (GeneralSecurityException error) {
+            throw new IllegalStateException("every JDK has HmacSHA256", error);
+        }
+    }
+
+    /** A refusal has the order's id if qiang already knows this number. */
+    private Outcome reserve(Grab grab, String orderId, Form form) throws SQLException {
+        long units = unitsSetAside(form.saleId(), form.sku());
+        if (units < form.quantity()) {
+            return new Refused(Codes.SOLD_OUT, units, null);
+        }
+
+        Line line = new Line(form.saleId(), form.quantity(), form.cents(), CURRENCY);
+        Detailed<GrabResult> reply = quick.reserveWithDetails(grab.channel(CHANNEL).line(line, List.of(form.sku())));
+        if (reply.result() instanceof Grant grant) {
+            return paymentPage(grant, form.cents());
+        }
+
+        Details.Problem problem = reply.problem();
+        String code = Boolean.TRUE.equals(problem.soldOut()) ? Codes.SOLD_OUT : problem.code();
+        return new Refused(code, problem.remaining(), problem.order() == null ? null : orderId);
+    }
+
+    private static PaymentPage paymentPage(Grant grant, long cents) {
+        Instant safe = grant.payBy().minus(SETTLE_MARGIN);
+        Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
+        boolean outlivesHold = safe.isBefore(earliest);
+        return new PaymentPage(grant.orderId(), cents, outlivesHold ? earliest : safe, outlivesHold);
+    }
+
+    /** Uses up the order's number. Returns false if another request has done so first. */
+    private boolean store(String orderId, String pin, Form form, int used, String state) throws SQLException {
+        String start = "INSERT INTO order_counters VALUES (?, ?, 1)";
+        String raise = "UPDATE order_counters SET used = used + 1 WHERE pin = ? AND sale_id = ? AND used = ?";
+        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)";
+        return db.unlessDuplicate(tx -> {
+            boolean isFirst =
+                    used == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), used);
+            if (isFirst) {
+                tx.update(insert, orderId, pin, form.saleId(), form.sku(), form.quantity(), form.unitCents(), state);
+            }
+            return isFirst;
+        });
+    }
+
+    /** qiang comes first, so after a failure her next click still finds the order. */
+    private boolean release(String orderId, Cancel.Reason reason) throws SQLException {
+        // After a refusal, the order is either paid or unknown to qiang, and has no hold.
+        quick.cancel(orderId, Cancel.because(reason));
+
+        String open = "UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state IN ('unpaid', 'abandoned')";
+        return db.update(open, orderId);
+    }
+
+    // Payments and refunds.
+
+    /** The provider's webhook. Only the first notice of a payment counts. */
+    public void recordPayment(String orderId, String paymentId, long cents) throws SQLException {
+        String pay = "UPDATE orders SET state = 'paid', payment_id = ?"
+                + " WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ?";
+        db.unlessDuplicate(tx -> {
+            tx.update("INSERT INTO payments VALUES (?)", paymentId);
+            if (!tx.update(pay, paymentId, orderId, cents)) {
+                queueRefund(tx, new Refund(paymentId, paymentId, cents), "unexpected_payment");
+            }
+            return true;
+        });
+    }
+
+    /** The order must not ship, even if its settle is still running. */
+    public void recordChargeback(String paymentId) throws SQLException {
+        String stop = "UPDATE orders SET state = 'charged_back' WHERE payment_id = ? AND state IN ('paid', 'settled')";
+        db.update(stop, paymentId);
+    }
+
+    /** Call it several times a second. An order that fails is tried again in the next call. */
+    public void settlePayments() throws SQLException {
+        for (ShopOrder order : db.query("SELECT * FROM orders WHERE state = 'paid'", ShopOrder::of)) {
+            List<Line> paid = List.of(new Line(order.form().saleId(), order.form().quantity()));
+            try {
+                storeResult(order, qiang.settleWithDetails(order.id(), paid, Map.of()));
+            } catch (ApiException error) {
+                LOG.log(Level.ERROR, "cannot settle order " + order.id() + ", which needs a person: " + error);
+            } catch (QiangException error) {
+                LOG.log(Level.WARNING, "cannot settle order " + order.id() + " yet: " + error);
+            }
+        }
+    }
+
+    private void storeResult(ShopOrder order, Detailed<Settlement> settled) throws SQLException {
+        Form form = order.form();
+        long sold = settled.result().sold().stream().mapToLong(Line::quantity).sum();
+        db.transaction(tx -> {
+            if (!tx.update("UPDATE orders SET state = 'settled' WHERE order_id = ? AND state = 'paid'", order.id())) {
+                return false;
+            }
+
+            String take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND units >= ?";
+            long kept = tx.update(take, sold, form.saleId(), sold) ? sold : 0;
+            tx.update("UPDATE orders SET kept = ? WHERE order_id = ?", kept, order.id());
+
+            long cents = (form.quantity() - kept) * form.unitCents();
+            String reason = settled.unsoldReasons().getOrDefault(form.saleId(), "unsold");
+            Refund refund = new Refund(order.paymentId(), order.paymentId(), cents);
+            queueRefund(tx, refund, kept < sold ? "out_of_stock" : reason);
+            return true;
+        });
+    }
+
+    private static void queueRefund(Database.Transaction tx, Refund refund, String reason) throws SQLException {
+        if (refund.cents() > 0) {
+            String insert = "INSERT INTO refunds VALUES (?, ?, ?, ?, 0)";
+            tx.update(insert, refund.refundId(), refund.paymentId(), refund.cents(), reason);
+        }
+    }
+
+    /** Call it from a second worker, so that refunds never wait for qiang. */
+    public void sendRefunds(Consumer<Refund> provider) throws SQLException {
+        List<Refund> queued = db.query(
+                "SELECT * FROM refunds WHERE sent = 0",
+                row -> new Refund(row.getString("refund_id"), row.getString("payment_id"), row.getLong("cents")));
+
+        for (Refund refund : queued) {
+            try {
+                provider.accept(refund);
+                db.update("UPDATE refunds SET sent = 1 WHERE refund_id = ?", refund.refundId());
+            } catch (RuntimeException error) {
+                LOG.log(Level.WARNING, "cannot refund payment " + refund.paymentId() + " yet", error);
+            }
+        }
+    }
+
+    // What staff do.
+
+    /** The buyer returns her order. Returns false unless it is settled. */
+    public boolean takeBack(String orderId) throws SQLException {
+        return db.transaction(tx -> {
+            if (!tx.update("UPDATE orders SET state = 'returned' WHERE order_id = ? AND state = 'settled'", orderId)) {
+                return false;
+            }
+
+            ShopOrder order = tx.query("SELECT * FROM orders WHERE order_id = ?", ShopOrder::of, orderId).get(0);
+            tx.update("UPDATE products SET units = units + ? WHERE sku = ?", order.kept(), order.form().sku());
+            long cents = order.kept() * order.form().unitCents();
+            queueRefund(tx, new Refund("return-" + order.paymentId(), order.paymentId(), cents), "returned");
+            return true;
+        });
+    }
+
+    /** Call it before you create the sale in qiang, and before you add units there. */
+    public void setAside(String saleId, String sku, int units) throws SQLException {
+        String start = "INSERT INTO sales VALUES (?, ?, ?)";
+        String add = "UPDATE sales SET units = units + ? WHERE sale_id = ? AND sku = ?";
+        String take = "UPDATE products SET units = units - ? WHERE sku = ? AND units >= ?";
+        db.transaction(tx -> {
+            boolean isNew = tx.query("SELECT * FROM sales WHERE sale_id = ?", Stock::of, saleId).isEmpty();
+            boolean isAdded = isNew ? tx.update(start, saleId, sku, units) : tx.update(add, units, saleId, sku);
+            if (!isAdded || !tx.update(take, units, sku, units)) {
+                throw new IllegalArgumentException(saleId + " has another SKU, or the stock lacks units of " + sku);
+            }
+            return true;
+        });
+    }
+
+    /** Returns false while the sale is running, or any of its units are held or settling. */
+    public boolean closeSale(String saleId) throws SQLException {
+        // The orders come second, because a hold may have become a payment meanwhile.
+        String settling = "SELECT * FROM orders WHERE state = 'paid' AND sale_id = ?";
+        if (!isOver(saleId) || !db.query(settling, ShopOrder::of, saleId).isEmpty()) {
+            return false;
+        }
+
+        return db.transaction(tx -> {
+            for (Stock left : tx.query("SELECT * FROM sales WHERE sale_id = ? FOR UPDATE", Stock::of, saleId)) {
+                tx.update("DELETE FROM sales WHERE sale_id = ?", saleId);
+                tx.update("UPDATE products SET units = units + ? WHERE sku = ?", left.units(), left.sku());
+            }
+            return true;
+        });
+    }
+
+    private boolean isOver(String saleId) {
+        try {
+            Promotion sale = qiang.getPromotion(saleId);
+            return List.of("ended", "deleted").contains(sale.state()) && sale.held() == 0;
         } catch (ApiException error) {
-            if ("items".equals(error.problem().field())) {
-                return Checkout.refused("cart_too_large", cart.keySet());
+            if (error.code().equals(Codes.PROMOTION_NOT_FOUND)) {
+                return true;
             }
             throw error;
         }
-        if (reply.result() instanceof Grant grant) {
-            return deadlines(grant, reply.order() != null);
-        }
-        return Checkout.refused(reply.problem().code(), keptAfter(reply.problem(), orderId, pin, ip, cart));
-    }
-
-    private static Grab grab(String orderId, String pin, String ip, Map<String, Line> cart) {
-        Grab grab = Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId);
-        cart.forEach((sku, line) -> grab.line(line, List.of(sku)));
-        return grab;
-    }
-
-    /** The checkout of a shop that counts the real stock of its sale goods. */
-    public Checkout checkOutWithStock(String orderId, String pin, String ip, Map<String, Line> cart) {
-        if (!orders.isFinal(orderId) && !orders.hasStock(orderId)) {
-            return Checkout.refused("out_of_stock", cart.keySet());
-        }
-        Checkout checkout = checkOut(orderId, pin, ip, cart);
-        if (checkout.refusal() != null) {
-            return checkout;
-        }
-
-        return switch (orders.deductStock(orderId, checkout.payBy().minus(STOCK_LEAD))) {
-            case DEDUCTED -> checkout;
-            case FINAL -> Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
-            case RENUMBERED -> {
-                if (!cart.isEmpty()) {
-                    cancelForStock(orderId);
-                }
-                yield Checkout.refused("out_of_stock", Set.of());
-            }
-        };
-    }
-
-    private void cancelForStock(String orderId) {
-        try {
-            quick.cancel(orderId, Cancel.because(Cancel.Reason.STOCK));
-        } catch (QiangException ignored) {
-            // The units expire instead.
-        }
-    }
-
-    /** The SKUs that keep their promotion and price after a refusal. It gives up a line whose price has changed. */
-    private Set<String> keptAfter(
-            Details.Problem refusal, String orderId, String pin, String ip, Map<String, Line> cart) {
-        Details.Order order = refusal.order();
-        Set<String> held = order != null && order.state().equals("held")
-                ? order.items().stream().map(Details.Item::promotionId).collect(Collectors.toSet())
-                : Set.of();
-        Map<String, Line> rest = new HashMap<>(cart);
-
-        if (refusal.code().equals(Codes.PRICE_CHANGED) && held.contains(refusal.promotionId())) {
-            rest.values().removeIf(line -> line.promotionId().equals(refusal.promotionId()));
-            Details.Problem next = quick.reserveWithDetails(grab(orderId, pin, ip, rest)).problem();
-            return next == null ? rest.keySet() : keptAfter(next, orderId, pin, ip, rest);
-        }
-
-        if (refusal.code().equals(Codes.SKU_MISMATCH)) {
-            // Even a held line loses its promotion. Otherwise qiang would refuse this cart at every checkout.
-            rest.remove(refusal.skuId());
-        }
-        if (Set.of(Codes.NOT_STARTED, Codes.ENDED, Codes.STOPPED, Codes.DELETED).contains(refusal.code())) {
-            // The line asks for more units than the order holds, so it gets today's price.
-            rest.values().removeIf(line -> line.promotionId().equals(refusal.promotionId()));
-        }
-        rest.values().removeIf(line -> !held.contains(line.promotionId()));
-        return rest.keySet();
-    }
-
-    private Checkout deadlines(Grant grant, boolean isRepeated) {
-        Instant payBy = grant.payBy();
-        Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
-        if (payBy.minus(SETTLE_MARGIN).isAfter(earliest) || !isRepeated) {
-            return Checkout.granted(payBy.minus(SETTLE_MARGIN), payBy);
-        }
-        if (!orders.isExtended(grant.orderId())) {
-            OrderChange later = new OrderChange().payBy(earliest.plus(SETTLE_MARGIN));
-            try {
-                if (quick.changeOrder(grant.orderId(), later) instanceof Order moved) {
-                    payBy = moved.payBy();
-                }
-            } catch (ApiException error) {
-                if (!error.code().equals(Codes.FORBIDDEN)) {
-                    throw error;
-                }
-            }
-            orders.recordExtension(grant.orderId());
-        }
-        return Checkout.granted(earliest, payBy);
     }
 
     /**
-     * The job of a payment, or of an accepted order that gets none. Run it again until it no longer throws.
-     * The transaction that queues it makes the order final. If the shop counts the real stock, it also deducts the
-     * paid lines, and leaves those out of {@code paid} whose stock is gone. Without paid sale lines, there is no job.
+     * Optional: puts returned units back on sale, once you have set them aside again. It needs the
+     * role {@code support}. Run it again until it no longer throws.
      */
-    public void settle(String orderId, List<Line> paid, String card) {
-        Detailed<Settlement> settled = qiang.settleWithDetails(orderId, paid, Map.of("card", card));
-        long refundCents = settled.result().unsold().stream().mapToLong(line -> paidCents(orderId, line)).sum();
-        orders.recordResult(orderId, settled.result(), refundCents, settled.unsoldReasons());
-    }
-
-    /** What the buyer paid for an unsold line. A line without units is an overpayment, and is refunded too. */
-    private long paidCents(String orderId, Line line) {
-        return line.totalCents() == null
-                ? orders.chargedCents(orderId, line.promotionId(), line.quantity())
-                : orders.afterCouponsAndTax(orderId, line.promotionId(), line.totalCents());
-    }
-
-    /** The job of a refund. Run it again until it no longer throws. */
     public void resell(String orderId, String promotionId, long kept) {
         Order order;
         try {

@@ -1,302 +1,205 @@
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Proxy;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.sql.Connection;
+import java.sql.DriverManager;
+import java.sql.SQLException;
 import java.time.Duration;
-import java.time.Instant;
-import java.util.HashMap;
-import java.util.HashSet;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import java.util.Set;
-import java.util.function.Supplier;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.Executors;
+import java.util.logging.Logger;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
-import java.util.stream.IntStream;
-import qiang.client.Cancel;
-import qiang.client.Line;
-import qiang.client.OutcomeUnknownException;
-import qiang.client.PromotionPatch;
+import javax.sql.DataSource;
 import qiang.client.QiangClient;
-import qiang.client.Settlement;
-import qiang.client.UnavailableException;
+import qiang.client.QiangException;
 
-/** Runs examples/java/FlashSale.java against the promotions that guides.rs has created. */
-public final class Purchases implements FlashSale.Orders {
-    private static final Duration WITHIN = Duration.ofMinutes(1);
-    private static final Duration MARGIN = Duration.ofMinutes(2);
+/** Serves the methods of examples/java/FlashSale.java to tests/shops/ports.py. */
+public final class Purchases {
+    /** A string or a number. The scenarios send no escapes. */
+    private static final Pattern VALUE = Pattern.compile("\"([^\"]*)\"|-?\\d+");
 
-    private final Set<String> extended = new HashSet<>();
-    private final Map<String, Instant> deductedUntil = new HashMap<>();
-    private final Set<String> paid = new HashSet<>();
-    private final Set<String> renumbered = new HashSet<>();
-    private final Map<String, Settlement> results = new HashMap<>();
-    private final Map<String, Map<String, String>> reasons = new HashMap<>();
-    private final Map<String, Long> refunds = new HashMap<>();
-    private final QiangClient qiang;
-    private final FlashSale shop;
-    private final FlashSale shopWithSupport;
+    private static final Logger SHOP_LOG = Logger.getLogger("FlashSale");
+    private static final ThreadLocal<Call> CALL = new ThreadLocal<>();
 
-    private Purchases(QiangClient admin, QiangClient checkout) {
-        qiang = admin;
-        shop = new FlashSale(checkout, this);
-        shopWithSupport = new FlashSale(admin, this);
+    /** Ends a call without any cleanup but the closing of its connection, as a crash would. */
+    private static final class Crash extends Error {
+        private static final long serialVersionUID = 1;
     }
 
-    /** The arguments are a node's URL, and the {@code admin.token} and {@code shop.token} of {@code qiang init}. */
-    public static void main(String[] arguments) throws InterruptedException {
-        List<String> nodes = List.of(arguments[0]);
-        try (QiangClient admin = QiangClient.builder(nodes).token(arguments[1]).timeout(WITHIN).build();
-                QiangClient checkout = QiangClient.builder(nodes).token(arguments[2]).timeout(WITHIN).build()) {
-            Purchases purchases = new Purchases(admin, checkout);
-            purchases.showsPrices();
-            purchases.buysAndReturns();
-            purchases.refundsWhatWasPaid();
-            purchases.refuses();
-            purchases.leavesMissingUnitsOnSale();
-            purchases.leavesAPaidOrderAlone();
-            purchases.keepsTheDeadlineWithoutSupport();
-            purchases.movesTheDeadlineOnce();
-            purchases.releasesARepricedLine();
-            purchases.takesARemovedSkuOutOfItsSale();
-            purchases.takesAGrownLineOutOfItsEndedSale();
-        }
-    }
+    /** A request. It has `function`, `crash_at`, `pause_ms` and `arguments`, in this order. */
+    private static final class Call {
+        private final List<String> values;
+        private final List<String> logged = new ArrayList<>();
+        private int steps;
 
-    private void showsPrices() throws InterruptedException {
-        becomes(new FlashSale.Offer("kettle", 399, true, true), () -> shop.offer("kettle", 499, false));
-        becomes(new FlashSale.Offer("kettle", 399, true, true), () -> shop.offer("kettle", 399, false));
-        is(new FlashSale.Offer(null, 349, false, true), shop.offer("kettle", 349, false));
-        becomes(new FlashSale.Offer("sneakers", 899, false, true), () -> shop.offer("sneakers", 899, true));
-        is(new FlashSale.Offer(null, 899, false, false), shop.offer("boots", 899, true));
-        becomes("mixed", () -> shop.offer("watch", 899, true).promotionId());
-    }
-
-    private void buysAndReturns() {
-        List<Line> lines = List.of(kettles(2, 399), new FlashSale.Offer("sneakers", 899, false, true).saleLine(1));
-        Instant deadline = checkOut("ann", lines).deadline();
-        is(qiang.getOrder("ann").payBy().minus(MARGIN), deadline);
-        is(qiang.getOrder("ann").payBy().minusSeconds(1), deductedUntil.get("ann"));
-        shop.settle("ann", lines, "shared");
-        is(Set.copyOf(lines), Set.copyOf(results.get("ann").sold()));
-
-        is(null, checkOut("bob", List.of(kettles(1, 399))).refusal());
-        shop.settle("bob", List.of(kettles(1, 399)), "shared");
-        is(List.of(kettles(1, 399)), results.get("bob").unsold());
-
-        checkOut("fay", List.of(kettles(1, 399)));
-        qiang.cancel("fay", Cancel.because(Cancel.Reason.USER));
-        shop.settle("fay", List.of(kettles(1, 399)), "own");
-        is(Map.of("kettle", "order_cancelled"), reasons.get("fay"));
-
-        for (long kept : List.of(1L, 2L)) {
-            shopWithSupport.resell("ann", "kettle", kept);
-            is(1L, qiang.getPromotion("kettle").confirmed());
-        }
-        shopWithSupport.resell("purged", "kettle", 0);
-    }
-
-    /** Every buyer has a coupon of 10 %, and goods without a sale price cost 810 after it. */
-    private void refundsWhatWasPaid() {
-        is(0L, refunds.get("ann"));
-
-        Map<Line, Long> unsold = Map.of(kettles(2, 399), 718L, new Line("sneakers", 2), 1620L);
-        unsold.forEach((line, cents) -> {
-            String buyer = "cancelled-" + line.promotionId();
-            is(null, checkOut(buyer, List.of(line)).refusal());
-            qiang.cancel(buyer, Cancel.because(Cancel.Reason.USER));
-            shop.settle(buyer, List.of(line), buyer);
-            is(cents, refunds.get(buyer));
-        });
-
-        is(null, checkOut("overpaid", List.of(kettles(1, 399))).refusal());
-        shop.settle("overpaid", List.of(kettles(1, 499)), "overpaid");
-        is(List.of(new Line("kettle", 0, 100L, "CNY")), results.get("overpaid").unsold());
-        is(90L, refunds.get("overpaid"));
-    }
-
-    private void refuses() {
-        is("sold_out", checkOut("cai", List.of(new Line("sneakers", 99))).refusal());
-        is(false, deductedUntil.containsKey("cai"));
-        List<Line> large = IntStream.range(0, 33).mapToObj(number -> new Line("p" + number, 1)).toList();
-        is("cart_too_large", checkOut("cai", large).refusal());
-    }
-
-    private void leavesMissingUnitsOnSale() throws InterruptedException {
-        List<Line> lines = List.of(new Line("lost", 1));
-        is(FlashSale.Checkout.refused("out_of_stock", Set.of("lost")), checkOut("empty", lines));
-        is(0L, qiang.getPromotion("lost").granted());
-        is("out_of_stock", checkOut("taken", lines).refusal());
-        is(Set.of("taken"), renumbered);
-        becomes("returned", () -> qiang.getOrder("taken").state());
-        is(9L, qiang.getPromotion("lost").remaining());
-    }
-
-    private void leavesAPaidOrderAlone() {
-        List<Line> lines = List.of(new Line("lost", 1));
-        is(null, checkOut("hal", lines).refusal());
-        paid.add("hal");
-        is("order_confirmed", checkOut("hal", List.of(new Line("lost", 2))).refusal());
-        is("order_confirmed", checkOut("hal", List.of()).refusal());
-        is(1L, qiang.getPromotion("lost").held());
-
-        is("order_confirmed", checkOut("paid-during-reserve", lines).refusal());
-        is("order_confirmed", checkOut("paid-meanwhile", lines).refusal());
-        shop.settle("paid-meanwhile", lines, "own");
-        is(lines, results.get("paid-meanwhile").sold());
-    }
-
-    private void keepsTheDeadlineWithoutSupport() {
-        List<Line> lines = List.of(new Line("brief", 1));
-        checkOut("gus", lines);
-        Instant payBy = qiang.getOrder("gus").payBy();
-        // WeChat Pay needs at least a minute.
-        is(true, checkOut("gus", lines).deadline().isAfter(Instant.now().plusSeconds(60)));
-        is(payBy, qiang.getOrder("gus").payBy());
-        is(payBy.minusSeconds(1), deductedUntil.get("gus"));
-    }
-
-    private void movesTheDeadlineOnce() throws InterruptedException {
-        List<Line> lines = List.of(new Line("brief", 1));
-        checkOut(shopWithSupport, "dan", lines);
-        checkOut(shopWithSupport, "dan", lines);
-        Instant payBy = qiang.getOrder("dan").payBy();
-        is(true, payBy.isAfter(qiang.getOrder("dan").grantedAt().plus(MARGIN).plusSeconds(30)));
-        is(payBy.minusSeconds(1), deductedUntil.get("dan"));
-        checkOut(shopWithSupport, "dan", lines);
-        is(payBy, qiang.getOrder("dan").payBy());
-        is(null, checkOut("dan", List.of()).refusal());
-        becomes("returned", () -> qiang.getOrder("dan").state());
-    }
-
-    private void releasesARepricedLine() {
-        Line sneakers = new Line("sneakers", 1);
-        is(null, checkOut("eve", List.of(kettles(1, 399), sneakers)).refusal());
-        qiang.mergePromotion("kettle", new PromotionPatch().set("price.promotion_cents", 450));
-        is(Set.of("sneakers"), checkOut("eve", List.of(kettles(2, 399), sneakers)).kept());
-        is(null, checkOut("eve", List.of(kettles(2, 450), sneakers)).refusal());
-    }
-
-    private void takesARemovedSkuOutOfItsSale() {
-        Line one = new Line("mixed", 1);
-        Map<String, Line> both = Map.of("watch", one, "cable", one);
-        is(null, checkOut(shop, "holder", both).refusal());
-        is(null, checkOut(shop, "payer", Map.of("watch", one)).refusal());
-        is(null, checkOut(shop, "swapper", Map.of("cable", one)).refusal());
-        qiang.mergePromotion("mixed", new PromotionPatch().set("sku_ids", List.of("cable")));
-
-        // The held watch loses its promotion, so that the next checkout succeeds.
-        is(FlashSale.Checkout.refused("sku_mismatch", Set.of("cable")), checkOut(shop, "holder", both));
-        is(null, checkOut(shop, "holder", Map.of("cable", one)).refusal());
-        is(1L, qiang.getOrder("holder").items().get(0).quantity());
-
-        for (String buyer : List.of("swapper", "new")) {
-            is(FlashSale.Checkout.refused("sku_mismatch", Set.of()), checkOut(shop, buyer, Map.of("watch", one)));
+        Call(String json) {
+            values = VALUE.matcher(json).results().map(it -> it.group(it.group(1) == null ? 0 : 1)).toList();
         }
 
-        shop.settle("payer", List.of(one), "payer");
-        is(List.of(one), results.get("payer").sold());
-    }
+        String function() {
+            return values.get(1);
+        }
 
-    private void takesAGrownLineOutOfItsEndedSale() {
-        is(null, checkOut(shop, "grower", Map.of("cable", new Line("mixed", 1))).refusal());
-        qiang.mergePromotion("mixed", new PromotionPatch().set("ends_at", Instant.now().minusSeconds(1).toString()));
+        String text(int argument) {
+            return values.get(7 + argument);
+        }
 
-        Map<String, Line> grown = Map.of("cable", new Line("mixed", 2));
-        is(FlashSale.Checkout.refused("ended", Set.of()), checkOut(shop, "grower", grown));
-    }
+        int number(int argument) {
+            return Integer.parseInt(text(argument));
+        }
 
-    private static Line kettles(long quantity, long cents) {
-        return new FlashSale.Offer("kettle", cents, true, true).saleLine(quantity);
-    }
-
-    private FlashSale.Checkout checkOut(String buyer, List<Line> lines) {
-        return checkOut(shop, buyer, lines);
-    }
-
-    /** Each of these promotions has the id of its SKU. */
-    private static FlashSale.Checkout checkOut(FlashSale shop, String buyer, List<Line> lines) {
-        return checkOut(shop, buyer, lines.stream().collect(Collectors.toMap(Line::promotionId, line -> line)));
-    }
-
-    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
-    private static FlashSale.Checkout checkOut(FlashSale shop, String buyer, Map<String, Line> cart) {
-        Instant end = Instant.now().plus(WITHIN);
-        while (true) {
-            try {
-                return shop.checkOutWithStock(buyer, buyer, "203.0.113.9", cart);
-            } catch (OutcomeUnknownException | UnavailableException error) {
-                if (Instant.now().isAfter(end)) {
-                    throw error;
-                }
+        /** Precedes each statement and commit. */
+        void step() throws InterruptedException {
+            if (++steps == Integer.parseInt(values.get(3))) {
+                throw new Crash();
             }
+            Thread.sleep(Long.parseLong(values.get(5)));
         }
     }
 
-    private static void is(Object expected, Object found) {
-        if (!Objects.equals(expected, found)) {
-            throw new AssertionError("expected " + expected + ", but found " + found);
+    private final Queue<Connection> idle = new ConcurrentLinkedQueue<>();
+    private final Database db = new Database(proxy(DataSource.class, (pool, method, arguments) -> connect()));
+    private final FlashSale shop = shopWith("QIANG_TOKEN");
+    private final FlashSale shopWithSupport = shopWith("ADMIN_TOKEN");
+
+    private Purchases() {}
+
+    /** The argument is the port to listen on. */
+    public static void main(String[] arguments) throws IOException {
+        SHOP_LOG.setFilter(entry -> CALL.get().logged.add(entry.getMessage()));
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(arguments[0])), 0);
+        server.createContext("/", new Purchases()::serve);
+        server.setExecutor(Executors.newCachedThreadPool());
+        server.start();
+    }
+
+    private FlashSale shopWith(String tokenVariable) {
+        QiangClient client = QiangClient.builder(List.of(System.getenv("SHOP_QIANG_NODES")))
+                .token(System.getenv(tokenVariable))
+                .timeout(Duration.ofSeconds(2))
+                .build();
+        return new FlashSale(client, db, System.getenv("SHOP_SECRET").getBytes(StandardCharsets.UTF_8));
+    }
+
+    private static <T> T proxy(Class<T> type, InvocationHandler handler) {
+        return type.cast(Proxy.newProxyInstance(Purchases.class.getClassLoader(), new Class<?>[] {type}, handler));
+    }
+
+    /** A pooled connection. Closing it discards an open transaction, as a crash does. */
+    private Connection connect() throws SQLException {
+        Connection pooled = idle.poll();
+        Connection real = pooled == null ? DriverManager.getConnection(System.getenv("SHOP_DATABASE")) : pooled;
+
+        return proxy(Connection.class, (connection, method, arguments) -> {
+            if (method.getName().equals("close")) {
+                real.rollback();
+                return idle.add(real);
+            }
+            if (List.of("prepareStatement", "commit").contains(method.getName())) {
+                CALL.get().step();
+            }
+            try {
+                return method.invoke(real, arguments);
+            } catch (InvocationTargetException error) {
+                throw error.getCause();
+            }
+        });
+    }
+
+    private void serve(HttpExchange exchange) throws IOException {
+        Call call = new Call(new String(exchange.getRequestBody().readAllBytes(), StandardCharsets.UTF_8));
+        CALL.set(call);
+
+        String output;
+        try {
+            output = "{\"result\":" + json(run(call)) + ",\"logged\":" + json(call.logged) + "}";
+        } catch (QiangException error) {
+            output = json(Map.of("error", error.toString()));
+        } catch (Crash crash) {
+            output = json(Map.of("crashed", true));
+        } catch (SQLException | RuntimeException error) {
+            output = error.toString();
+        }
+
+        try (exchange) {
+            byte[] body = output.getBytes(StandardCharsets.UTF_8);
+            exchange.sendResponseHeaders(200, body.length);
+            exchange.getResponseBody().write(body);
         }
     }
 
-    private static void becomes(Object expected, Supplier<Object> found) throws InterruptedException {
-        Instant end = Instant.now().plus(WITHIN);
-        Object last;
-        while (!expected.equals(last = found.get()) && Instant.now().isBefore(end)) {
-            Thread.sleep(50);
+    private Object run(Call call) throws SQLException {
+        return switch (call.function()) {
+            case "column" -> db.query(call.text(0), row -> row.getString(1));
+            case "execute" -> db.update(call.text(0));
+            case "buttons" -> shop.offers(call.text(0));
+            case "buy" -> shop.buy(
+                    call.text(0),
+                    call.text(1),
+                    new FlashSale.Form(call.text(2), call.text(3), call.number(4), call.number(5)));
+            case "pay" -> shop.pay(call.text(0), call.text(1), call.text(2));
+            case "cancel" -> shop.cancel(call.text(0), call.text(1));
+            case "take_back" -> shop.takeBack(call.text(0));
+            case "close_sale" -> shop.closeSale(call.text(0));
+            case "send_refunds" -> sendRefunds(call.number(0) == 1);
+            default -> {
+                runWithoutResult(call);
+                yield null;
+            }
+        };
+    }
+
+    private void runWithoutResult(Call call) throws SQLException {
+        switch (call.function()) {
+            case "set_aside" -> shop.setAside(call.text(0), call.text(1), call.number(2));
+            case "record_payment" -> shop.recordPayment(call.text(0), call.text(1), call.number(2));
+            case "record_chargeback" -> shop.recordChargeback(call.text(0));
+            case "settle_payments" -> shop.settlePayments();
+            case "resell" -> shopWithSupport.resell(call.text(0), call.text(1), call.number(2));
+            default -> throw new IllegalArgumentException(call.function());
         }
-        is(expected, last);
     }
 
-    @Override
-    public boolean isExtended(String orderId) {
-        return extended.contains(orderId);
+    /** Returns the key and the amount of each refund that the provider has accepted. */
+    private List<String> sendRefunds(boolean isProviderUp) throws SQLException {
+        List<String> accepted = new ArrayList<>();
+        shop.sendRefunds(refund -> {
+            if (!isProviderUp) {
+                throw new IllegalStateException("the provider is down");
+            }
+            accepted.add(refund.refundId() + " " + refund.cents());
+        });
+        return accepted;
     }
 
-    @Override
-    public void recordExtension(String orderId) {
-        extended.add(orderId);
-    }
-
-    @Override
-    public boolean recordGrant(String orderId, Map<String, Line> cart) {
-        return !orderId.equals("paid-during-reserve");
-    }
-
-    @Override
-    public boolean hasStock(String orderId) {
-        return !orderId.equals("empty");
-    }
-
-    @Override
-    public boolean isFinal(String orderId) {
-        return paid.contains(orderId);
-    }
-
-    @Override
-    public FlashSale.Deduction deductStock(String orderId, Instant until) {
-        if (orderId.equals("paid-meanwhile")) {
-            return FlashSale.Deduction.FINAL;
+    private static String json(Object value) {
+        if (value instanceof FlashSale.PaymentPage page) {
+            long deadline = page.deadline().getEpochSecond();
+            return "{\"order_id\":%s,\"cents\":%s,\"deadline\":%s,\"outlives_hold\":%s}"
+                    .formatted(json(page.orderId()), page.cents(), deadline, page.outlivesHold());
         }
-        if (orderId.equals("taken")) {
-            renumbered.add(orderId);
-            return FlashSale.Deduction.RENUMBERED;
+        if (value instanceof FlashSale.Refused refused) {
+            return "{\"code\":%s,\"remaining\":%s,\"order_id\":%s}"
+                    .formatted(json(refused.code()), refused.remaining(), json(refused.orderId()));
         }
-        deductedUntil.put(orderId, until);
-        return FlashSale.Deduction.DEDUCTED;
-    }
-
-    @Override
-    public long chargedCents(String orderId, String promotionId, long quantity) {
-        return 810 * quantity;
-    }
-
-    @Override
-    public long afterCouponsAndTax(String orderId, String promotionId, long totalCents) {
-        return totalCents * 9 / 10;
-    }
-
-    @Override
-    public void recordResult(
-            String orderId, Settlement settlement, long refundCents, Map<String, String> unsoldReasons) {
-        refunds.putIfAbsent(orderId, refundCents);
-        results.putIfAbsent(orderId, settlement);
-        reasons.putIfAbsent(orderId, unsoldReasons);
+        if (value instanceof Map<?, ?> map) {
+            return map.entrySet().stream()
+                    .map(entry -> json(entry.getKey()) + ":" + json(entry.getValue()))
+                    .collect(Collectors.joining(",", "{", "}"));
+        }
+        if (value instanceof List<?> list) {
+            return list.stream().map(Purchases::json).collect(Collectors.joining(",", "[", "]"));
+        }
+        return value instanceof String text ? '"' + text.replaceAll("[\"\\\\\\n]", " ") + '"' : String.valueOf(value);
     }
 }

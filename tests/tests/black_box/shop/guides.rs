@@ -1,10 +1,8 @@
-//! The Python and Java code in the guides is the code of the examples, and it runs. So do the
+//! The Python code in the guides is the code of the examples, and it runs. So do the
 //! checkout's requests with a shop's token, and the remedies for the night of a sale.
 
-use super::{ROOT, STARTS_WITHIN, blocks, python, read};
-use qiang_tests::{
-    DocExamples, Node, binary, has_python_venv, rfc3339, run, run_within, skip_missing, succeeds,
-};
+use super::{STARTS_WITHIN, blocks, python, read};
+use qiang_tests::{DocExamples, Node, binary, has_python_venv, run, run_within, skip_missing};
 use serde_json::json;
 use std::fs;
 use std::iter;
@@ -14,15 +12,15 @@ use tempfile::TempDir;
 const MINIMAL_SHOP: &str = "examples/minimal/minimal_shop.py";
 
 /// A node with the tokens of `qiang init`.
-struct NodeWithTokens {
-    node: Node,
-    admin_token: String,
-    shop_token: String,
+pub(super) struct NodeWithTokens {
+    pub(super) node: Node,
+    pub(super) admin_token: String,
+    pub(super) shop_token: String,
     _home: TempDir,
 }
 
 impl NodeWithTokens {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         let cluster = format!("{}/cluster", home.path().display());
         run(Command::new(binary()).args(["init", &cluster, "--node=a=127.0.0.1"])).ok();
@@ -140,15 +138,11 @@ fn the_remedy_against_bots_first_shows_the_buyers_addresses() {
 }
 
 #[test]
-fn the_checkout_guide_shows_the_code_of_the_minimal_shop() {
-    let code = read(MINIMAL_SHOP);
-    for (page, excerpts) in [("docs/guides/checkout.md", 6), ("docs/zh-CN/checkout.md", 1)] {
-        let blocks = blocks(page, "python");
-        assert_eq!(blocks.len(), excerpts, "{page}");
-        for block in blocks {
-            assert!(code.contains(&block), "{MINIMAL_SHOP} lacks this of {page}:\n{block}");
-        }
-    }
+fn the_checkout_guide_shows_the_sql_of_the_minimal_shop() {
+    let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let blocks = blocks("docs/guides/checkout.md", "sql");
+    assert_eq!(blocks.len(), 1);
+    assert!(words(&read(MINIMAL_SHOP)).contains(&words(&blocks[0])), "it lacks {}", blocks[0]);
 }
 
 #[test]
@@ -200,57 +194,4 @@ fn the_price_hooks_print_what_their_comments_say() {
     fs::write(&script, patient).expect("a file");
     let done = run_within(&mut python(&script), STARTS_WITHIN);
     assert_eq!(done.ok().lines().collect::<Vec<_>>(), printed);
-}
-
-#[test]
-fn the_java_excerpts_of_the_chinese_guides_compile_and_run() {
-    let example = "examples/java/FlashSale.java";
-    for page in
-        ["docs/zh-CN/checkout.md", "docs/zh-CN/checkout-stock.md", "docs/zh-CN/checkout-refunds.md"]
-    {
-        let blocks = blocks(page, "java");
-        assert!(blocks.len() >= 2, "{page}");
-        for block in blocks {
-            let is_there = read(example).contains(&block);
-            assert!(is_there, "{example} lacks this of {page}:\n{block}");
-        }
-    }
-    if !succeeds("javac", &["--release", "17", "--version"]) {
-        return skip_missing("javac");
-    }
-    let secured = NodeWithTokens::start();
-    let (node, admin) = (&secured.node, secured.node.with_token(&secured.admin_token));
-    let sale = |id: &str| admin.promotion(id).quantity(9).with("sku_ids", json!([id]));
-    let kettle = sale("kettle").price(499, 399);
-    let two_per_card = json!({"per_key": {"card": 2}});
-    kettle.with("limits", two_per_card).create();
-    sale("sneakers").create();
-    sale("lost").create();
-    let tomorrow = rfc3339(86_400_000);
-    sale("boots").with("starts_at", tomorrow).create();
-    let margin_ms = json!(120_000);
-    sale("brief").with("payment_timeout_ms", margin_ms).create();
-    for number in 0..33 {
-        sale(&format!("p{number}")).create();
-    }
-    let mixed = admin.promotion("mixed").quantity(5).waiting_list(9);
-    mixed.with("sku_ids", json!(["cable", "watch"])).create();
-
-    let classes = node.scratch("classes");
-    let library = fs::read_dir(format!("{ROOT}/clients/java/src/main/java/qiang/client"));
-    let mut javac = Command::new("javac");
-    javac
-        .args(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC"])
-        .args(["--release", "17", "-encoding", "UTF-8"])
-        .args(["-Xlint:all", "-Werror", "-d"])
-        .arg(&classes)
-        .args(library.expect("the client").flatten().map(|it| it.path()))
-        .args([example, "tests/tests/black_box/shop/Purchases.java"]);
-    run_within(javac.current_dir(ROOT), STARTS_WITHIN).ok();
-    let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
-        .arg(&classes)
-        .args(["Purchases", &format!("http://{}", node.http_address())])
-        .args([&secured.admin_token, &secured.shop_token]);
-    run(&mut java).ok();
 }

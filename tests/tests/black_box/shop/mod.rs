@@ -2,8 +2,10 @@
 
 mod example;
 mod guides;
+mod java;
 mod minimal;
 mod php;
+mod ports;
 mod recovery;
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 
 // php.rs appends this file to the code of the PHP guide, and puts both in a namespace. So the
-// functions here replace PHP's own for the guide's code.
+// functions and the class here replace PHP's own for the guide's code.
 
 /** Records each attempt. With `rival`, another page is rendered while the first attempt waits. */
 function curl_init(string $url): \CurlHandle
@@ -38,37 +38,73 @@ function error_log(string $message): void
     $GLOBALS['logged'][] = $message;
 }
 
-/** What a product page shows for a product whose catalogue price is 900. */
-function product(string $sku, bool $isSaleOnly): array
+/** Waits `pause_ms` before each statement and commit, and crashes before number `crash_at`. */
+class PDO extends \PDO
 {
-    return array_values(offer(sales([$sku])[$sku], 900, 'CNY', $isSaleOnly));
+    private int $steps = 0;
+
+    public function prepare(string $query, array $options = []): PDOStatement|false
+    {
+        $this->step();
+        return parent::prepare($query, $options);
+    }
+
+    public function commit(): bool
+    {
+        $this->step();
+        return parent::commit();
+    }
+
+    private function step(): void
+    {
+        if (++$this->steps === ($GLOBALS['input']['crash_at'] ?? 0)) {
+            exit('{"crashed":true}');
+        }
+        \usleep(1000 * ($GLOBALS['input']['pause_ms'] ?? 0));
+    }
+}
+
+function column(string $query): array
+{
+    return sql($query)->fetchAll(PDO::FETCH_COLUMN);
+}
+
+function execute(string $statement): void
+{
+    sql($statement);
+}
+
+function set_aside(string $saleId, string $sku, int $units): void
+{
+    sql('INSERT INTO sales VALUES (?, ?, ?)', $saleId, $sku, $units);
+    sql('UPDATE products SET units = units - ? WHERE sku = ?', $units, $sku);
+}
+
+function buttons(string $sku): array
+{
+    return offers($sku, sales([$sku])[$sku]);
+}
+
+/** The id, the price and `buyable` of each sale that the cache has for a product. */
+function product(string $sku): ?array
+{
+    $sales = sales([$sku])[$sku];
+    $summary = fn (array $sale): array => [$sale['promotion_id'], $sale['current_price_cents'], $sale['buyable']];
+    return $sales === null ? null : array_map($summary, $sales);
 }
 
 /** A product page just after a start, while another request reads the first list. */
-function product_after_start(string $sku): array
+function product_after_start(string $sku): ?array
 {
     $GLOBALS['pending_list'] = read_sales();
     restart();
     apcu_add('qiang:refreshing', true, 2);
-    return product($sku, false);
-}
-
-/** The refund of each unsold line, for a buyer with a coupon of 10 %. The catalogue price is 900. */
-function refunds(string $orderId, array $paid): array
-{
-    $adjust = fn (int $cents): int => intdiv($cents * 9, 10);
-    return array_map(fn (array $line): int => refund_cents($line, 900, $adjust), settle($orderId, $paid, [])['unsold']);
+    return product($sku);
 }
 
 function cache_bytes(): int
 {
     return (int) apcu_cache_info(true)['mem_size'];
-}
-
-/** A cron job. Returns the sold lines of each order. */
-function settle_all(array $orderIds, array $items): array
-{
-    return array_map(fn (string $id): array => settle($id, $items, [])['sold'], $orderIds);
 }
 
 function restart(): bool
@@ -81,6 +117,8 @@ $input = json_decode(PHP_SAPI === 'cli' ? $argv[1] : file_get_contents('php://in
 [$attempts, $rival_attempts, $logged] = [[], null, []];
 try {
     $output = ['result' => (__NAMESPACE__ . '\\' . $input['function'])(...$input['arguments'])];
+} catch (PDOException $error) {
+    exit("the database has failed: {$error->getMessage()}");
 } catch (RuntimeException $error) {
     $output = ['error' => $error->getMessage()];
 }

@@ -1,9 +1,9 @@
 //! The functions of `docs/guides/checkout-php.md`, as printed. `page.php` calls them.
 
-use super::{WITHIN, blocks, read};
+use super::{WITHIN, blocks, ports, read};
 use qiang_tests::{
-    ClusterPermit, Node, assert_no_panic_in_logs, binary, free_port, rfc3339, run, skip_missing,
-    succeeds, wait_until,
+    ClusterPermit, DATABASE_PASSWORD, Database, DatabaseKind, Node, assert_no_panic_in_logs,
+    binary, free_port, rfc3339, run, skip_missing, succeeds, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -25,6 +25,36 @@ fn has_php() -> bool {
             works
         },
     )
+}
+
+/// Returns a new database with its DSN. Marks the test as skipped if PDO lacks the driver.
+fn start_database(kind: DatabaseKind) -> Option<(Database, String)> {
+    let (driver, password) = match kind {
+        DatabaseKind::Postgres => ("pgsql", format!("'{DATABASE_PASSWORD}'")),
+        DatabaseKind::MariaDb | DatabaseKind::MySql => ("mysql", DATABASE_PASSWORD.to_owned()),
+    };
+    if !succeeds("php", &["--ri", &format!("pdo_{driver}")]) {
+        skip_missing(&format!("php-{driver}"));
+        return None;
+    }
+
+    let database = ports::start_database(kind)?;
+    let port = database.address().port();
+    let dsn =
+        format!("{driver}:host=127.0.0.1;port={port};dbname=shop;user=shop;password={password}");
+    Some((database, dsn))
+}
+
+/// Writes the page's code and `page.php` to one file in `folder`.
+fn write_script(folder: &Path) -> PathBuf {
+    let strict = "declare(strict_types=1);";
+    let classes = "PDOException, PDOStatement, RuntimeException, Throwable";
+    let code = blocks("docs/guides/checkout-php.md", "php").concat();
+    let code = code.replace(strict, &format!("{strict} namespace Shop; use {classes};"));
+
+    let script = folder.join("shop.php");
+    fs::write(&script, code + &read("tests/tests/black_box/shop/page.php")).expect("a file");
+    script
 }
 
 /// A server that is killed on drop.
@@ -61,12 +91,7 @@ struct Php {
 impl Php {
     fn start(mut environment: Vec<(&'static str, String)>) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let script = home.path().join("shop.php");
-        let strict = "declare(strict_types=1);";
-        let namespace = format!("{strict} namespace Shop; use RuntimeException;");
-        let code = blocks("docs/guides/checkout-php.md", "php").concat();
-        let code = code.replace(strict, &namespace) + &read("tests/tests/black_box/shop/page.php");
-        fs::write(&script, code).expect("a file");
+        let script = write_script(home.path());
         environment.push(("no_proxy", "*".to_owned()));
         let address = format!("127.0.0.1:{}", free_port());
         let mut php = Command::new("php");
@@ -110,11 +135,10 @@ impl Php {
         self.until(&call(function, arguments), has_result)["result"].take()
     }
 
-    /// Waits until a product has this promotion, price, `has_sale_price` and `buyable`.
+    /// Waits until a product's sales have these ids, prices and values of `buyable`.
     #[track_caller]
-    fn shows(&self, sku: &str, is_sale_only: bool, offer: &Value) {
-        let page = call("product", &json!([sku, is_sale_only]));
-        self.until(&page, |output| output["result"] == *offer);
+    fn shows(&self, sku: &str, sales: &Value) {
+        self.until(&call("product", &json!([sku])), |output| output["result"] == *sales);
     }
 }
 
@@ -197,6 +221,12 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
     if !has_php() {
         return;
     }
+    let Some((database, dsn)) = start_database(DatabaseKind::Postgres) else {
+        return;
+    };
+    let set_aside = "INSERT INTO sales VALUES ('A', 'kettle', 9)";
+    database.query(&format!("SET ROLE shop; {} {set_aside}", read("examples/java/schema.sql")));
+
     let cluster = InitCluster::start();
     let day_s = 86_400;
     let tomorrow = rfc3339(day_s * 1000);
@@ -207,83 +237,61 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
         ("SHOP_QIANG_NODES", cluster.urls.join(",")),
         ("QIANG_TOKEN", cluster.token("shop.token")),
         ("QIANG_CA", cluster.file("authority.pem")),
+        ("SHOP_DATABASE", dsn),
+        ("SHOP_SECRET", "secret".to_owned()),
     ]);
-    let on_sale = json!(["A", 500, true, true]);
-    php.shows("kettle", false, &on_sale);
-    let items = json!([{"promotion_id": "A", "quantity": 1}]);
-    let checkout = |id: &str| json!([id, id, "203.0.113.9", {"kettle": items[0]}, []]);
+    let on_sale = json!([["A", 500, true]]);
+    php.shows("kettle", &on_sale);
+    let click = |pin: &str| call("buy", &json!([pin, "203.0.113.9", "A", "kettle", 1, 500]));
 
     cluster.nodes[0].signal(Signal::STOP);
     let attempts_on_first = |output: &Value| output.to_string().matches(&cluster.urls[0]).count();
-    let buyers = ["ann", "bob", "cai"];
-    for id in buyers {
-        php.until(&call("reserve", &checkout(id)), |output| {
-            output["result"]["outcome"] == "granted" && attempts_on_first(output) == 0
+    for pin in ["ann", "bob", "cai"] {
+        let bought = php.until(&click(pin), |output| output["result"]["order_id"].is_string());
+        let pay = call("pay", &json!([pin, "203.0.113.9", bought["result"]["order_id"]]));
+        php.until(&pay, |output| {
+            output["result"]["cents"] == 500 && attempts_on_first(output) == 0
         });
     }
-    wait_until(WITHIN, "cron waits for the frozen node only once", || {
-        let output = php.cron(&call("settle_all", &json!([buyers, items])));
-        let is_sold = output["result"] == json!([items, items, items]);
+    wait_until(WITHIN, "the worker waits for the frozen node only once", || {
+        database.query("UPDATE orders SET state = 'paid', payment_id = pin, kept = 0");
+        database.query("UPDATE sales SET units = 9");
+        let output = php.cron(&call("settle_payments", &json!([])));
+        let is_sold = database.query("SELECT sum(kept) FROM orders")[0][0] == "3";
         (is_sold && attempts_on_first(&output) == 1).then_some(()).ok_or(output.to_string())
     });
 
     for node in &cluster.nodes {
         node.signal(Signal::STOP);
     }
-    let failed = php.request(&call("reserve", &checkout("dan")));
+    let failed = php.request(&click("dan"));
     assert!(failed["error"].is_string(), "{failed}");
-    let page = |sku: &str, later_s: i64| {
-        let mut input = call("product", &json!([sku, false]));
+    let page = |function: &str, sku: &str, later_s: i64| {
+        let mut input = call(function, &json!([sku]));
         input["later_s"] = json!(later_s);
         input["rival"] = json!(true);
         input
     };
     // One request tries to refresh the list, and a concurrent one does not wait for qiang.
-    let refresh = php.until(&page("kettle", 5), |output| output["attempts"] != json!([]));
+    let refresh =
+        php.until(&page("product", "kettle", 5), |output| output["attempts"] != json!([]));
     assert_eq!(refresh["rival_attempts"], 0);
-    assert_eq!(refresh["result"], json!(["A", 500, true, false]));
-    let usual = json!([null, 900, false, true]);
-    assert_eq!(php.request(&page("toaster", 5))["result"], usual);
-    assert_eq!(php.request(&page("kettle", 2 * day_s))["result"], usual);
+    assert_eq!(refresh["result"], json!([["A", 500, false]]));
+    assert_eq!(php.request(&page("buttons", "kettle", 5))["result"], json!([]));
+    assert_eq!(php.request(&page("product", "toaster", 5))["result"], json!([]));
+    assert_eq!(php.request(&page("product", "kettle", 2 * day_s))["result"], json!([]));
     php.result("restart", &json!([]));
-    let unknown = json!([null, 900, false, false]);
-    assert_eq!(php.request(&page("kettle", 0))["result"], unknown);
+    assert_eq!(php.request(&page("product", "kettle", 0)).get("result"), Some(&Value::Null));
 
     for node in &cluster.nodes {
         node.signal(Signal::CONT);
     }
-    php.shows("kettle", false, &on_sale);
+    php.shows("kettle", &on_sale);
 }
 
 fn php_for(node: &Node) -> Php {
     let url = format!("http://{}", node.http_address());
     Php::start(vec![("SHOP_QIANG_NODES", url)])
-}
-
-#[test]
-fn the_php_page_chooses_prices_as_the_guide_to_product_pages_says() {
-    if !has_php() {
-        return;
-    }
-    let node = Node::start();
-    let sale = |id: &str, sku: &str| node.promotion(id).with("sku_ids", json!([sku]));
-    sale("dear", "kettle").price(1200, 1000).create();
-    sale("equal", "lamp").price(900, 900).create();
-    sale("unpriced", "sneakers").create();
-    let later = sale("later", "boots").price(900, 900);
-    later.with("starts_at", rfc3339(86_400_000)).create();
-    sale("good", "mug").price(900, 600).create();
-    sale("lowest", "mug").price(900, 500).create();
-    let php = php_for(&node);
-    php.shows("mug", false, &json!(["lowest", 500, true, true]));
-    php.shows("lamp", false, &json!(["equal", 900, true, true]));
-    php.shows("sneakers", true, &json!(["unpriced", 900, false, true]));
-    for sku in ["kettle", "sneakers", "boots", "toaster"] {
-        php.shows(sku, false, &json!([null, 900, false, true]));
-    }
-    for sku in ["boots", "toaster"] {
-        php.shows(sku, true, &json!([null, 900, false, false]));
-    }
 }
 
 #[test]
@@ -298,11 +306,11 @@ fn the_php_cache_holds_100_sales_of_100_skus() {
         promotion.with("sku_ids", skus).create();
     }
     let php = php_for(&node);
-    php.shows("SKU-99-00099", false, &json!(["p99", 599, true, true]));
+    php.shows("SKU-99-00099", &json!([["p99", 599, true]]));
     // Only the cache can answer now.
     node.kill();
-    php.shows("SKU-7-00042", false, &json!(["p7", 507, true, false]));
-    php.shows("toaster", false, &json!([null, 900, false, true]));
+    php.shows("SKU-7-00042", &json!([["p7", 507, false]]));
+    php.shows("toaster", &json!([]));
     let bytes = php.result("cache_bytes", &json!([]));
     assert!(bytes.as_u64().expect("a size") < 1_000_000, "{bytes}");
 }
@@ -314,7 +322,7 @@ fn the_php_page_reports_a_cache_that_is_full_or_off() {
     }
     let node = Node::start();
     let php = php_for(&node);
-    let mut page = call("product", &json!(["mug", false]));
+    let mut page = call("product", &json!(["mug"]));
     let error = php.cron(&page)["error"].to_string();
     assert!(error.contains("apc.enable_cli"), "{error}");
     page["is_cache_full"] = json!(true);
@@ -330,145 +338,35 @@ fn the_first_php_pages_after_a_start_wait_for_the_list() {
     let sale = node.promotion("A").price(900, 500);
     sale.with("sku_ids", json!(["mug"])).create();
     let php = php_for(&node);
-    let on_sale = json!(["A", 500, true, true]);
-    php.shows("mug", false, &on_sale);
+    let on_sale = json!([["A", 500, true]]);
+    php.shows("mug", &on_sale);
     php.until(&call("product_after_start", &json!(["mug"])), |output| output["result"] == on_sale);
 }
 
 #[test]
-fn the_php_page_cancels_with_restocking() {
-    if !has_php() {
-        return;
-    }
-    let node = Node::start();
-    let sale = node.promotion("A").quantity(5).create();
-    node.grab("ann", "ann").of("A", 2).granted();
-    let cancel = call("cancel_for_stock", &json!(["ann"]));
-    php_for(&node).until(&cancel, |_| sale.remaining() == 5);
-    assert_eq!(node.order("ann").view()["reason"], "stock");
+fn the_php_page_keeps_its_books_on_postgres() {
+    play(DatabaseKind::Postgres);
 }
 
 #[test]
-fn the_php_page_takes_a_removed_sku_out_of_its_sale() {
-    if !has_php() {
-        return;
-    }
-    let node = Node::start();
-    // PHP reads the key `1001` as an integer.
-    let sale = node.promotion("A").quantity(9).with("sku_ids", json!(["cable", "1001"])).create();
-    let php = php_for(&node);
-    let reserve =
-        |id: &str, cart: &Value| php.result("reserve", &json!([id, id, "203.0.113.9", cart, []]));
-    let line = json!({"promotion_id": "A", "quantity": 1});
-    let cart = json!({"cable": line, "1001": line});
-    for id in ["holder", "payer"] {
-        assert_eq!(reserve(id, &cart)["outcome"], "granted");
-    }
-    sale.patch(&json!({"sku_ids": ["cable"]})).expect(200);
-
-    let kept_after_refusal = |id: &str| {
-        let refusal = reserve(id, &cart);
-        assert_eq!(refusal["code"], "sku_mismatch");
-        php.result("kept_lines", &json!([cart, refusal]))
-    };
-    assert_eq!(kept_after_refusal("new"), json!([]));
-    let kept = kept_after_refusal("holder");
-    assert_eq!(kept, json!({"cable": line}));
-    assert_eq!(reserve("holder", &kept)["outcome"], "granted");
-
-    let settled = php.result("settle", &json!(["payer", cart, []]));
-    assert_eq!(settled["sold"], json!([{"promotion_id": "A", "quantity": 2}]));
+fn the_php_page_keeps_its_books_on_mysql() {
+    play(DatabaseKind::MySql);
 }
 
-#[test]
-fn the_php_page_refunds_what_was_paid_for_an_unsold_line() {
+fn play(kind: DatabaseKind) {
     if !has_php() {
         return;
     }
-    let node = Node::start();
-    node.promotion("priced").price(900, 500).create();
-    node.promotion("unpriced").create();
-    for (id, sale) in [("ann", "priced"), ("bob", "unpriced"), ("cai", "priced")] {
-        node.grab(id, id).of(sale, 2).granted();
-    }
-    for id in ["ann", "bob"] {
-        node.order(id).cancel("user").expect(200);
-    }
-
-    let php = php_for(&node);
-    let refunds = |id: &str, line: Value| php.result("refunds", &json!([id, [line]]));
-    let priced = |cents: u32| json!({"promotion_id": "priced", "quantity": 2, "total_cents": cents, "currency": "CNY"});
-    assert_eq!(refunds("ann", priced(1000)), json!([900]));
-    assert_eq!(refunds("bob", json!({"promotion_id": "unpriced", "quantity": 2})), json!([1620]));
-    // Both units are sold, and she has paid 100 too much.
-    assert_eq!(refunds("cai", priced(1100)), json!([90]));
-}
-
-#[test]
-fn the_php_page_reserves_and_settles() {
-    if !has_php() {
+    let Some((_database, dsn)) = start_database(kind) else {
         return;
-    }
-    let node = Node::start();
-    let php = php_for(&node);
-    let reserve = |id: &str, items: &Value, keys: Value| {
-        php.result("reserve", &json!([id, id, "203.0.113.9", items, keys]))
     };
-    let settle = |id: &str, items: &Value, keys: Value| {
-        let result = php.result("settle", &json!([id, items, keys]));
-        json!([result["sold"], result["unsold"]])
-    };
-    let line = |id: &str, units: u32| json!({"promotion_id": id, "quantity": units, "total_cents": 500 * units, "currency": "CNY"});
-    node.promotion("pool").quantity(2).create();
-    let sale = |id: &str, skus: &[&str]| node.promotion(id).with("sku_ids", json!(skus));
-    sale("A", &["M", "L"]).quantity(5).price(900, 500).create();
-    let member = sale("7", &["mug"]).pools(&["pool"]).price(900, 500);
-    member.with("payment_timeout_ms", json!(1000)).create();
-    let limited = sale("B", &["lamp"]).price(900, 500);
-    limited.with("limits", json!({"per_key": {"card": 1}})).create();
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let script = write_script(home.path()).display().to_string();
 
-    let refusal = reserve("ann", &json!({"M": line("A", 6)}), json!([]));
-    assert_eq!(refusal["code"], "sold_out");
-    // A saved cart may outlive its sale. After an error, the buyer would try again for ever.
-    let refusal = reserve("ann", &json!({"M": line("purged", 1)}), json!([]));
-    assert_eq!(refusal["code"], "promotion_not_found");
-    // Two lines of a cart may share a promotion.
-    let anns = json!({"M": line("A", 1), "mug": line("7", 1), "L": line("A", 1)});
-    assert!(reserve("ann", &anns, json!([]))["pay_by"].is_string());
-    wait_until(WITHIN, "the order expires", || {
-        let state = node.order("ann").state();
-        (state == "returned").then_some(()).ok_or(state)
-    });
-
-    // She pays late, after a rival has emptied the pool. A repeat has the same result.
-    node.grab("cai", "cai").of("pool", 2).granted();
-    let result = json!([[line("A", 2)], [line("7", 1)]]);
-    assert_eq!(settle("ann", &anns, json!([])), result);
-    node.order("cai").cancel("user").expect(200);
-    assert_eq!(settle("ann", &anns, json!([])), result);
-
-    let one = json!([line("B", 1)]);
-    for (id, result) in [("dan", json!([one, []])), ("eve", json!([[], one]))] {
-        assert_eq!(
-            reserve(id, &json!({"lamp": one[0]}), json!({"card": id}))["outcome"],
-            "granted"
-        );
-        assert_eq!(settle(id, &one, json!({"card": "shared"})), result);
-    }
-    php.until(&call("settle", &json!(["lost", one, []])), |output| {
-        output["error"].to_string().contains("order_not_found")
-    });
-
-    // No retry can cure these two, so they are refusals and not errors.
-    let large: Value = (0..33).map(|n| line(&format!("p{n}"), 1)).collect();
-    assert_eq!(reserve("fay", &large, json!([]))["field"], "items");
-    let rate = json!({"window_ms": 3_600_000, "attempts": 1});
-    sale("C", &["cup"]).quantity(1).with("rate", rate).create();
-    node.grab("gus", "gus").of("C", 1).granted();
-    wait_until(WITHIN, "the window is used up", || {
-        let refusal = reserve("fay", &json!({"cup": line("C", 1)}), json!([]));
-        (refusal["code"] == "rate_limited" && refusal["sold_out"] == true)
-            .then_some(())
-            .ok_or(refusal.to_string())
-    });
+    // Racing requests need processes of their own.
+    let workers = "PHP_CLI_SERVER_WORKERS=8";
+    let port = free_port();
+    let address = format!("127.0.0.1:{port}");
+    let server = ["env", workers, "php", "-q", "-d", "display_errors=1", "-S", &address, &script];
+    ports::play("php", &dsn, port, &server);
 }
