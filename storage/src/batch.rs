@@ -45,9 +45,9 @@ pub(crate) struct BatchSummary {
     /// Whether a caller waits for the batch to be durable.
     pub(crate) awaited: bool,
     /// Whether a caller waits for a test of the disk.
-    pub(crate) has_disk_test: bool,
-    /// Whether a test of the disk needs a sync, even if the batch does not.
-    pub(crate) tests_disk: bool,
+    pub(crate) has_test_request: bool,
+    /// Whether that test needs a sync, even if the batch does not. False if syncing is disabled.
+    pub(crate) test_needs_sync: bool,
 }
 
 /// How a batch was written.
@@ -125,8 +125,8 @@ impl Batcher {
 
             WriteOperation::Wake => {}
             WriteOperation::TestDisk(_) => {
-                summary.has_disk_test = true;
-                summary.tests_disk = self.sync;
+                summary.has_test_request = true;
+                summary.test_needs_sync = self.sync;
             }
         }
     }

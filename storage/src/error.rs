@@ -234,22 +234,24 @@ pub enum ReadError {
     },
 }
 
-/// Ends the reason for a fault, if the store would not open again.
+/// The advice after a fault, if the store would not open again.
 pub(crate) const KEEP_RUNNING: &str = "its write-ahead log files (*.log) were deleted, so only this process still has its newest writes: keep it running, and see \"Deleted log files\" in docs/operations/damaged-disk.md";
 
-/// The advice that follows the reason for a fault, unless the reason has its own.
-fn fault_advice(reason: &str) -> &'static str {
-    if reason.ends_with(KEEP_RUNNING) { "" } else { "; check the disk and restart this node" }
+/// What an operator should do about a fault.
+fn fault_advice(must_keep_running: bool) -> &'static str {
+    if must_keep_running { KEEP_RUNNING } else { "check the disk and restart this node" }
 }
 
 /// Why a write failed. Every operation in a failed batch receives a clone.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum WriteError {
     /// This write or an earlier one failed. The store rejects all writes until it is reopened.
-    #[error("the store no longer accepts writes: {reason}{}", fault_advice(.reason))]
+    #[error("the store no longer accepts writes: {reason}; {}", fault_advice(*.must_keep_running))]
     Faulted {
         /// The first failure.
         reason: Arc<str>,
+        /// Whether a restart would lose writes, because a live write-ahead log file is gone.
+        must_keep_running: bool,
     },
     #[error("the store is closed: nothing was written")]
     Closed,

@@ -58,7 +58,7 @@ pub use node_id::{new_node_id, node_number};
 pub use operation::{TestCallback, WriteCallback};
 pub use options::Options;
 pub use recovery::salvage::Damage;
-pub use reserve::{Reserve, SpaceClaim};
+pub use reserve::{Reserve, SpaceClaim, TemporarySpace};
 #[cfg(feature = "simulation")]
 pub use simulation::WrittenBatch;
 pub use snapshot::{SnapshotDir, SnapshotInfo, SnapshotReader, SnapshotWriter};

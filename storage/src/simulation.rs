@@ -216,7 +216,7 @@ impl SimulatedWriter {
 
         state.built += 1;
         let number = state.built;
-        let awaits_sync = status == Ok(WriteStatus::Synced) || summary.tests_disk;
+        let awaits_sync = status == Ok(WriteStatus::Synced) || summary.test_needs_sync;
         state.pending.push_back(PendingBatch {
             number,
             operations,

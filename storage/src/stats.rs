@@ -36,26 +36,6 @@ pub struct Histogram {
     /// The observations per bucket, not cumulative. It has one more element than `bounds`.
     pub counts: Vec<u64>,
     pub sum: u64,
-    pub max: u64,
-}
-
-impl Histogram {
-    pub fn count(&self) -> u64 {
-        self.counts.iter().sum()
-    }
-
-    /// Estimates the quantile `share` (0 to 1) as the upper bound of its bucket, capped at the
-    /// maximum.
-    pub fn quantile(&self, share: f64) -> u64 {
-        let mut rest = share * self.count() as f64;
-        for (bound, count) in self.bounds.iter().zip(&self.counts) {
-            rest -= *count as f64;
-            if rest <= 0.0 {
-                return (*bound).min(self.max);
-            }
-        }
-        self.max
-    }
 }
 
 /// The live counters behind [`Stats`].
@@ -98,16 +78,11 @@ impl WriterCounters {
 struct AtomicBuckets<const N: usize> {
     counts: [AtomicU64; N],
     sum: AtomicU64,
-    max: AtomicU64,
 }
 
 impl<const N: usize> Default for AtomicBuckets<N> {
     fn default() -> Self {
-        Self {
-            counts: [const { AtomicU64::new(0) }; N],
-            sum: AtomicU64::new(0),
-            max: AtomicU64::new(0),
-        }
+        Self { counts: [const { AtomicU64::new(0) }; N], sum: AtomicU64::new(0) }
     }
 }
 
@@ -116,7 +91,6 @@ impl<const N: usize> AtomicBuckets<N> {
         let bucket = bounds.partition_point(|bound| *bound < value);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum.fetch_add(value, Ordering::Relaxed);
-        self.max.fetch_max(value, Ordering::Relaxed);
     }
 
     fn read(&self, bounds: &'static [u64]) -> Histogram {
@@ -124,7 +98,6 @@ impl<const N: usize> AtomicBuckets<N> {
             bounds,
             counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
             sum: self.sum.load(Ordering::Relaxed),
-            max: self.max.load(Ordering::Relaxed),
         }
     }
 }
@@ -148,9 +121,7 @@ mod tests {
         assert_eq!((stats.syncs, stats.entries, stats.bytes), (3, 10_001, 30));
         assert_eq!(stats.sync_latency_us.counts[..2], [1, 1]);
         assert_eq!(stats.sync_latency_us.counts.last(), Some(&1));
-        assert_eq!((stats.sync_latency_us.count(), stats.sync_latency_us.max), (3, 5_000_000));
-        assert_eq!(stats.sync_latency_us.quantile(0.5), 100);
-        assert_eq!(stats.sync_latency_us.quantile(1.0), 5_000_000);
+        assert_eq!(stats.sync_latency_us.sum, 5_000_101);
         assert_eq!(stats.entries_per_sync.counts[..2], [1, 1]);
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct WriterThread {
     batcher: Batcher,
     flushes: FlushPlanner,
     wal_guard: WalGuard,
+    /// Whether a write may have started a new WAL file since the writer was last idle.
+    may_have_new_wal: bool,
     /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<WriteOperation>,
     last_committed_write: Instant,
@@ -54,6 +56,7 @@ impl WriterThread {
         let memtable_bytes = options.memtable_bytes as u64;
         Self {
             wal_guard: WalGuard::new(&core, memtable_bytes, options.recycled_wals),
+            may_have_new_wal: false,
             flushes: FlushPlanner::new(core.clone(), memtable_bytes),
             core,
             queue,
@@ -87,6 +90,17 @@ impl WriterThread {
         }
     }
 
+    /// Does the work that a busy writer leaves to a later batch.
+    fn on_idle(&mut self) {
+        self.update_watermark();
+
+        if std::mem::take(&mut self.may_have_new_wal)
+            && let Some(database) = self.core.database.rocks()
+        {
+            self.wal_guard.open_newest_file(database);
+        }
+    }
+
     /// Waits for the next operation. While waiting, it writes the committed indexes that are due.
     fn next(&mut self) -> Option<WriteOperation> {
         loop {
@@ -95,7 +109,7 @@ impl WriterThread {
             match self.queue.recv_timeout(COMMITTED_WRITE_INTERVAL) {
                 Ok(operation) => return Some(operation),
                 Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => self.update_watermark(),
+                Err(RecvTimeoutError::Timeout) => self.on_idle(),
             }
 
             if self.core.dirty_committed.load(Ordering::SeqCst) != 0 {
@@ -148,7 +162,7 @@ impl WriterThread {
         }
 
         // A synced write has already tested the disk.
-        let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
+        let needs_test = summary.test_needs_sync && status != Ok(WriteStatus::Synced);
         let is_disk_tested = if needs_test { self.core.test_disk() } else { true };
 
         let result = status.map(|_| ());
@@ -166,8 +180,10 @@ impl WriterThread {
         };
 
         let is_flush_near = self.flushes.before_write(database, summary.bytes);
+        self.may_have_new_wal |= is_flush_near;
+
         let has_flushed =
-            if is_flush_near || summary.has_disk_test { self.repair_wal() } else { false };
+            if is_flush_near || summary.has_test_request { self.repair_wal() } else { false };
 
         if has_flushed {
             self.flushes.on_flushed(summary.bytes);

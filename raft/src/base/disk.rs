@@ -37,9 +37,9 @@ pub struct DiskStatus {
 pub struct DiskReading {
     /// The space that the node can still use, including its reserve.
     pub free_bytes: u64,
-    /// The space that snapshots in progress have claimed. It is part of the need, so it must not
-    /// count as used too.
-    pub claimed_bytes: u64,
+    /// What snapshots in progress have written so far. It is part of the need, so it must not count
+    /// as used too.
+    pub temporary_bytes: u64,
     pub needed_bytes: u64,
 }
 
@@ -57,12 +57,12 @@ impl DiskBudget {
         let DiskReading { free_bytes, needed_bytes, .. } = reading;
         let was_full = self.is_full();
 
-        // Part of a claim may still be free. So a claim keeps a node from becoming full, but does
-        // not give a full node room.
+        // An unfinished snapshot keeps a node from becoming full. It does not give a full node
+        // room, because the finished snapshot will keep its space.
         let is_full = if was_full {
             free_bytes < needed_bytes + 2 * HEADROOM_BYTES + needed_bytes / RESUME_DIVISOR
         } else {
-            free_bytes.saturating_add(reading.claimed_bytes) < needed_bytes + HEADROOM_BYTES
+            free_bytes.saturating_add(reading.temporary_bytes) < needed_bytes + HEADROOM_BYTES
         };
         *self.lock() = Some(DiskStatus { free_bytes, is_full });
 
@@ -124,10 +124,10 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn is_full(budget: &DiskBudget, free_mib: u64, claimed_mib: u64) -> bool {
+    fn is_full(budget: &DiskBudget, free_mib: u64, temporary_mib: u64) -> bool {
         budget.record(DiskReading {
             free_bytes: free_mib * MIB,
-            claimed_bytes: claimed_mib * MIB,
+            temporary_bytes: temporary_mib * MIB,
             needed_bytes: 160 * MIB,
         });
         budget.is_full()

@@ -128,15 +128,6 @@ impl RocksDb {
         self.first_live_wal().unwrap_or(0).max(self.opened_wal)
     }
 
-    /// Whether a restart would lose writes, because the oldest live WAL file is gone.
-    pub(crate) fn lacks_live_wal(&self) -> bool {
-        let number = self.oldest_live_wal();
-        let is_missing = matches!(self.wal_path(number).try_exists(), Ok(false));
-
-        // A flush may just have made the file obsolete.
-        is_missing && number == self.oldest_live_wal()
-    }
-
     pub(crate) fn wal_path(&self, number: u64) -> PathBuf {
         self.path.join(format!("{number:06}.log"))
     }
@@ -175,10 +166,22 @@ impl RocksDb {
         self.families().filter_map(size).sum()
     }
 
-    /// Flushes all memtables, and waits until that is done.
+    /// Flushes all memtables, and waits until that is done. Then allocates the new WAL file.
     pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
         let families: Vec<_> = self.families().collect();
-        self.db.flush_cfs_opt(&families, &FlushOptions::default())
+        self.db.flush_cfs_opt(&families, &FlushOptions::default())?;
+        self.allocate_wal()
+    }
+
+    /// Gives a new WAL file its space. Call this while that space is still claimed. RocksDB
+    /// allocates the file only at its first write, and the disk may be full by then.
+    ///
+    /// The write is one byte of padding, so it changes no data and takes no sequence number. It is
+    /// synced, because recovery expects no two unsynced writes in a row.
+    pub(crate) fn allocate_wal(&self) -> Result<(), rocksdb::Error> {
+        let mut batch = WriteBatch::default();
+        batch.put_log_data([0]);
+        self.write(batch, true)
     }
 
     /// Like [`Self::flush`], but always starts a new WAL file.

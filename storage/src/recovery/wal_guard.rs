@@ -14,7 +14,6 @@
 //! the process ends before the repair does, the next start therefore refuses the directory.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -36,9 +35,6 @@ pub(crate) struct WalGuard {
     recycled_wals: usize,
     /// The files that RocksDB relies on, as of the last listing.
     known: Inodes,
-    /// The live files, by their number. RocksDB closes a file before it flushes its writes. If that
-    /// flush fails, an operator can still copy the deleted file from this descriptor.
-    open_files: BTreeMap<u64, File>,
     /// When the database's directory had last changed, before that listing.
     changed_at: Option<SystemTime>,
     has_warned: bool,
@@ -60,7 +56,6 @@ impl WalGuard {
             memtable_bytes,
             recycled_wals,
             known: Inodes::new(),
-            open_files: BTreeMap::new(),
             changed_at: None,
             has_warned: false,
         };
@@ -98,7 +93,7 @@ impl WalGuard {
         let is_foreign_deletion = has_live_file || found.len() <= self.recycled_wals;
 
         self.known = found;
-        self.open_live_files(database);
+        self.core.live_wals.update(database, self.known.keys().copied());
 
         (!numbers.is_empty()).then_some(MissingFiles {
             numbers,
@@ -183,20 +178,15 @@ impl WalGuard {
             Ok(found) => self.known.extend(found),
             Err(error) => self.warn_once(&error),
         }
-        self.open_live_files(database);
+        self.core.live_wals.update(database, self.known.keys().copied());
     }
 
-    /// Opens the known files that are live, and closes those that no longer are.
-    fn open_live_files(&mut self, database: &RocksDb) {
-        let oldest_live = database.oldest_live_wal();
-        self.open_files.retain(|number, _| *number >= oldest_live);
-
-        for (number, _) in self.known.range(oldest_live..) {
-            if let Entry::Vacant(entry) = self.open_files.entry(*number)
-                && let Ok(file) = File::open(database.wal_path(*number))
-            {
-                entry.insert(file);
-            }
+    /// Opens the file that the last write may have started. This repairs nothing, so it also works
+    /// after a fault.
+    pub(crate) fn open_newest_file(&mut self, database: &RocksDb) {
+        match list(database) {
+            Ok(found) => self.core.live_wals.update(database, found.into_keys()),
+            Err(error) => self.warn_once(&error),
         }
     }
 

@@ -13,6 +13,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FallocateFlags, fallocate};
@@ -34,6 +35,8 @@ struct ReserveState {
     dir: PathBuf,
     /// The total of all claims. The lock is held while the file is resized.
     claimed_bytes: Mutex<u64>,
+    /// The total of all [`TemporarySpace`]s.
+    temporary_bytes: AtomicU64,
 }
 
 /// Keeps the reserve from taking back the claimed space, until it is dropped.
@@ -46,11 +49,22 @@ pub struct SpaceClaim {
     pub(crate) used_reserve: bool,
 }
 
+/// Counts one temporary file towards [`Reserve::temporary_bytes`], until it is dropped.
+#[derive(Debug)]
+pub struct TemporarySpace {
+    reserve: Reserve,
+    bytes: u64,
+}
+
 impl Reserve {
     /// A handle with its own account of claims. For a claim that lasts longer than one small write,
     /// use [`crate::Store::reserve`].
     pub fn new(dir: &Path) -> Self {
-        Reserve(Arc::new(ReserveState { dir: dir.to_owned(), claimed_bytes: Mutex::new(0) }))
+        Reserve(Arc::new(ReserveState {
+            dir: dir.to_owned(),
+            claimed_bytes: Mutex::new(0),
+            temporary_bytes: AtomicU64::new(0),
+        }))
     }
 
     /// The space that the reserve holds. A sparse copy of the file holds none.
@@ -58,9 +72,20 @@ impl Reserve {
         fs::metadata(self.path()).map_or(0, |file| file.len().min(file.blocks() * BLOCK_BYTES))
     }
 
-    /// The total of all current claims.
-    pub fn claimed_bytes(&self) -> u64 {
-        *self.lock()
+    /// The data directory.
+    pub fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
+    /// What unfinished snapshots and other temporary files have written so far. Unlike a claim,
+    /// none of it is still free.
+    pub fn temporary_bytes(&self) -> u64 {
+        self.0.temporary_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Starts to count a new temporary file.
+    pub fn count_temporary_file(&self) -> TemporarySpace {
+        TemporarySpace { reserve: self.clone(), bytes: 0 }
     }
 
     /// Makes `bytes` free for the caller, as far as the reserve allows. If that is not enough, the
@@ -141,5 +166,19 @@ impl Reserve {
 impl Drop for SpaceClaim {
     fn drop(&mut self) {
         *self.reserve.lock() -= self.bytes;
+    }
+}
+
+impl TemporarySpace {
+    /// Call after the file has grown by `bytes`.
+    pub fn on_written(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.reserve.0.temporary_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for TemporarySpace {
+    fn drop(&mut self) {
+        self.reserve.0.temporary_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::{LastVerified, SnapshotInfo, UNFINISHED, owner_tag};
 use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
-use crate::{GroupId, SnapshotError};
+use crate::{GroupId, SnapshotError, TemporarySpace};
 
 const MAGIC: &[u8; 8] = b"QIANGSNP";
 const VERSION: u32 = 1;
@@ -52,6 +52,7 @@ pub struct SnapshotWriter {
     file_bytes: u64,
     last_verified: Arc<LastVerified>,
     owner: Arc<Owner>,
+    space: TemporarySpace,
 }
 
 impl SnapshotWriter {
@@ -62,6 +63,7 @@ impl SnapshotWriter {
         meta: &[u8],
         last_verified: Arc<LastVerified>,
         owner: Arc<Owner>,
+        space: TemporarySpace,
     ) -> Result<Self, SnapshotError> {
         let unfinished = unfinished_path(path);
         let fail = |error| SnapshotError::from_io("creating", path, error);
@@ -87,6 +89,7 @@ impl SnapshotWriter {
             file_bytes: header.len() as u64,
             last_verified,
             owner,
+            space,
         };
 
         writer.block.reserve_exact(BLOCK_BYTES);
@@ -138,6 +141,7 @@ impl SnapshotWriter {
 
         self.file.write_all(&self.block)?;
         self.file_bytes += self.block.len() as u64;
+        self.space.on_written(self.block.len() as u64);
         self.blocks += 1;
         self.block.truncate(FRAME_BYTES);
 

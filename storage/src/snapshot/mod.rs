@@ -16,7 +16,7 @@ pub use file::{SnapshotReader, SnapshotWriter};
 
 use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
-use crate::{GroupId, OpenError, SnapshotError};
+use crate::{GroupId, OpenError, Reserve, SnapshotError};
 
 const EXTENSION: &str = "snapshot";
 /// The extension of a file that is still being written.
@@ -32,6 +32,7 @@ pub struct SnapshotDir {
     owner: Arc<Owner>,
     /// Whether every file must have an owner tag. Directories in older formats have none.
     requires_owner_tag: bool,
+    reserve: Reserve,
 }
 
 /// The index of the snapshot that this process last wrote or verified for a group.
@@ -66,6 +67,7 @@ impl SnapshotDir {
         bytes_read: Arc<AtomicU64>,
         owner: Arc<Owner>,
         requires_owner_tag: bool,
+        reserve: Reserve,
     ) -> Self {
         Self {
             dir: snapshots.join(group.to_string()),
@@ -74,6 +76,7 @@ impl SnapshotDir {
             bytes_read,
             owner,
             requires_owner_tag,
+            reserve,
         }
     }
 
@@ -123,7 +126,8 @@ impl SnapshotDir {
             .map_err(|error| SnapshotError::from_io("creating", &path, error))?;
         let last_verified = self.last_verified.clone();
         let owner = self.owner.clone();
-        SnapshotWriter::create(&path, self.group, index, meta, last_verified, owner)
+        let space = self.reserve.count_temporary_file();
+        SnapshotWriter::create(&path, self.group, index, meta, last_verified, owner, space)
     }
 
     /// Opens the snapshot at `index`. Each block and the trailer are verified as they are read.

@@ -74,7 +74,7 @@ impl Store {
     /// Why the store rejects writes, or `None` if it is healthy. A fault lasts until the store is
     /// reopened.
     pub fn fault(&self) -> Option<String> {
-        self.inner.core.fault_reason().as_deref().map(str::to_owned)
+        self.inner.core.fault_description()
     }
 
     /// The first damaged log entry that a read has found since the store was opened. The store
@@ -131,6 +131,7 @@ impl Store {
             core.snapshot_bytes_read.clone(),
             owner,
             requires_owner_tag,
+            core.reserve.clone(),
         )
     }
 

@@ -46,6 +46,13 @@ impl Store {
         }
 
         let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
+
+        // This comes after the small files, because it may take all the free space.
+        core.database
+            .rocks()
+            .map_or(Ok(()), RocksDb::allocate_wal)
+            .map_err(|error| OpenError::from_rocksdb("preparing", &path, &error))?;
+
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
         let writer = WriterThread::new(core.clone(), receiver, batcher, options);

@@ -4,11 +4,12 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use crate::database::{KeyValueDb, RocksDb};
+use crate::database::KeyValueDb;
 use crate::directory::DataDirectory;
 use crate::directory::watermark::SyncWatermark;
 use crate::error::KEEP_RUNNING;
 use crate::log::state::GroupState;
+use crate::recovery::live_wals::LiveWals;
 use crate::snapshot::{self, LastVerified};
 use crate::stats::WriterCounters;
 use crate::{GROUPS_MAX, OpenError, Reserve, WriteError};
@@ -24,6 +25,7 @@ pub(crate) struct StoreCore {
     pub(crate) snapshot_bytes_read: Arc<AtomicU64>,
     /// Why the store rejects writes, once it has faulted.
     pub(crate) fault: OnceLock<Arc<str>>,
+    pub(crate) live_wals: LiveWals,
     /// One bit for each group whose committed index was saved but not yet written.
     pub(crate) dirty_committed: AtomicU64,
     /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
@@ -65,6 +67,7 @@ impl StoreCore {
             groups: [const { OnceLock::new() }; GROUPS_MAX as usize],
             stats: WriterCounters::default(),
             fault: OnceLock::new(),
+            live_wals: LiveWals::default(),
             good_snapshots: std::array::from_fn(|_| Arc::default()),
             snapshot_bytes_read: Arc::default(),
             dirty_committed: AtomicU64::new(0),
@@ -90,46 +93,53 @@ impl StoreCore {
 
     /// Returns an error if the store has faulted.
     pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
-        match self.fault_reason() {
-            Some(reason) => Err(WriteError::Faulted { reason }),
+        match self.fault.get() {
+            Some(reason) => Err(self.fault_error(reason)),
             None => Ok(()),
         }
     }
 
-    /// Why the store has faulted, if it has.
-    pub(crate) fn fault_reason(&self) -> Option<Arc<str>> {
-        self.fault.get().map(|cause| self.with_advice(cause))
+    /// Why the store has faulted, if it has. Includes the warning against a restart, if it applies.
+    pub(crate) fn fault_description(&self) -> Option<String> {
+        let reason = self.fault.get()?;
+        if self.must_keep_running() {
+            return Some(format!("{reason}; {KEEP_RUNNING}"));
+        }
+        Some(reason.to_string())
     }
 
-    /// Adds a warning against a restart, if that would lose writes. The files may be deleted after
-    /// the fault, for example to make room on a full disk, so the warning is never stored.
     #[cold]
-    fn with_advice(&self, cause: &str) -> Arc<str> {
-        if self.database.rocks().is_some_and(RocksDb::lacks_live_wal) {
-            return format!("{cause}; {KEEP_RUNNING}").into();
-        }
-        cause.into()
+    fn fault_error(&self, reason: &Arc<str>) -> WriteError {
+        WriteError::Faulted { reason: reason.clone(), must_keep_running: self.must_keep_running() }
+    }
+
+    /// Whether a restart would lose writes. The files may be deleted after the fault, for example
+    /// to make room on a full disk, so the result is never stored.
+    fn must_keep_running(&self) -> bool {
+        self.database.rocks().is_some_and(|database| self.live_wals.is_any_lost(database))
     }
 
     /// Faults the store after a disk error, and returns the error for the callers.
     pub(crate) fn on_failure(&self, action: &'static str, error: &dyn Display) -> WriteError {
         let path = self.database.path().display();
-        WriteError::Faulted { reason: self.set_fault(&format!("{action} {path} failed: {error}")) }
+        self.set_fault(&format!("{action} {path} failed: {error}"));
+        self.fault_error(self.fault.get().expect("the fault is set"))
     }
 
-    /// Faults the store and logs that, unless it has faulted already. Returns the first reason.
-    pub(crate) fn set_fault(&self, why: &str) -> Arc<str> {
-        let is_first = self.fault.set(why.into()).is_ok();
-        let reason = self.fault_reason().expect("the fault is set");
+    /// Faults the store and logs that, unless it has faulted already.
+    pub(crate) fn set_fault(&self, why: &str) {
+        if self.fault.set(why.into()).is_err() {
+            return;
+        }
 
-        if is_first && reason.ends_with(KEEP_RUNNING) {
-            tracing::error!(reason = &*reason, "storage fault; the store rejects all writes");
-        } else if is_first {
+        if self.must_keep_running() {
+            let reason = format!("{why}; {KEEP_RUNNING}");
+            tracing::error!(reason, "storage fault; the store rejects all writes");
+        } else {
             tracing::error!(
                 reason = why,
                 "storage fault; the store rejects all writes until the node is restarted"
             );
         }
-        reason
     }
 }

@@ -204,3 +204,17 @@ fn files_that_are_deleted_after_a_fault_end_the_advice_to_restart() {
     let error = append(&log(&store, 1), 0..1).unwrap_err().to_string();
     assert!(!error.contains("restart"), "{error}");
 }
+
+#[test]
+fn a_live_file_that_is_rotated_after_a_fault_ends_the_advice_to_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    append(&log(&store, 1), 0..10).unwrap();
+    store.stop_writing("a full disk");
+
+    let live = newest_wal(dir.path());
+    fs::rename(&live, live.with_extension("log.1")).unwrap();
+    fs::write(&live, b"").unwrap();
+
+    assert!(store.fault().unwrap().contains("keep it running"));
+}

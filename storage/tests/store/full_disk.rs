@@ -6,11 +6,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 use qiang_storage::{Bytes, OpenError, Options, Store, WriteError};
 
 use crate::common::{
-    append, check, completion_channel, identity, log, newest_wal, save_vote, small,
+    DEADLINE, append, check, completion_channel, identity, log, newest_wal, save_vote, small,
 };
 use crate::deleted_wal::{delete_wal_files, probe};
 
@@ -154,6 +155,119 @@ fn a_restart_with_a_short_log_leaves_the_rest_of_the_reserve() {
 }
 
 #[test]
+fn an_idle_store_can_write_on_a_disk_that_fills_after_a_restart() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let store = Store::open(&dir, &identity(), &small()).unwrap();
+    append(&log(&store, 1), 0..10).unwrap();
+    store.close();
+    let store = Store::open(&dir, &identity(), &small()).unwrap();
+
+    fill(&disk, "other");
+
+    append(&log(&store, 1), 10..500).unwrap();
+}
+
+#[test]
+fn an_idle_store_can_write_on_a_disk_that_fills_after_a_repair() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let store = Store::open(&dir, &identity(), &small()).unwrap();
+    append(&log(&store, 1), 0..10).unwrap();
+    delete_wal_files(&dir);
+    assert!(probe(&store));
+
+    fill(&disk, "other");
+
+    append(&log(&store, 1), 10..500).unwrap();
+}
+
+#[test]
+fn an_idle_store_can_write_on_a_disk_that_fills_after_a_flush_from_the_reserve() {
+    let Some(disk) = SmallDisk::mount(64 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 4 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    append_bytes(&store, 0, 3_200 << 10);
+    store.reserve().resize(24 * MIB, 0).unwrap();
+    let first_wal = newest_wal(&dir);
+
+    // A flush is near, so the test of the disk starts it. That test writes nothing afterwards.
+    fill(&disk, "other");
+    assert!(probe(&store));
+    assert_ne!(newest_wal(&dir), first_wal);
+    fill(&disk, "more");
+
+    append(&log(&store, 1), 1..500).unwrap();
+}
+
+/// Appends one entry of this size.
+fn append_bytes(store: &Store, index: u64, bytes: usize) {
+    let (done, completion) = completion_channel();
+    log(store, 1).append(index, vec![Bytes::from(vec![7; bytes])], done);
+    completion.recv().unwrap().unwrap();
+}
+
+/// Copies a deleted file back from this process's descriptor, as the manual says.
+fn put_back(file: &Path) {
+    let deleted = format!("{} (deleted)", file.display());
+    let descriptor = fs::read_dir("/proc/self/fd")
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .find(|path| fs::read_link(path).is_ok_and(|target| target == Path::new(&deleted)));
+    fs::copy(descriptor.unwrap(), file).unwrap();
+}
+
+#[test]
+fn after_a_failed_flush_the_loss_of_either_live_file_ends_the_advice_to_restart() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 4 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    append_bytes(&store, 0, 4_000 << 10);
+    let older = newest_wal(&dir);
+
+    // The next write starts a new file and a flush. Only the file has room.
+    let ballast = disk.path().join("ballast");
+    fs::write(&ballast, vec![1; 5 << 20]).unwrap();
+    fill(&disk, "other");
+    fs::remove_file(ballast).unwrap();
+    append_bytes(&store, 1, 100);
+    let newer = newest_wal(&dir);
+    assert_ne!(newer, older);
+
+    let started = Instant::now();
+    while save_vote(&log(&store, 1), "vote").is_ok() {
+        assert!(started.elapsed() < DEADLINE, "the flush has not failed");
+    }
+    fs::remove_file(disk.path().join("other")).unwrap();
+
+    let has_warning = || store.fault().unwrap().contains("keep it running");
+    assert!(!has_warning());
+    for file in [&newer, &older] {
+        fs::remove_file(file).unwrap();
+        assert!(has_warning(), "{}", file.display());
+        let error = save_vote(&log(&store, 1), "vote").unwrap_err();
+        assert!(matches!(error, WriteError::Faulted { must_keep_running: true, .. }), "{error}");
+
+        put_back(file);
+        assert!(!has_warning(), "{}", file.display());
+    }
+
+    store.close();
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    assert_eq!(log(&store, 1).last_index(), Some(1));
+}
+
+#[test]
 fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     let Some(disk) = SmallDisk::mount(16 << 20) else {
         return;
@@ -172,7 +286,9 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
         }
         assert!(end < 1_000_000, "the disk never filled up");
     };
-    let WriteError::Faulted { reason } = &error else { panic!("{error}") };
+    let WriteError::Faulted { reason, must_keep_running: false } = &error else {
+        panic!("{error}")
+    };
     assert!(reason.contains("No space left on device"), "{reason}");
     assert_eq!(store.fault().as_deref(), Some(&**reason));
     // Freeing space does not clear the fault, because RocksDB's memory may differ from the disk.
@@ -207,9 +323,7 @@ fn a_deleted_wal_file_stays_readable_if_its_repair_finds_no_space() {
     let store = Store::open(&dir, &identity(), &options).unwrap();
 
     // The table file needs more space than the unused end of the WAL file gives back.
-    let (done, completion) = completion_channel();
-    log(&store, 1).append(0, vec![Bytes::from(vec![7; 2_800 << 10])], done);
-    completion.recv().unwrap().unwrap();
+    append_bytes(&store, 0, 2_800 << 10);
 
     let live = newest_wal(&dir);
     delete_wal_files(&dir);
@@ -218,12 +332,7 @@ fn a_deleted_wal_file_stays_readable_if_its_repair_finds_no_space() {
     assert!(store.fault().unwrap().contains("keep it running"));
 
     fs::remove_file(disk.path().join("other")).unwrap();
-    let deleted = format!("{} (deleted)", live.display());
-    let descriptor = fs::read_dir("/proc/self/fd")
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .find(|path| fs::read_link(path).is_ok_and(|target| target == Path::new(&deleted)));
-    fs::copy(descriptor.unwrap(), live).unwrap();
+    put_back(&live);
     store.close();
 
     let store = Store::open(&dir, &identity(), &options).unwrap();

@@ -70,7 +70,7 @@ fn entries_are_readable_on_return_and_called_back_in_order() {
     check(&log, 0..500, 1000);
     let stats = store.stats();
     assert_eq!((stats.entries, stats.entries_per_sync.sum), (500, 500));
-    assert_eq!(stats.syncs, stats.sync_latency_us.count());
+    assert_eq!(stats.syncs, stats.sync_latency_us.counts.iter().sum::<u64>());
 }
 
 #[test]

@@ -212,7 +212,7 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
         store.simulated_sync(&written);
         let reason = store.fault().unwrap();
         assert!(reason.contains("No space left on device"), "{reason}");
-        let fault = Err(WriteError::Faulted { reason: reason.into() });
+        let fault = Err(WriteError::Faulted { reason: reason.into(), must_keep_running: false });
         assert_eq!(callbacks.take(), [("a", fault.clone()), ("b", fault.clone())]);
         // Freeing space does not clear the fault.
         disk.set_full(false);

@@ -195,3 +195,25 @@ fn clearing_removes_every_file_of_the_group_and_of_no_other() {
     write(&snapshots, 2, b"", &content());
     assert_eq!(indexes(&snapshots), [2]);
 }
+
+#[test]
+fn a_snapshot_counts_as_a_temporary_file_until_it_is_finished_or_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let temporary_bytes = || store.reserve().temporary_bytes();
+    let begin = |index| {
+        let mut writer = store.snapshots(GroupId(3)).create(index, b"").unwrap();
+        writer.write_all(&content()).unwrap();
+        writer
+    };
+
+    // Half a block of each is still in memory.
+    let written_bytes = 3 * ((64 << 10) + 8);
+    let [finished, dropped] = [7, 8].map(begin);
+    assert_eq!(temporary_bytes(), 2 * written_bytes);
+
+    finished.finish().unwrap();
+    assert_eq!(temporary_bytes(), written_bytes);
+    drop(dropped);
+    assert_eq!(temporary_bytes(), 0);
+}

@@ -466,7 +466,7 @@ mod tests {
         let reason = "IO error: No space left on device".into();
         let full = RestoreError::Write {
             group: "sales".to_owned(),
-            source: io::Error::other(WriteError::Faulted { reason }),
+            source: io::Error::other(WriteError::Faulted { reason, must_keep_running: false }),
         };
         let message = create("93f7", &options, |_| Err(full)).unwrap_err().to_string();
         assert!(message.ends_with("run the restore again"), "{message}");

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::path::Path;
 
 use qiang_engine::codec::Since;
 use qiang_engine::executor::SingleThread;
@@ -17,6 +16,7 @@ use qiang_engine::order::{Order, SubOrder};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{PromotionId, Shard, UnixMs};
+use qiang_storage::Reserve;
 
 use super::spill::Spill;
 use crate::replication::snapshot::ShardReplay;
@@ -36,15 +36,15 @@ pub enum SalesItem<'a> {
     Order(&'a Order),
 }
 
-/// Passes the sales to `visit`. The temporary files are created in `dir`.
+/// Passes the sales to `visit`. The temporary files are created in the directory of `reserve`.
 pub(super) fn read(
     shards: &mut ShardReplay,
-    dir: &Path,
+    reserve: &Reserve,
     with_orders: bool,
     mut visit: impl FnMut(SalesItem<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut promotions = Promotions::new(dir);
-    let mut others = OtherSubOrders::new(dir);
+    let mut promotions = Promotions::new(reserve);
+    let mut others = OtherSubOrders::new(reserve);
     for state in shards.passes(&SingleThread)? {
         for shard in state?.replica.shards() {
             promotions.collect(shard)?;
@@ -81,8 +81,8 @@ struct Promotions<'a> {
 }
 
 impl<'a> Promotions<'a> {
-    fn new(dir: &'a Path) -> Self {
-        Promotions { views: Spill::new(dir), offsets: Vec::new(), pools: BTreeMap::new() }
+    fn new(reserve: &'a Reserve) -> Self {
+        Promotions { views: Spill::new(reserve), offsets: Vec::new(), pools: BTreeMap::new() }
     }
 
     fn collect(&mut self, shard: &Shard) -> io::Result<()> {
@@ -129,9 +129,9 @@ struct OtherSubOrders<'a> {
 }
 
 impl<'a> OtherSubOrders<'a> {
-    fn new(dir: &'a Path) -> Self {
+    fn new(reserve: &'a Reserve) -> Self {
         OtherSubOrders {
-            sub_orders: Spill::new(dir),
+            sub_orders: Spill::new(reserve),
             by_hash: Vec::new(),
             hasher: RandomState::new(),
         }

@@ -5,9 +5,9 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use qiang_engine::codec;
+use qiang_storage::{Reserve, TemporarySpace};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,18 +15,22 @@ use serde::de::DeserializeOwned;
 /// would delay the log's syncs. Unit tests use a small size, so that they also need the file.
 const BUFFER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
-/// An append-only temporary file. It is created only when the values outgrow the buffer.
+/// An append-only temporary file in the data directory. It is created only when the values outgrow
+/// the buffer.
 pub(super) struct Spill<'a> {
-    dir: &'a Path,
+    reserve: &'a Reserve,
     file: Option<File>,
+    /// Follows `file`, so that the bytes count until the file is gone.
+    space: TemporarySpace,
     file_bytes: u64,
     /// The bytes that follow those in the file. Each value is a length (`u32`) and an encoding.
     buffer: Vec<u8>,
 }
 
 impl<'a> Spill<'a> {
-    pub(super) fn new(dir: &'a Path) -> Self {
-        Spill { dir, file: None, file_bytes: 0, buffer: Vec::new() }
+    pub(super) fn new(reserve: &'a Reserve) -> Self {
+        let space = reserve.count_temporary_file();
+        Spill { reserve, file: None, space, file_bytes: 0, buffer: Vec::new() }
     }
 
     /// Stores a value, and returns its offset.
@@ -39,7 +43,7 @@ impl<'a> Spill<'a> {
 
         if self.buffer.len() >= BUFFER_BYTES {
             self.write_buffer().map_err(|error| {
-                let dir = self.dir.display();
+                let dir = self.reserve.dir().display();
                 io::Error::other(format!("cannot write a temporary file in {dir}: {error}"))
             })?;
         }
@@ -58,10 +62,11 @@ impl<'a> Spill<'a> {
     fn write_buffer(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(tempfile::tempfile_in(self.dir)?),
+            none => none.insert(tempfile::tempfile_in(self.reserve.dir())?),
         };
 
         file.write_all(&self.buffer)?;
+        self.space.on_written(self.buffer.len() as u64);
         file.sync_data()?;
         self.file_bytes += self.buffer.len() as u64;
         self.buffer.clear();
@@ -79,5 +84,24 @@ impl<'a> Spill<'a> {
         let start = usize::try_from(offset - self.file_bytes).map_err(io::Error::other)?;
         bytes.copy_from_slice(&self.buffer[start..start + bytes.len()]);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_budget_learns_the_size_of_the_file_while_it_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let reserve = Reserve::new(dir.path());
+        let mut spill = Spill::new(&reserve);
+        spill.push(&vec![7_u8; BUFFER_BYTES]).unwrap();
+
+        let file_bytes = spill.file.as_ref().unwrap().metadata().unwrap().len();
+        assert_eq!(reserve.temporary_bytes(), file_bytes);
+
+        drop(spill);
+        assert_eq!(reserve.temporary_bytes(), 0);
     }
 }

@@ -8,11 +8,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use qiang_engine::executor::SingleThread;
-use qiang_storage::{GroupId, SnapshotReader, SpaceClaim, node_number};
+use qiang_storage::{GroupId, Reserve, SnapshotReader, SpaceClaim, node_number};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::format::{Cut, Header, Writer};
@@ -89,7 +88,7 @@ pub struct Backup {
     history: String,
     shards: ShardReplay,
     meta: SnapshotReader,
-    data_dir: PathBuf,
+    reserve: Reserve,
     _slot: BackupGuard,
     copy: CopyPermit,
 }
@@ -174,7 +173,7 @@ impl Node {
             },
             shards,
             meta,
-            data_dir: self.store().dir().to_owned(),
+            reserve: self.store().reserve().clone(),
             _slot: slot,
             copy,
         })
@@ -318,7 +317,7 @@ impl Backup {
         with_orders: bool,
         mut visit: impl FnMut(SalesItem<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        sales::read(&mut self.shards, &self.data_dir, with_orders, |item| {
+        sales::read(&mut self.shards, &self.reserve, with_orders, |item| {
             self.copy.check_not_revoked()?;
             visit(item)
         })

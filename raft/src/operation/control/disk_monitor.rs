@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::base::disk::DiskReading;
 use crate::base::runtime::{blocking, sleep_to_tick};
-use crate::replication::flows::compactor::disk_need;
+use crate::replication::flows::compactor::{DiskNeed, disk_need};
 use crate::replication::group::groups::Groups;
 
 /// How often the disk is measured. At full load, a node writes a few megabytes in this time.
@@ -51,14 +51,22 @@ pub(super) fn disk_reports(groups: &Groups) -> BTreeMap<u64, bool> {
 
 /// Takes a reading, and resizes the reserve. Blocks on the disk.
 fn measure(groups: &Groups) -> io::Result<()> {
+    let need = record_reading(groups)?;
+    groups.store.reserve().resize(need.total_bytes(), need.flush_bytes)
+}
+
+/// Passes a reading to the disk budget, and returns the node's need.
+fn record_reading(groups: &Groups) -> io::Result<DiskNeed> {
+    // Read this first. If a snapshot finishes meanwhile, the need may still be that from before.
+    let temporary_bytes = groups.store.reserve().temporary_bytes();
     let need = disk_need(groups);
-    let reserve = groups.store.reserve();
+
     groups.shards.disk.record(DiskReading {
-        claimed_bytes: reserve.claimed_bytes().min(need.snapshots_bytes),
         free_bytes: groups.store.disk_free_bytes()?,
+        temporary_bytes: temporary_bytes.min(need.snapshots_bytes),
         needed_bytes: need.total_bytes(),
     });
-    reserve.resize(need.total_bytes(), need.flush_bytes)
+    Ok(need)
 }
 
 /// Whether these nodes could acknowledge a grab by themselves.
@@ -79,4 +87,32 @@ fn covers_sites(groups: &Groups, nodes: &BTreeSet<u64>, reports: &BTreeMap<u64, 
     let dc_of = |id: &u64| cluster.nodes.get(id).map(|member| member.info.dc.as_str());
     let covered: BTreeSet<&str> = nodes.iter().filter_map(dc_of).collect();
     reports.keys().filter_map(dc_of).all(|dc| !mode.requires(dc) || covered.contains(dc))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::flows::compactor::claim_snapshot_space;
+    use crate::testing::groups;
+
+    /// Whether a node is full after its snapshot has claimed its space, and has written this share
+    /// of the disk's free space. The node needs 1.25 times that free space. Sizes are only counted.
+    fn is_full_during_snapshot(written_percent: u64) -> bool {
+        let (_dir, groups) = groups();
+        let free_bytes = groups.store.disk_free_bytes().unwrap();
+        groups.shards.growth.on_applied(free_bytes * 5 / 12);
+
+        let _claim = claim_snapshot_space(&groups).unwrap();
+        let mut file = groups.store.reserve().count_temporary_file();
+        file.on_written(free_bytes * written_percent / 100);
+
+        record_reading(&groups).unwrap();
+        groups.shards.disk.is_full()
+    }
+
+    #[tokio::test]
+    async fn only_the_written_part_of_a_snapshot_is_added_to_the_free_space() {
+        assert!(is_full_during_snapshot(0));
+        assert!(!is_full_during_snapshot(60));
+    }
 }

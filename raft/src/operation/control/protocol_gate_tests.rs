@@ -144,7 +144,7 @@ async fn a_full_disk_is_reported_only_from_protocol_16() {
         let sent = loop {
             node.groups().shards.disk.record(crate::base::disk::DiskReading {
                 free_bytes: 0,
-                claimed_bytes: 0,
+                temporary_bytes: 0,
                 needed_bytes: 1,
             });
             let in_heartbeat = heartbeat_of(&node).is_disk_full.0.is_some();

@@ -243,6 +243,7 @@ async fn release_old_entries(
             }
 
             let sizes = mark_sizes(groups, applied - 1);
+            groups.shards.growth.on_building(sizes);
             write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
             // Otherwise the disk budget would count this log again, on top of the new snapshot.
             groups.shards.growth.on_built(sizes);
@@ -277,9 +278,9 @@ async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
 
 /// An upper estimate of the size of the sales group's next snapshot.
 fn next_snapshot_bytes(groups: &Groups) -> u64 {
-    let newest_bytes =
-        newest(&groups.store.snapshots(SALES_GROUP)).map_or(0, |newest| newest.bytes);
-    snapshot_bytes_after(newest_bytes, bytes_since_snapshot(groups, SALES_GROUP))
+    let (index, bytes) = newest(&groups.store.snapshots(SALES_GROUP))
+        .map_or((0, 0), |newest| (newest.index, newest.bytes));
+    snapshot_bytes_after(bytes, groups.shards.growth.log_bytes_after(index))
 }
 
 /// An upper estimate of a snapshot's size after more log. An order with short ids takes up to half
@@ -311,10 +312,11 @@ impl DiskNeed {
 pub fn disk_need(groups: &Groups) -> DiskNeed {
     let next_bytes = next_snapshot_bytes(groups);
 
-    // The first new snapshot replaces the older of two existing ones.
+    // The first new snapshot replaces the older of two existing ones. A third file is about to be
+    // deleted.
     let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
     let replaced_bytes = match kept_snapshots.as_deref() {
-        Ok([oldest, _, ..]) => oldest.bytes,
+        Ok([older @ .., _]) => older.iter().map(|snapshot| snapshot.bytes).sum(),
         _ => 0,
     };
 
@@ -428,6 +430,9 @@ pub async fn make_snapshot(
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
     let sizes = mark_sizes(groups, applied.map_or(0, |applied| applied.index));
+    if let Some(shards) = groups.shard_group(group) {
+        shards.growth.on_building(sizes);
+    }
     write_snapshot(groups, group, applied, bytes).await?;
 
     raft.trigger().snapshot().await.map_err(|error| fail(error.to_string()))?;

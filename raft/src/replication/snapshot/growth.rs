@@ -21,6 +21,8 @@ pub struct SnapshotGrowth {
     /// Bytes of entries applied since the process started.
     log_bytes: AtomicU64,
     last_snapshot: Mutex<SizeMark>,
+    /// The snapshot that this node began last. Its file exists before Raft has adopted it.
+    last_build: Mutex<SizeMark>,
 }
 
 impl SnapshotGrowth {
@@ -31,6 +33,11 @@ impl SnapshotGrowth {
     /// The current sizes, for a snapshot that ends at `index`.
     pub fn mark(&self, index: u64, shards_bytes: u64) -> SizeMark {
         SizeMark { index, log_bytes: self.log_bytes.load(Ordering::Relaxed), shards_bytes }
+    }
+
+    /// Call before a snapshot with these sizes is written.
+    pub fn on_building(&self, mark: SizeMark) {
+        *self.last_build.lock().unwrap_or_else(PoisonError::into_inner) = mark;
     }
 
     /// Counts from a snapshot that this node has built, unless it has loaded a newer one meanwhile.
@@ -50,6 +57,16 @@ impl SnapshotGrowth {
     pub fn log_bytes(&self) -> u64 {
         let covered_bytes = self.lock().log_bytes;
         self.log_bytes.load(Ordering::Relaxed).saturating_sub(covered_bytes)
+    }
+
+    /// The bytes of log after the newest snapshot file, which ends at `index`. Unlike
+    /// [`Self::log_bytes`], this does not wait for [`Self::on_built`].
+    pub fn log_bytes_after(&self, index: u64) -> u64 {
+        let last_build = *self.last_build.lock().unwrap_or_else(PoisonError::into_inner);
+        if index != last_build.index || index <= self.lock().index {
+            return self.log_bytes();
+        }
+        self.log_bytes.load(Ordering::Relaxed).saturating_sub(last_build.log_bytes)
     }
 
     /// How much larger shards of `current_bytes` are than at the last snapshot. 0 if they shrank.

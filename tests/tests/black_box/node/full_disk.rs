@@ -112,6 +112,46 @@ fn has_snapshot(node: &Node) -> bool {
     fs::read_dir(node.data_dir().join("snapshots/0")).is_ok_and(|mut files| files.next().is_some())
 }
 
+/// The size of the sales snapshot that the node is writing, or 0.
+fn unfinished_snapshot_bytes(node: &Node) -> u64 {
+    let Ok(files) = fs::read_dir(node.data_dir().join("snapshots/0")) else {
+        return 0;
+    };
+    files
+        .flatten()
+        .filter(|file| file.path().extension().is_some_and(|extension| extension == "part"))
+        .filter_map(|file| file.metadata().ok())
+        .map(|file| file.len())
+        .sum()
+}
+
+/// Sells until a grab is refused. Until then, the node must have the space that it needs, also
+/// while it builds a snapshot.
+fn sell_until_the_need_is_reached(node: &Node) {
+    /// For the grabs between two readings of the disk, and for the flushes in progress.
+    const TOLERANCE_BYTES: u64 = 32 * MIB;
+
+    // Earlier rounds have used the lower numbers.
+    for round in 1_000_000.. {
+        let (_, results) = grab_many(node, round);
+        if let Some(refusal) = results.iter().find(|result| result["status"] != 200) {
+            assert_eq!(refusal["code"], "disk_full", "{refusal}");
+            return;
+        }
+
+        // The snapshot may grow or finish between these readings.
+        let written_before = unfinished_snapshot_bytes(node);
+        let needed_bytes = bytes_in(node, "qiang_storage_needed_bytes");
+        let free_bytes = bytes_in(node, "qiang_storage_free_bytes");
+        let written_bytes = written_before.max(unfinished_snapshot_bytes(node));
+        assert!(
+            free_bytes + written_bytes + TOLERANCE_BYTES >= needed_bytes,
+            "the node sells with {free_bytes} bytes free and {written_bytes} in a snapshot, \
+             although it needs {needed_bytes}"
+        );
+    }
+}
+
 #[test]
 #[ignore = "stores a million orders; run ./dev nightly features"]
 fn a_long_sale_builds_no_snapshot_and_retention_still_frees_a_disk_that_fills_at_once() {
@@ -134,10 +174,11 @@ fn a_long_sale_builds_no_snapshot_and_retention_still_frees_a_disk_that_fills_at
     });
     assert!(!has_snapshot(&node));
 
-    // For the node, the disk fills at once.
+    // For the node, the disk fills at once. That starts a snapshot, and buyers keep coming.
     node.pause();
     disk.fill();
     node.resume();
+    sell_until_the_need_is_reached(&node);
     node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
 
     wait_until(Duration::from_mins(10), "the old flows are deleted", || {

@@ -72,3 +72,16 @@ async fn a_tight_disk_makes_a_snapshot_of_new_orders_due_and_claims_room_for_all
 
     assert_eq!(due_after(&groups, log_bytes, log_bytes), Some(log_bytes + log_bytes / 2));
 }
+
+#[tokio::test]
+async fn the_log_that_a_new_snapshot_covers_leaves_the_need_before_raft_adopts_that_snapshot() {
+    let (_dir, groups) = groups();
+    groups.shards.growth.on_applied(300 * MIB);
+    groups.shards.growth.on_building(mark_sizes(&groups, 10));
+    groups.shards.growth.on_applied(2 * MIB);
+    assert_eq!(next_snapshot_bytes(&groups), 453 * MIB);
+
+    let file = groups.store.snapshots(SALES_GROUP).create(10, &[]).unwrap().finish().unwrap();
+
+    assert_eq!(next_snapshot_bytes(&groups), file.bytes + 3 * MIB);
+}
