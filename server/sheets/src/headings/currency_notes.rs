@@ -2,7 +2,8 @@
 //!
 //! A title, a heading or a footnote describes all rows, unless it is about those that name its
 //! currency themselves, as in "Overseas prices in USD". A note between the rows, such as a category
-//! name, describes the rows down to the next such note.
+//! name, describes the rows down to the next such note. If it says that all prices above are in a
+//! currency, it describes the rows up to the previous note too.
 //!
 //! Invariant: the notes are scanned once, and not once for each row.
 
@@ -11,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use qiang_api::fields::Field;
 
 use super::Table;
-use super::notes::{column_note, currencies_in, says_only_a_currency};
+use super::note_scope::{says_only_a_currency, statements};
+use super::notes::{column_note, currencies_in};
 use crate::cell::is_one_of;
 use crate::cell::money::{self, Codes, default_code, signs_in};
 use crate::file::cell_name;
@@ -61,7 +63,14 @@ impl CurrencyNotes {
     fn add_section(&mut self, first_row: u32, note: &str) {
         let named = currencies_in(note);
         self.add_named(&named, first_row);
-        self.sections.entry(first_row).or_default().extend(named);
+        self.sections.entry(first_row).or_default().extend(&named);
+
+        for statement in statements(note) {
+            if statement.is_about_rows_above && named.contains(&statement.codes) {
+                let above = self.sections.range(..first_row).next_back().map_or(0, |(row, _)| *row);
+                self.sections.entry(above).or_default().insert(statement.codes);
+            }
+        }
     }
 
     fn add_general(&mut self, note: &str) {
@@ -69,7 +78,9 @@ impl CurrencyNotes {
         self.add_named(&named, 0);
 
         if !says_only_a_currency(note) {
-            named.retain(|codes| !self.is_named_in_rows(codes));
+            let of_all: BTreeSet<Codes> =
+                statements(note).iter().map(|found| found.codes).collect();
+            named.retain(|codes| of_all.contains(codes) || !self.is_named_in_rows(codes));
         }
         self.general.extend(named);
     }

@@ -15,6 +15,7 @@ mod locate;
 mod mapping;
 mod meaning;
 mod name;
+mod note_scope;
 mod notes;
 #[cfg(test)]
 mod reference_tests;

@@ -21,9 +21,6 @@ use crate::preview::Row;
 /// Words that separate a unit from the rest of its sentence.
 const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are | is |prices|amounts|times";
 
-/// Phrases that do not restrict a note to some of the rows.
-const GENERAL_PHRASES: &str = "note|notes|all|注|备注|说明|所有价格|全部价格|所有金额";
-
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
 
@@ -192,22 +189,13 @@ pub(super) fn currencies_in(note: &str) -> Vec<Codes> {
     currencies
 }
 
-/// Whether a note says nothing but a currency, as "Prices in EUR" does.
-pub(super) fn says_only_a_currency(note: &str) -> bool {
-    phrases(&normalized_note(note)).iter().all(|phrase| {
-        phrase.is_empty()
-            || is_one_of(phrase, GENERAL_PHRASES)
-            || Unit::default().add_word(Measure::Money, phrase)
-    })
-}
-
 /// Normalizes a note, and joins an offset such as +8 to the name of its time zone.
-fn normalized_note(note: &str) -> String {
+pub(super) fn normalized_note(note: &str) -> String {
     normalized(note).replace(" +", "+").replace(" -", "-")
 }
 
 /// Splits a normalized note into the phrases that may each be a unit.
-fn phrases(text: &str) -> Vec<String> {
+pub(super) fn phrases(text: &str) -> Vec<String> {
     // A colon separates phrases, except in an offset such as +05:30.
     let separated = MARKERS
         .split('|')

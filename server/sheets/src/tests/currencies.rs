@@ -119,3 +119,51 @@ fn the_heading_of_an_empty_column_yields_to_a_note() {
         ("", "单位：元|id,qty,原价(美元),活动价|a,5,9,8|b,5,,8", "stops"),
     ]);
 }
+
+#[test]
+fn a_note_about_all_prices_stops_a_row_without_its_sign() {
+    let notes = [
+        "备注：以上价格均为新台币",
+        "注：本表所有商品的活动价均以新台币计价",
+        "以上价格含税，单位：新台币",
+        "除特别注明外，上述价格均为新台币，最终解释权归本公司所有",
+        "说明：1、每人限购2件；2、价格均为新台币",
+        "每人限购2件，以上均为新台币",
+        "註：以上價格均為 TWD",
+        "單位：TWD",
+        "All prices above are in TWD",
+        "Please note that the sale prices are quoted in NT$",
+        "Prepared by Mei. All prices in this sheet are in TWD (subject to change)",
+    ];
+    for note in notes {
+        let file = |price| format!("id,qty,活动价(元)|a,5,NT$800|b,5,{price}|{note}");
+        check(&[("", &file("400"), "stops"), ("", &file("NT$400"), "TWD TWD")]);
+    }
+
+    check(&[
+        ("", "id,qty,price|a,5,NT$8|b,5,4|以上价格均为新台币|c,5,¥8", "stops"),
+        ("", "id,qty,price|a,5,4|台湾专区|b,5,NT$8|以上价格均为新台币|c,5,¥8", "CNY? TWD CNY?"),
+    ]);
+}
+
+#[test]
+fn a_note_about_all_prices_of_some_rows_leaves_the_other_rows_alone() {
+    let notes = [
+        "以上海外商品均以美元计价",
+        "上海仓的价格均为美元",
+        "海外商品：所有价格均为美元",
+        "海外商品，价格均为美元",
+        "海外商品不退换。均以美元计价",
+        "1001、1002均为美元",
+        "以上价格均含税，海外商品为美元",
+        "All overseas prices are in USD",
+        "Overseas: all prices in USD",
+        "Marked prices are in USD",
+        "Prices in USD (overseas)",
+        "All prices in USD (overseas only)",
+        "All prices include tax. Imports are in USD",
+    ];
+    for note in notes {
+        check(&[("", &format!("id,qty,price|a,5,99|b,5,US$8|{note}"), "CNY? USD")]);
+    }
+}
