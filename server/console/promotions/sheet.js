@@ -15,7 +15,15 @@ import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { lastCurrency } from "./remembered.js";
 import { Mapping } from "./sheet_columns.js";
-import { enteredPlan, Leftovers, planOf, rememberPlan } from "./sheet_plan.js";
+import {
+  doubledSales,
+  enteredPlan,
+  filteredSales,
+  Leftovers,
+  planOf,
+  planWarnings,
+  rememberPlan,
+} from "./sheet_plan.js";
 import { Questions } from "./sheet_questions.js";
 import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
 import {
@@ -269,7 +277,9 @@ function preview({ rows: all, ids }, place) {
   return [
     mapping.offers(rows),
     questions.show(all, usePlan),
+    outcomes.has("valid") && planWarnings(doubledSales(read.plan)),
     undecided.length > 0 && read.leftovers?.show(undecided),
+    planWarnings(filteredSales(read.plan, ids)),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
@@ -342,6 +352,7 @@ function ask(rows, bad) {
       : [],
     doubts: () => [
       ...missed(),
+      ...doubledSales(read.plan).map(({ text }) => text),
       // A changed pool may also stop a sale whose own row is unchanged.
       ...new Set(read.rows?.flatMap(poolWarningsOf)),
       ...(mayOverride ? [t("sheet.without_plan")] : []),

@@ -38,6 +38,38 @@ export const rememberPlan = (file, name) => localStorage.setItem(storageKey(file
 /** @param {File} file */
 export const planOf = (file) => enteredPlan(file) ?? (/\.(nd)?jsonl?$/i.test(file.name) ? "" : stemOf(file));
 
+/** @typedef {{ id: string, text: string }} PlanWarning */
+
+/**
+ * The plan's sales that stay on sale although their rows are filtered out.
+ * @type {(plan: Preview["plan"], named: Set<Maybe<string>>) => PlanWarning[]}
+ */
+export const filteredSales = (plan, named) =>
+  (plan?.filtered_sales ?? [])
+    .filter((id) => !named.has(id))
+    .map((id) => ({ id, text: t("sheet.filtered_sale", { id }) }));
+
+/**
+ * The plan's sales whose stock would double if a new row only corrects their SKU.
+ * @type {(plan: Preview["plan"]) => PlanWarning[]}
+ */
+export const doubledSales = (plan) =>
+  (plan?.leftovers ?? []).flatMap(({ promotion_id: id, sku_correction }) =>
+    sku_correction ? { id, text: `${t("sheet.doubled_sale", { id })} ${t(`sku_correction.${sku_correction}`)}` } : [],
+  );
+
+/** @param {PlanWarning[]} warnings */
+export const planWarnings = (warnings) =>
+  warnings.length > 0 &&
+  element(
+    "div",
+    { class: "notice warning" },
+    list(
+      warnings.map(({ id, text }) => [text, " ", link(t("sheet.open_sale", { id }), "promotion", { id })]),
+      "names",
+    ),
+  );
+
 /** The promotions of a plan that have no row. */
 export class Leftovers {
   #name;

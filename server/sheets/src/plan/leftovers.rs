@@ -12,8 +12,9 @@ use qiang_api::reply::time::Time;
 use serde::Serialize;
 use serde_json::json;
 
+use super::corrected_skus::{NewSales, SkuCorrection};
 use crate::row::{Mention, without_start};
-use crate::{Outcome, Row, Sheet, SheetOptions};
+use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
 
 /// A coming or running sale without a row.
 #[derive(Debug, Serialize)]
@@ -22,6 +23,9 @@ pub struct Leftover {
     pub starts_at: Option<Time>,
     /// `None` if it can be pruned.
     pub obstacle: Option<Obstacle>,
+    /// Set if a new row may be this sale with a corrected SKU, which would double its stock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sku_correction: Option<SkuCorrection>,
 }
 
 /// Why a leftover cannot be pruned. Each message completes a sentence that starts with "it".
@@ -52,6 +56,11 @@ struct Described<'a> {
 
 impl<'a> Described<'a> {
     fn by(rows: &'a [Row], mentions: &'a BTreeMap<u32, Mention>) -> Self {
+        Self::without(&[], rows, mentions)
+    }
+
+    /// The same, as if the sheet did not have the rows with these sorted `numbers`.
+    fn without(numbers: &[u32], rows: &'a [Row], mentions: &'a BTreeMap<u32, Mention>) -> Self {
         let mut described = Described::default();
         let mut read_rows = HashSet::new();
         let mut refused_rows = HashSet::new();
@@ -65,7 +74,11 @@ impl<'a> Described<'a> {
             }
         }
 
-        for (number, mention) in mentions.iter().filter(|(_, mention)| !mention.frees_id) {
+        for (number, mention) in mentions {
+            if mention.frees_id || numbers.binary_search(number).is_ok() {
+                continue;
+            }
+
             let name = mention.name.as_deref();
             let is_refused = refused_rows.contains(number);
             if !read_rows.contains(number) {
@@ -162,11 +175,30 @@ impl Sheet {
         }
     }
 
-    /// Lists the plan's promotions that have no row. Call it after the dry run, which gives each
-    /// row its final id and outcome.
-    pub fn find_leftovers(&mut self, options: &SheetOptions) {
+    /// Lists the plan's sales that stay on sale, although only filtered rows describe them.
+    fn find_filtered_sales(&mut self, options: &SheetOptions) {
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
+        let unfiltered = Described::without(&self.filtered_rows, &self.rows, &plan.mentions);
+
+        plan.filtered_sales = options
+            .planned
+            .values()
+            .filter(|sale| sale.is_open() && sale.state != "stopped" && !sale.kept)
+            .filter(|sale| !is_pool_of_slots(&sale.promotion_id))
+            .filter(|sale| described.has(sale) && !unfiltered.has(sale))
+            .map(|sale| sale.promotion_id.clone())
+            .collect();
+    }
+
+    /// Lists the plan's promotions that have no row, or only a filtered one. Call it after the dry
+    /// run, which gives each row its final id and outcome.
+    pub fn find_leftovers(&mut self, options: &SheetOptions) {
+        self.find_filtered_sales(options);
+
+        let Some(plan) = &mut self.plan else { return };
+        let described = Described::by(&self.rows, &plan.mentions);
+        let new_sales = NewSales::of(&self.rows, self.is_identified_by_sku_and_start);
 
         let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
         let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
@@ -191,6 +223,7 @@ impl Sheet {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
                     obstacle,
+                    sku_correction: new_sales.correction(sale, obstacle, &options.planned),
                 });
             } else if obstacle != Some(Obstacle::UnreadRow) {
                 plan.obsolete.push(id.clone());

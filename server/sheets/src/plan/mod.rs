@@ -1,7 +1,9 @@
 //! Compares a whole sheet with the promotions of its plan. `matching` finds each row's promotion,
 //! and `leftovers` finds the promotions without a row. The node compares the cells of each row.
-//! `years` keeps the year of a date that is written without one.
+//! `corrected_skus` warns of a new sale that may repeat a leftover. `years` keeps the year of a
+//! date that is written without one.
 
+mod corrected_skus;
 mod leftovers;
 mod matching;
 mod years;
@@ -15,6 +17,7 @@ use serde::Serialize;
 use crate::headings::Table;
 use crate::row::Mention;
 use crate::{Outcome, Row, is_pool_of_slots};
+pub use corrected_skus::SkuCorrection;
 pub use leftovers::{Leftover, Obstacle};
 pub(crate) use years::YearKey;
 
@@ -27,6 +30,10 @@ pub struct SheetPlan {
     pub name: PlanName,
     /// The coming and running sales that the sheet no longer describes. Pools come last.
     pub leftovers: Vec<Leftover>,
+    /// The coming and running sales whose rows are filtered out, unless they are stopped or kept.
+    /// They are not leftovers, because a filter may only select one store's rows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub filtered_sales: Vec<String>,
     /// The closed promotions and the year marks that no row needs. The plan can forget them.
     pub obsolete: Vec<String>,
     /// The year marks that the plan has yet to store.
@@ -86,6 +93,7 @@ impl SheetPlan {
         Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),
+            filtered_sales: Vec::new(),
             obsolete: Vec::new(),
             new_years,
             old_rows: ranges(&Vec::from_iter(old_rows)),

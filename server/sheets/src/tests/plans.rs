@@ -187,3 +187,42 @@ fn doubtful_cells_warn_and_refuse_only_a_plan() {
         assert_eq!(is_refused(false), warning == Some(Warning::NoPrice), "{row}");
     }
 }
+
+#[test]
+fn a_sale_is_listed_while_only_a_filtered_row_describes_it_and_it_can_sell() {
+    let row = "M,5,9,2127/11/11,2127/11/12,10:00";
+    let mut options = imported(&format!("{row},y"), SlotQuantity::Shared);
+    let (first, second) = ("M-21271111-1000", "M-21271112-1000");
+    let listed =
+        |rows: &str, options: &SheetOptions| read_rows(rows, options).plan.unwrap().filtered_sales;
+
+    assert_eq!(listed(&format!("{row},n"), &options), [first, second]);
+    assert_eq!(listed(&format!("{row},n\nM,5,9,2127/11/12,,10:00,y"), &options), [first]);
+    for rows in [format!("{row},y"), "M,lots,9,2127/11/11,,10:00,y".to_owned(), String::new()] {
+        assert_eq!(listed(&rows, &options), [""; 0], "{rows}");
+    }
+
+    options.planned.get_mut(first).unwrap().state = "stopped".to_owned();
+    assert_eq!(listed(&format!("{row},n"), &options), [second]);
+}
+
+#[test]
+fn a_new_sku_in_the_slot_of_a_sale_that_stays_gets_advice() {
+    let advice = |rows: &str, options: &SheetOptions| {
+        json!(read_rows(rows, options).plan.unwrap().leftovers[0].sku_correction)
+    };
+    let (old, corrected) = ("M1,5,9,2127/11/11,,10:00,y", "M01,5,9,2127/11/11,,10:00,y");
+
+    // Pruning takes back the quantity of a sale without orders.
+    let mut options = imported(old, SlotQuantity::Each);
+    assert_eq!(advice(corrected, &options), Value::Null);
+
+    options.planned.get_mut("M1-21271111-1000").unwrap().has_orders = true;
+    assert_eq!(advice(corrected, &options), "update");
+    assert_eq!(advice("M01,5,9,2127/11/11,,14:00,y", &options), Value::Null);
+    assert_eq!(advice("M01,5,9,2127/11/11,,10:00,n", &options), Value::Null);
+
+    let mut options = imported(old, SlotQuantity::Shared);
+    options.planned.get_mut("M1-21271111-1000-pool").unwrap().has_orders = true;
+    assert_eq!(advice(corrected, &options), "update_and_restore");
+}

@@ -15,7 +15,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_sheets::Sheet;
 use qiang_sheets::cell::time::written;
-use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan};
+use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan, SkuCorrection};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
@@ -89,7 +89,8 @@ impl LeftoverArgs {
         }
     }
 
-    /// Lists the old rows and the leftovers on stderr. Fails if the user has yet to choose.
+    /// Lists the old rows, the filtered sales and the leftovers on stderr. Fails if the user has
+    /// yet to choose.
     pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
         if !plan.old_rows.is_empty() {
             print_stderr(format_args!(
@@ -97,6 +98,13 @@ impl LeftoverArgs {
                  coming sale, write its year",
                 plan.old_rows.join(", ")
             ));
+        }
+
+        for id in &plan.filtered_sales {
+            print_stderr(printable(&format!(
+                "warning: {id} stays on sale, although its row is filtered out: if it must not \
+                 sell, run qiang promo stop {id}"
+            )));
         }
 
         for leftover in &plan.leftovers {
@@ -114,6 +122,7 @@ impl LeftoverArgs {
 
             let id = printable(&leftover.promotion_id);
             print_stderr(format_args!("no longer in the sheet: {id}{start}{fate}"));
+            warn_of_double_stock(leftover);
         }
 
         if plan.leftovers.is_empty() || self.is_chosen() {
@@ -149,6 +158,22 @@ impl LeftoverArgs {
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Forget, &obsolete, client).await.map(drop)
     }
+}
+
+/// Warns if a new row may be this leftover with a corrected SKU.
+fn warn_of_double_stock(leftover: &Leftover) {
+    let next_step = match leftover.sku_correction {
+        None => return,
+        Some(SkuCorrection::Update) => "then import the sheet",
+        Some(SkuCorrection::UpdateAndRestore) => "keep the old SKU in the sheet",
+    };
+
+    let id = &leftover.promotion_id;
+    print_stderr(printable(&format!(
+        "warning: a new row has the start of {id}, but another SKU. If it only corrects the SKU, \
+         the stock would double, also with --prune: run qiang promo update {id} --skus NEW_SKU, \
+         and {next_step}"
+    )));
 }
 
 /// Returns the ids that the node has skipped.

@@ -101,6 +101,43 @@ fn a_renamed_file_and_a_price_of_0_are_asked_about(page: &Browser, node: &Node) 
 }
 
 #[test]
+fn a_sale_whose_row_is_filtered_out_is_named_and_can_be_stopped() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,,12\n";
+    let query = "/v1/promotions/import?plan=shop";
+    node.post_text(query, r#"{"promotion_id":"7","quantity":5,"sku_ids":["M"]}"#);
+
+    page.open(&node, "sheet").fill("Currency", "USD").fill("File format", "woocommerce");
+    page.upload("shop.csv", export.as_bytes())
+        .sees("7 stays on sale, although its row is filtered out");
+    page.press("Open 7").sees("On sale").press("Stop").sees("Stop 7?");
+}
+
+#[test]
+fn a_corrected_sku_of_a_running_sale_is_warned_about_until_the_import() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |sku: &str| {
+        let row = format!("{sku},5,1,9,2020-11-11 10:00,2099-11-11 10:00");
+        page.upload("week.csv", format!("SKU,Qty,Limit,Price,Start,End\n{row}\n").as_bytes());
+    };
+    page.open(&node, "sheet");
+    upload("L1");
+    page.press("Create 1 promotion").press("Create");
+    page.press("I have reviewed these warnings").press("Create").sees("1 created");
+
+    upload("L01");
+    let warning = "the stock would double. Instead, edit the SKUs of that sale";
+    page.sees(warning).sees("Open L1").press("Keep 1 sale").press("Keep").sees("1 sale kept");
+    page.press("Create 1 promotion").press("Create").sees("I have reviewed").sees(warning);
+}
+
+#[test]
 fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
     let Some(page) = Browser::with_language("en") else {
         return;

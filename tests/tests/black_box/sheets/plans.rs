@@ -236,3 +236,67 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
     import(&node, SHEET, &flags).ok();
     assert_eq!(marks().pop(), None);
 }
+
+#[test]
+fn a_sale_whose_row_is_filtered_out_is_named_until_it_is_stopped() {
+    let node = Node::start();
+    let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,9,12\n8,T,1,5,8,12\n";
+    let flags = "--plan shop --mapping woocommerce --currency USD --strict --prune";
+    import(&node, export, flags).ok();
+
+    let emptied = export.replace(",9,", ",,");
+    let run = import(&node, &emptied, flags);
+    run.fails_naming(0, &["warning: 7 stays on sale", "qiang promo stop 7"]);
+    assert!(!run.stderr.contains("stop 8"), "{run}");
+    assert_eq!(node.promotion_by_id("7").view()["state"], "active");
+
+    let path = "/v1/sheets/preview?plan=shop&mapping=woocommerce&currency=USD&strict=true";
+    let plan = node.post_text(path, &emptied).expect(200)["plan"].take();
+    assert_eq!([&plan["filtered_sales"], &plan["leftovers"]], [&json!(["7"]), &json!([])]);
+
+    node.cli(&["promo", "stop", "7", "--yes"]).ok();
+    let run = import(&node, &emptied, flags);
+    run.ok();
+    assert!(!run.stderr.contains("stays on sale"), "{run}");
+}
+
+/// A sale that is running, and a sheet in which its SKU is corrected.
+const RUNNING: &str = "SKU,qty,price,start,end\nL1,5,9,2020/11/11 10:00,2127/11/11 10:00\n";
+const CORRECTED: &str = "SKU,qty,price,start,end\nL01,5,9,2020/11/11 10:00,2127/11/11 10:00\n";
+
+#[test]
+fn following_the_advice_corrects_the_sku_of_a_running_sale() {
+    let node = Node::start();
+    let id = "L1-20201111-1000";
+    import(&node, RUNNING, PLAN).ok();
+
+    let advice = ["stock would double", &format!("promo update {id} --skus"), "then import"];
+    import(&node, CORRECTED, PLAN).fails_naming(1, &advice);
+    import(&node, CORRECTED, &format!("{PLAN} --prune --strict --dry-run"))
+        .fails_naming(0, &advice);
+    let path = "/v1/sheets/preview?time_zone=%2B08:00&plan=weekly&id_from=sku,start";
+    let preview = node.post_text(path, CORRECTED).expect(200);
+    assert_eq!(preview["plan"]["leftovers"][0]["sku_correction"], "update");
+
+    node.cli(&["promo", "update", id, "--skus", "L01"]).ok();
+    for _ in 0..2 {
+        import(&node, CORRECTED, PLAN).fails_naming(0, &["0 created"]);
+    }
+    assert_eq!(ids(&node), json!([id]));
+}
+
+#[test]
+fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
+    let node = Node::start();
+    import(&node, RUNNING, "--plan weekly").ok();
+
+    let advice = ["stock would double", "promo update L1 --skus", "keep the old SKU"];
+    import(&node, CORRECTED, "--plan weekly").fails_naming(1, &advice);
+
+    node.cli(&["promo", "update", "L1", "--skus", "L01"]).ok();
+    import(&node, RUNNING, "--plan weekly").fails_naming(0, &["0 created, 0 updated"]);
+    assert_eq!(node.promotion_by_id("L1").view()["sku_ids"], json!(["L01"]));
+
+    // Other goods may really take the slot.
+    import(&node, CORRECTED, "--plan weekly --prune --strict").fails_naming(0, &["1 created"]);
+}
