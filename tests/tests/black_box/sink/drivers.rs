@@ -1,8 +1,8 @@
-//! The database sink behind proxies and poolers, during outages, and with each `sslmode`.
+//! The database sink behind proxies and poolers, during outages, and with each TLS mode.
 
 use super::database::{Sink, WITHIN, has_everything, wait_for_all};
 use qiang_tests::{
-    Client, Database, DatabaseKind, Node, TcpProxy, TestCa, free_port, run, wait_until,
+    Client, Database, DatabaseKind, Node, Run, TcpProxy, TestCa, free_port, run, wait_until,
 };
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -168,6 +168,63 @@ fn each_sslmode_means_what_it_means_to_libpq() {
         drop(sink);
         wait_for_sessions(&[], &url);
     }
+}
+
+/// Runs a sink with these URL parameters until it has copied a new promotion.
+fn copies_with(parameters: &str, database: &Database, node: &Node) -> LoggedSink {
+    let mode = parameters.split('&').next().unwrap_or_default();
+    node.promotion(&mode.replace('=', "-")).create();
+    let sink = LoggedSink::start(&format!("{}?{parameters}", database.url()), node, &[]);
+    wait_for_all(database, node);
+    sink
+}
+
+fn sink_with(parameters: &str, database: &Database, node: &Node) -> Run {
+    let url = format!("{}?{parameters}", database.url());
+    run(&mut Database::sink_to(&url, &node.http_address(), &[]))
+}
+
+fn each_ssl_mode_encrypts_and_verifies_as_it_says(kind: DatabaseKind) {
+    let Some(database) = Database::start(kind) else {
+        return;
+    };
+    database.query("ALTER USER shop REQUIRE SSL");
+    let node = Node::start();
+    let other = TestCa::new();
+    let (ours, others) = (database.authority(), other.file("authority.pem"));
+
+    let refused = |parameters: &str| sink_with(parameters, &database, &node);
+    refused("ssl-mode=DISABLED").fails_naming(4, &["denied"]);
+    refused("ssl-mode=VERIFY_CA").fails_naming(3, &["certificate"]);
+    refused("ssl-mode=VERIFY_IDENTITY").fails_naming(3, &["certificate"]);
+    refused(&format!("ssl-mode=REQUIRED&root_cert_path={others}"))
+        .fails_naming(3, &["certificate"]);
+    refused("ssl-ca=ca.pem").fails_naming(2, &["unknown parameter ssl-ca", "root_cert_path"]);
+
+    copies_with("ssl-mode=REQUIRED", &database, &node).wait_for("does not verify");
+    copies_with("ssl-mode=PREFERRED", &database, &node);
+    copies_with(&format!("ssl-mode=VERIFY_CA&root_cert_path={ours}"), &database, &node);
+}
+
+#[test]
+fn each_ssl_mode_works_with_mariadb() {
+    each_ssl_mode_encrypts_and_verifies_as_it_says(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn each_ssl_mode_works_with_mysql() {
+    each_ssl_mode_encrypts_and_verifies_as_it_says(DatabaseKind::MySql);
+}
+
+#[test]
+fn only_a_preferred_ssl_mode_falls_back_to_plain_text() {
+    let Some(database) = Database::start_with(DatabaseKind::MariaDb, &["--skip-ssl"]) else {
+        return;
+    };
+    let node = Node::start();
+
+    sink_with("ssl-mode=REQUIRED", &database, &node).fails_naming(3, &["secure connection"]);
+    copies_with("ssl-mode=PREFERRED", &database, &node);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! and whether it is retried. Every call has a timeout.
 
 pub(super) mod mysql;
+mod mysql_tls;
 pub(super) mod postgres;
 mod postgres_arrays;
 mod postgres_tls;

@@ -4,8 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use mysql::prelude::Queryable;
-use mysql::{Conn, Opts, OptsBuilder, SslOpts, Value};
+use mysql::{Conn, DriverError, Opts, OptsBuilder, SslOpts, UrlError, Value};
 
+use super::mysql_tls::{SslMode, TlsPolicy};
 use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, Param, ResultRow, RowParams};
 use crate::client::trust;
 use crate::sink::sql::dialect::{Statement, StatementText};
@@ -41,7 +42,9 @@ impl MySql {
         password: Option<&str>,
         timeout: Duration,
     ) -> Result<Self, DatabaseError> {
-        let opts = Opts::from_url(url).map_err(|error| classify(&error.into(), timeout))?;
+        let invalid = |reason: &str| DatabaseError::new(ErrorCause::DatabaseUrl, reason);
+        let (url, mode) = SslMode::split_from(url).map_err(|reason| invalid(&reason))?;
+        let opts = Opts::from_url(&url).map_err(|error| classify(&error.into(), timeout))?;
         if opts.get_db_name().is_none() {
             return Err(DatabaseError::new(
                 ErrorCause::NoDatabase,
@@ -51,13 +54,15 @@ impl MySql {
 
         // Check the CA file here, because the driver's error would not name it.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
-            trust::with_roots(Some(authority))
-                .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
+            trust::with_roots(Some(authority)).map_err(|error| invalid(&error.to_string()))?;
         }
 
         // By default, the driver switches from a loopback address to the Unix socket that the
         // server reports. If the address is a tunnel, that socket may belong to another server.
         let prefer_socket = url.contains("prefer_socket=") && opts.get_prefer_socket();
+        let may_use_socket = prefer_socket || opts.get_socket().is_some();
+        let tls = TlsPolicy::new(mode, opts.get_ssl_opts(), may_use_socket).map_err(invalid)?;
+
         let opts = OptsBuilder::from_opts(opts)
             .pass(password)
             .prefer_socket(prefer_socket)
@@ -66,7 +71,13 @@ impl MySql {
             .write_timeout(Some(timeout))
             .stmt_cache_size(STATEMENTS_MAX)
             .init(SESSION_SETUP.to_vec());
-        let connection = Conn::new(opts).map_err(|error| classify(&error, timeout))?;
+        let connected = match Conn::new(opts.clone().ssl_opts(tls.options)) {
+            Err(mysql::Error::DriverError(DriverError::TlsNotSupported)) if tls.is_optional => {
+                Conn::new(opts)
+            }
+            connected => connected,
+        };
+        let connection = connected.map_err(|error| classify(&error, timeout))?;
 
         let mut database = Self { connection, timeout };
         database.set_sql_mode()?;
@@ -203,6 +214,11 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
             mysql::Error::DriverError(error) => error.to_string(),
             mysql::Error::IoError(error) => error.to_string(),
             mysql::Error::TlsError(error) => error.to_string(),
+            mysql::Error::UrlError(UrlError::UnknownParameter(name)) => format!(
+                "the address has the unknown parameter {name}: remove it; for TLS, use \
+                 ssl-mode=VERIFY_IDENTITY and root_cert_path=FILE"
+            ),
+            mysql::Error::UrlError(error) => error.to_string(),
             error => error.to_string(),
         };
         return DatabaseError::new(cause, message);
