@@ -30,13 +30,15 @@ fn the_console_is_served_with_every_file_that_it_references() {
 }
 
 #[test]
-fn the_root_redirects_to_the_console() {
+fn the_root_and_a_last_slash_redirect_to_the_console() {
     let node = Node::start();
-    let response = raw(&node, "GET", "/");
-    assert_eq!(response.status, 302, "{response}");
-    assert_eq!(response.header("location"), Some("console"));
-    let page = node.get("/");
-    assert_eq!((page.status, page.text), (200, node.get("/console").text));
+    for (path, location) in [("/", "console"), ("/console/", "../console")] {
+        let response = raw(&node, "GET", path);
+        assert_eq!(response.status, 302, "{response}");
+        assert_eq!(response.header("location"), Some(location));
+        let page = node.get(path);
+        assert_eq!((page.status, page.text), (200, node.get("/console").text));
+    }
 }
 
 #[test]

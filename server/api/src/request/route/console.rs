@@ -36,6 +36,8 @@ pub static FILES: &[(&str, &str)] = embedded![
 pub enum ConsoleRoute {
     /// `/`, which redirects to the console.
     Root,
+    /// `/console/`, which redirects too, because the page's relative links need its exact address.
+    Folder,
     /// A file, by its index in [`FILES`].
     File(usize),
 }
@@ -45,6 +47,7 @@ impl ConsoleRoute {
     pub fn of(path: &str) -> Option<Self> {
         let name = match path {
             "/" => return Some(Self::Root),
+            "/console/" => return Some(Self::Folder),
             "/console" => PAGE,
             _ => path.strip_prefix("/console/").filter(|name| *name != PAGE)?,
         };
@@ -60,13 +63,8 @@ mod tests {
     fn the_page_has_one_address() {
         assert_eq!(ConsoleRoute::of("/"), Some(ConsoleRoute::Root));
         assert_eq!(ConsoleRoute::of("/console"), Some(ConsoleRoute::File(0)));
-        for path in [
-            "/console/",
-            "/console/index.html",
-            "/console/none.js",
-            "/console/../api.js",
-            "/consoles",
-        ] {
+        assert_eq!(ConsoleRoute::of("/console/"), Some(ConsoleRoute::Folder));
+        for path in ["/console/index.html", "/console/none.js", "/console/../api.js", "/consoles"] {
             assert_eq!(ConsoleRoute::of(path), None, "{path}");
         }
     }

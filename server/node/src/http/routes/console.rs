@@ -22,15 +22,16 @@ static HEADERS: [(&str, &str); 4] = [
 
 /// Serves a file, or redirects to the console.
 pub(crate) fn dispatch(route: ConsoleRoute) -> Reply {
-    let ConsoleRoute::File(at) = route else {
-        return Reply {
-            // A relative location also works behind a gateway with a path prefix.
-            headers: &[("location", "console")],
-            ..Reply::new(302, Media::Text, "the console is at /console\n")
-        };
-    };
+    // A relative location also works behind a gateway with a path prefix.
+    let redirect = || Reply::new(302, Media::Text, "the console is at /console\n");
+    match route {
+        ConsoleRoute::Root => Reply { headers: &[("location", "console")], ..redirect() },
+        ConsoleRoute::Folder => Reply { headers: &[("location", "../console")], ..redirect() },
+        ConsoleRoute::File(at) => file(FILES[at]),
+    }
+}
 
-    let (name, text) = FILES[at];
+fn file((name, text): (&str, &'static str)) -> Reply {
     Reply { headers: &HEADERS, ..Reply::new(200, media(name), text) }
 }
 
