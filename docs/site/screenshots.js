@@ -88,7 +88,7 @@ async function waitUntilSoldOut() {
 
 /** @type {(browser: Browser) => Promise<void>} */
 async function takeConsole(browser) {
-  // The demo's sale lasts for 30 days. That countdown would not fit beside the counters.
+  // The demo's sale lasts for 30 days. The picture should show a flash sale.
   qiang("promo", "update", "live", "--ends-at", "+2h");
   await waitUntilSoldOut();
   const page = await open(browser, `${NODE}/console#promotion?id=live`, 1200);

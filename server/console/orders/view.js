@@ -12,12 +12,14 @@ import {
   choice,
   facts,
   heading,
+  IS_PHONE,
   link,
   moment,
   momentAndHowFar,
   numbers,
   pages,
   paragraph,
+  ROWS,
   searchField,
   small,
   stateChoice,
@@ -30,9 +32,6 @@ import { named } from "../promotions/cells.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
 import { amountOf, byPrice, loadTitles, promotionsOf, statusOf, totalsOf } from "./cells.js";
-
-/** A page is full with this many orders. */
-const ROWS = 100;
 
 /** Orders that are loaded at once to sort or filter them, where the node does not do that. */
 const ROWS_REFINED = 1000;
@@ -173,8 +172,16 @@ export const show = ({ asked, list, order, audit, titles = new Map(), problem },
     audit && audit.entries.length > 0 && auditTrail(audit, place, { titles }),
     problem && explain(problem),
   ],
-  pages(place, list?.next),
+  list && endOfShown(place) < list.orders.length
+    ? pages(place, place.after, endOfShown(place))
+    : pages(place, list?.next),
 ];
+
+/**
+ * A sorted or filtered list loads more orders than fill a page. A phone shows them page by page.
+ * @param {Place} place
+ */
+const endOfShown = ({ skip }) => (IS_PHONE ? (Number(skip) || 0) + ROWS : Infinity);
 
 /** @type {(page: Page, place: Place) => Child} */
 const notices = ({ orders, next, isSortedHere }, { after }) => [
@@ -183,8 +190,10 @@ const notices = ({ orders, next, isSortedHere }, { after }) => [
 ];
 
 /** @type {(page: Page, titles: Map<string, string>, place: Place) => Child} */
-function listed({ orders, next }, titles, place) {
-  if (orders.length === 0) return !next && paragraph("empty", t(place.after ? "orders.no_more" : "orders.none"));
+function listed({ orders: loaded, next }, titles, place) {
+  const orders = loaded.slice(Number(place.skip) || 0, endOfShown(place));
+  if (orders.length === 0)
+    return !next && paragraph("empty", t(place.after || place.skip ? "orders.no_more" : "orders.none"));
   if (isWaitingList(place)) return waitingList(orders, titles, place);
 
   const rows = orders.map((order) => ({
@@ -217,7 +226,7 @@ function listed({ orders, next }, titles, place) {
     t("order.granted"),
     t("order.pay_by"),
   ];
-  return table(t("orders.title"), columns, rows);
+  return element("div", { class: "orders" }, table(t("orders.title"), columns, rows));
 }
 
 /** @type {(orders: Order[], titles: Map<string, string>, place: Place) => Child} */

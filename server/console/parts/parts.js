@@ -38,16 +38,22 @@ export const button = (label, onclick, kind) => element("button", { type: "butto
 /** @type {(label: string, view: string, shown?: Query, kind?: string) => Node} */
 export const link = (label, view, shown, kind) => element("a", { href: linkTo(view, shown), class: kind }, label);
 
+/** Whether the page was opened on a screen so narrow that each row of a table is a card. */
+export const IS_PHONE = matchMedia("(max-width: 60rem)").matches;
+
+/** The rows of one page of a list. A card is several times as high as a row. */
+export const ROWS = IS_PHONE ? 20 : 100;
+
 /**
- * The ways to the first page of a list, and to the one that follows `next`.
- * @type {(place: Place, next: Maybe<string | number>) => Child}
+ * The ways to the first page of a list, and to the one that begins `nextSkip` rows after `next`.
+ * @type {(place: Place, next: Maybe<string | number>, nextSkip?: number) => Child}
  */
-export const pages = ({ view, after, ...shown }, next) =>
-  Boolean(after || next) &&
+export const pages = ({ view, after, skip, ...shown }, next, nextSkip) =>
+  Boolean(after || skip || next || nextSkip) &&
   paragraph(
     "pages",
-    after && link(t("page.first"), view, shown),
-    Boolean(next) && link(t("page.next"), view, { ...shown, after: next }),
+    (after || skip) && link(t("page.first"), view, shown),
+    Boolean(next || nextSkip) && link(t("page.next"), view, { ...shown, after: next, skip: nextSkip }),
   );
 
 /**

@@ -2,9 +2,7 @@
 
 import { api } from "../base/api.js";
 import { now } from "../base/time.js";
-
-/** Promotions on one page. */
-export const ROWS = 100;
+import { ROWS } from "../parts/parts.js";
 
 /** Promotions asked for at a time: a slow line has them in time. */
 const AT_ONCE = 250;

@@ -16,6 +16,7 @@ import {
   numbers,
   pages,
   paragraph,
+  ROWS,
   searchField,
   stateChoice,
   table,
@@ -23,7 +24,7 @@ import {
 import { t } from "../texts/language.js";
 import { bulkActions, selectable } from "./bulk.js";
 import { named, prices, stock, stockNotes } from "./cells.js";
-import { byStart, findPromotions, isOpen, pageOf, ROWS, startOf } from "./find.js";
+import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
 import { loadExchanged, revenueCells } from "./revenue.js";

@@ -103,6 +103,14 @@ impl Browser {
         self.call("Emulation.setTimezoneOverride", &json!({"timezoneId": zone}));
     }
 
+    /// Gives the page a window of this many CSS pixels across.
+    pub fn set_width(&self, width: u32) -> &Self {
+        let screen =
+            json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &screen);
+        self
+    }
+
     /// Opens a view of a node's console, such as `orders?pin=alice`.
     pub fn open(&self, node: &Node, view: &str) -> &Self {
         self.visit(&format!("http://{}/console#{view}", node.http_address()))

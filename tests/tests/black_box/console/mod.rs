@@ -6,6 +6,7 @@ mod fair;
 mod figures;
 mod files;
 mod forms;
+mod layout;
 mod mapping;
 mod numbers;
 mod outages;
