@@ -17,7 +17,6 @@ use tempfile::TempDir;
 
 use super::sites::LongLink;
 use crate::error::LoadTestError;
-use crate::usage::thread_names;
 
 /// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -250,9 +249,8 @@ pub fn kill(pid: u32) -> Result<(), LoadTestError> {
     let process = Pid::from_raw(pid.cast_signed()).ok_or_else(|| failed("it has no id"))?;
     kill_process(process, Signal::KILL).map_err(|error| failed(&error.to_string()))?;
 
-    // The main thread is a zombie before the others have released the files and ports.
     let deadline = Instant::now() + START_TIMEOUT;
-    while is_running(pid) || thread_names(pid).count() > 1 {
+    while is_running(pid) {
         if Instant::now() > deadline {
             return Err(failed("it does not exit"));
         }
@@ -261,11 +259,22 @@ pub fn kill(pid: u32) -> Result<(), LoadTestError> {
     Ok(())
 }
 
-/// Whether a process is running. A zombie is not.
+/// Whether a process may still hold its files and ports.
 fn is_running(pid: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat.rsplit(')').next().and_then(|rest| rest.trim_start().chars().next());
-    state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
+    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| has_live_thread(&stat))
+}
+
+/// Reads the state and the number of threads, fields 3 and 20 of `/proc/PID/stat`.
+///
+/// The main thread can be a zombie long before the last thread has freed the memory and closed the
+/// ports. Only the kernel's count shows that reliably. A listing of `/proc/PID/task` ends early at
+/// a thread that exits meanwhile.
+fn has_live_thread(stat: &str) -> bool {
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let mut fields = after_name.split_whitespace();
+    let is_main_alive = fields.next().is_some_and(|state| !matches!(state, "Z" | "X"));
+    let threads: Option<u32> = fields.nth(16).and_then(|count| count.parse().ok());
+    is_main_alive || threads.is_some_and(|count| count > 1)
 }
 
 /// The first line that the first server printed, once the line is complete.
@@ -356,6 +365,17 @@ mod tests {
         assert!(is_running(pid));
         drop(servers);
         assert!(!is_running(pid));
+    }
+
+    #[test]
+    fn a_zombie_runs_until_its_other_threads_have_exited() {
+        let stat = |state: &str, threads: u32| {
+            format!("7 (a) b) {state} 1 7 7 0 -1 4228108 93 0 0 0 5 2 0 0 20 0 {threads} 0 5120 0")
+        };
+        assert!(has_live_thread(&stat("S", 1)));
+        assert!(has_live_thread(&stat("Z", 2)));
+        assert!(!has_live_thread(&stat("Z", 1)));
+        assert!(!has_live_thread(&stat("X", 0)));
     }
 
     #[test]
