@@ -48,6 +48,11 @@ pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsStrin
         return text;
     };
 
+    // This refusal names a field of the promotion, and not one that the command has sent.
+    if code == "sku_mismatch" {
+        return text;
+    }
+
     let mut command = &root;
     let mut matches = &matches;
     while let Some((name, inner)) = matches.subcommand() {

@@ -12,12 +12,14 @@ use serde_json::json;
 
 use super::Session;
 use super::cells::{local_time, shown, unit_price};
-use super::values::{ItemArg, KeyArg, TotalArg};
+use super::values::{ItemArg, KeyArg, SkuArg, TotalArg};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 --replace A:1 B:2\n\n\
-    A retry with the same order id reserves nothing twice. With --replace, other items change the order."
+    after_help = "Example:\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 --replace --revision 1 \\\n    \
+    --sku phone:phone-256 --total phone:449900:CNY phone:1\n\n\
+    A retry with the same order id reserves nothing twice. With --replace and a higher revision, other items change \
+    the order."
 )]
 pub(crate) struct GrabArgs {
     /// The order id, which is also the idempotency key
@@ -44,6 +46,10 @@ pub(crate) struct GrabArgs {
     /// A number that increases with each --replace of the order [default: the time in microseconds]
     #[arg(long, value_name = "NUMBER", requires = "replace")]
     revision: Option<u64>,
+    /// A SKU of an item, such as A:red-shirt; the grab is refused unless the promotion has it; can
+    /// be repeated
+    #[arg(long = "sku", value_name = "PROMOTION:SKU")]
+    skus: Vec<SkuArg>,
     /// What the buyer was shown for all units of an item, such as A:39800:CNY; can be repeated
     #[arg(long = "total", value_name = "PROMOTION:CENTS:CURRENCY", requires = "replace")]
     totals: Vec<TotalArg>,
@@ -54,12 +60,18 @@ pub(crate) struct GrabArgs {
 
 pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
+    let mut items = TotalArg::with_items(&args.totals, &args.items)?;
+    for sku in &args.skus {
+        sku.add_to(&mut items)?;
+    }
+
     let mut body = json!({
         "order_id": args.order.as_str(),
         "pin": args.pin.as_str(),
         "ip": args.ip.to_string(),
         "channel": args.channel.as_str(),
-        "items": TotalArg::with_items(&args.totals, &args.items)?,
+        "items": items,
     });
 
     if args.replace {

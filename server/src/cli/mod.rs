@@ -16,6 +16,7 @@ mod flag_names;
 mod flows;
 mod generate;
 mod grab;
+mod help;
 mod hints;
 mod init;
 mod machine;
@@ -56,7 +57,9 @@ use self::raft::{RaftCommand, SnapshotCommand};
     name = "qiang",
     version,
     about = "Flash sales: reserves limited stock for a rush of buyers",
-    after_help = "Example:\n  qiang demo\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 --replace open:1",
+    after_help = "Example:\n  qiang demo\n  qiang promo list\n  qiang status\n\n\
+    `qiang COMMAND --help` shows a command's flags and examples.",
+    help_template = help::template(),
     arg_required_else_help = true
 )]
 struct Cli {

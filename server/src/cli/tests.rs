@@ -58,7 +58,7 @@ fn no_help_text_breaks_a_line_inside_a_sentence() {
 fn every_example_parses() {
     for (words, mut command) in all() {
         let help = command.render_long_help().to_string();
-        let example = help.split("Example:").nth(1).unwrap_or_default();
+        let example = help.split("Example:").nth(1).unwrap_or_default().replace("\\\n", "");
         for line in example.lines().map(str::trim).filter(|line| line.starts_with("qiang ")) {
             let line = line.split(" > ").next().unwrap_or_default();
             let parsed = Cli::try_parse_from(line.split_whitespace());

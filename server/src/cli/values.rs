@@ -10,7 +10,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use qiang_api::units::with_units;
-use qiang_engine::{PromotionId, UnixMs};
+use qiang_engine::{PromotionId, SkuId, UnixMs};
 use qiang_programs::program::Failure;
 use qiang_sheets::cell::time::{moment, written};
 use qiang_sheets::file::decode;
@@ -93,6 +93,46 @@ impl FromStr for TotalArg {
             })
         };
         read().ok_or("write PROMOTION:CENTS:CURRENCY, such as A:39800:CNY")
+    }
+}
+
+/// A SKU of an item, written `A:red-shirt`. Both ids may contain colons, so only the items show
+/// where the promotion's id ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SkuArg(String);
+
+impl SkuArg {
+    /// Adds the SKU to its item among `items`, which are in the API's JSON format. If several
+    /// promotions fit, the longest id wins.
+    pub(crate) fn add_to(&self, items: &mut Value) -> Result<(), Failure> {
+        let text = &self.0;
+        let invalid = |why: &str| Failure::Usage(format!("--sku {text}: {why}"));
+
+        let fitting = items.as_array_mut().into_iter().flatten().filter_map(|item| {
+            let sku = text.strip_prefix(item["promotion_id"].as_str()?)?.strip_prefix(':')?;
+            Some((item, sku))
+        });
+        let (item, sku) = fitting
+            .min_by_key(|(_, sku)| sku.len())
+            .ok_or_else(|| invalid("there is no item for this SKU"))?;
+        SkuId::new(sku).map_err(|error| invalid(&format!("the SKU {error}")))?;
+
+        match item["sku_ids"].as_array_mut() {
+            Some(skus) => skus.push(json!(sku)),
+            None => item["sku_ids"] = json!([sku]),
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for SkuArg {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if !text.contains(':') {
+            return Err("write PROMOTION:SKU, such as A:red-shirt");
+        }
+        Ok(Self(text.to_owned()))
     }
 }
 
@@ -271,6 +311,20 @@ mod tests {
         for wrong in ["", ":1", "A:", "A:x", "A:-1", "A:0", " A:1", "A:1.5"] {
             assert!(item(wrong).is_err(), "{wrong:?} was accepted");
         }
+    }
+
+    #[test]
+    fn a_sku_joins_its_item_although_both_ids_have_colons() {
+        let mut items = json!([{"promotion_id": "shop"}, {"promotion_id": "shop:A"}]);
+        for text in ["shop:A:red:M", "shop:AB", "shop:A:blue"] {
+            text.parse::<SkuArg>().unwrap().add_to(&mut items).unwrap();
+        }
+
+        let expected = json!([
+            {"promotion_id": "shop", "sku_ids": ["AB"]},
+            {"promotion_id": "shop:A", "sku_ids": ["red:M", "blue"]}
+        ]);
+        assert_eq!(items, expected);
     }
 
     #[test]

@@ -86,6 +86,43 @@ fn every_command_has_help_with_an_example() {
 }
 
 #[test]
+fn the_help_starts_with_the_commands_that_a_newcomer_needs() {
+    for arguments in [&["--help"][..], &["-h"], &["help"]] {
+        let help = qiang(arguments);
+        let (_, commands) = help.ok().split_once("Start here:\n").expect("the first group");
+        let first_group = commands.lines().take_while(|line| !line.is_empty());
+        let names: Vec<&str> = first_group
+            .filter(|line| !line.starts_with("   "))
+            .filter_map(|line| line.split_whitespace().next())
+            .collect();
+        assert_eq!(names, ["demo", "promo", "grab", "order", "status"], "{help}");
+        assert!(commands.contains("--server"), "{help}");
+    }
+}
+
+#[test]
+fn a_grab_sends_the_skus_of_each_item() {
+    let node = Node::start();
+    let shirts = node.promotion("A").quantity(9).with("sku_ids", vec!["red", "blue"]).create();
+    node.promotion("B").with("sku_ids", vec!["cap:M"]).create();
+    let grab = |skus: &str| {
+        let line = format!("grab --order o-1 --pin ann --ip ::1 --replace {skus} A:2 B:1");
+        node.cli(&line.split(' ').collect::<Vec<_>>())
+    };
+
+    grab("--sku A:green --sku A:red")
+        .fails_naming(1, &["sku_mismatch", "its sku_ids do not", "green"]);
+    grab("--sku A:red --sku B:red").fails_naming(1, &["sku_mismatch", "promotion B"]);
+    grab("--sku red").fails_naming(2, &["PROMOTION:SKU"]);
+    grab("--sku C:red").fails_naming(2, &["--sku C:red", "no item"]);
+    grab("--sku A:").fails_naming(2, &["--sku A:", "the SKU"]);
+    assert_eq!(shirts.remaining(), 9);
+
+    grab("--sku A:red --sku A:blue --sku B:cap:M").ok();
+    assert_eq!(shirts.remaining(), 7);
+}
+
+#[test]
 fn help_written_to_a_closed_pipe_is_not_an_error() {
     for arguments in [&["--help"][..], &["promo", "--help"], &["--version"]] {
         run_with_closed_stdout(Command::new(binary()).args(arguments)).ok();
@@ -119,6 +156,7 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         (&["add-node", "5"], "`qiang raft add-node`"),
         (&["drain", "2"], "`qiang raft drain`"),
         (&["demo", "--nodes", "0"], "--nodes 0"),
+        (&["demo", "--three-zones", "--nodes", "4"], "3 or 5"),
     ] {
         let run = qiang(arguments);
         run.exits(2);
