@@ -35,7 +35,7 @@ pub(super) async fn begin(
     nodes: &mut Vec<NodeProcess>,
     home: &DemoDir,
 ) -> Result<(), Failure> {
-    let spec = |number| NodeSpec::of(number, options.nodes, options.base_port, home);
+    let spec = |number| NodeSpec::of(number, options.layout(), options.base_port, home);
     for spec in (1..=options.nodes).map(spec) {
         check_free(spec.http)?;
         check_free(spec.peer)?;

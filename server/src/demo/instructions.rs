@@ -8,6 +8,10 @@ use super::home::DemoDir;
 use super::process::{NodeProcess, NodeSpec};
 use super::traffic::PROMOTION;
 
+/// The arguments of the first grab. It sends the same fields as the checkout guide.
+const FIRST_GRAB: &str = "--order o-1 --pin alice --ip 203.0.113.9 --replace --revision 1 \
+    --sku phone:phone-256 --total phone:449900:CNY phone:1";
+
 /// The shell that the demo was started from.
 pub(super) struct Shell {
     /// The command that runs this binary in that shell.
@@ -35,8 +39,7 @@ impl Shell {
     fn first_grabs(&self, node: &NodeSpec) -> Vec<String> {
         let program = &self.program;
         let at = self.at(node);
-        let http =
-            format!("{program} grab{at} --order o-1 --pin alice --ip 203.0.113.9 --replace open:1");
+        let http = format!("{program} grab{at} {FIRST_GRAB}");
         let redis = node.redis.map(|redis| {
             let port = redis.port();
             format!("redis-cli -p {port} GRAB o-7 grace 203.0.113.11 app open 1")
@@ -139,14 +142,16 @@ fn program() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::demo::layout::Layout;
     use std::path::Path;
 
     fn specs(nodes: u16, base_port: u16) -> Vec<NodeSpec> {
-        let home = DemoDir::open(None, nodes, base_port).expect("a temporary directory");
+        let layout = Layout { nodes, has_three_zones: false };
+        let home = DemoDir::open(None, layout, base_port).expect("a temporary directory");
         (1..=nodes)
             .map(|number| NodeSpec {
                 data_dir: Path::new("/data of mine").join(format!("node-{number}")),
-                ..NodeSpec::of(number, nodes, base_port, &home)
+                ..NodeSpec::of(number, layout, base_port, &home)
             })
             .collect()
     }
@@ -157,10 +162,9 @@ mod tests {
 
     #[test]
     fn commands_name_the_server_unless_it_is_the_default() {
-        let grab = "--order o-1 --pin alice --ip 203.0.113.9 --replace open:1";
         let first = |port, program| shell(program).first_grabs(&specs(1, port)[0]);
-        assert_eq!(first(7400, "qiang"), [format!("qiang grab {grab}")]);
-        let named = format!("./qiang grab --server 127.0.0.1:8400 {grab}");
+        assert_eq!(first(7400, "qiang"), [format!("qiang grab {FIRST_GRAB}")]);
+        let named = format!("./qiang grab --server 127.0.0.1:8400 {FIRST_GRAB}");
         assert_eq!(first(8400, "./qiang"), [named]);
     }
 
@@ -171,12 +175,6 @@ mod tests {
             "qiang serve --node-id 1 --dc a --data-dir '/data of mine/node-1' --listen 127.0.0.1:7400 \
              --peer-listen 127.0.0.1:7500 --demo"
         );
-    }
-
-    #[test]
-    fn the_first_half_of_the_nodes_is_in_dc_a_and_the_rest_in_b() {
-        let dcs = |nodes| -> String { specs(nodes, 7400).iter().map(|spec| spec.dc).collect() };
-        assert_eq!([1, 2, 3, 4, 5].map(dcs), ["a", "ab", "aab", "aabb", "aaabb"]);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 mod formation;
 mod home;
 mod instructions;
+mod layout;
 mod ports;
 mod process;
 mod retry;
@@ -23,6 +24,7 @@ use serde::Serialize;
 
 use self::formation::{begin, form};
 use self::home::DemoDir;
+use self::layout::Layout;
 use self::process::{DemoNodeJson, NodeProcess};
 use self::retry::retry;
 use self::samples::create_samples;
@@ -40,17 +42,26 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Example:\n  qiang demo\n  qiang demo --traffic\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
-    The first half of the nodes is in data centre a, the rest in b. If a node exits or is killed, the demo keeps \
-        running while other nodes remain. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
-    at the end.\n\n\
+    after_help = "Example:\n  qiang demo\n  qiang demo --traffic\n  qiang demo --three-zones\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
+    The first half of the nodes is in data centre a, the rest in b. With --three-zones, the last node is in a third, \
+    named witness. If a node exits or is killed, the demo keeps running while other nodes remain. Ctrl-C stops \
+    everything. Without --data-dir the data is temporary and removed at the end.\n\n\
     Every node also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
     --base-port is. The demo prints the first in a redis-cli command, and with -o json each as the node's \"redis\"."
 )]
 pub(crate) struct DemoOptions {
     /// Number of nodes
-    #[arg(long, value_name = "COUNT", default_value_t = 4)]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 4,
+        default_value_if("three_zones", "true", "3")
+    )]
     nodes: u16,
+    /// Run the recommended layout, which keeps selling when any one zone fails: 3 nodes, or 5 with
+    /// --nodes 5
+    #[arg(long)]
+    three_zones: bool,
     /// Keep the data in this directory and reuse it on the next start; by default it is temporary
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
@@ -60,6 +71,12 @@ pub(crate) struct DemoOptions {
     /// Run simulated buyers on the promotion "live": they grab, pay, cancel or let orders expire
     #[arg(long)]
     traffic: bool,
+}
+
+impl DemoOptions {
+    fn layout(&self) -> Layout {
+        Layout { nodes: self.nodes, has_three_zones: self.three_zones }
+    }
 }
 
 /// What `-o json` prints when everything is ready.
@@ -81,7 +98,7 @@ pub(crate) async fn run(
     // Install the signal handlers before starting any child, so that a signal always stops the
     // nodes gracefully.
     let mut stop = StopSignals::listen()?;
-    let home = DemoDir::open(options.data_dir.as_deref(), options.nodes, options.base_port)?;
+    let home = DemoDir::open(options.data_dir.as_deref(), options.layout(), options.base_port)?;
 
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
@@ -100,6 +117,14 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
     if options.nodes == 0 || options.nodes > NODES_MAX {
         return Err(Failure::Usage(format!(
             "--nodes {}: a demo has 1 to {NODES_MAX}",
+            options.nodes
+        )));
+    }
+
+    // With an even number, one zone would have half of the voters, and its loss would stop sales.
+    if options.three_zones && !matches!(options.nodes, 3 | 5) {
+        return Err(Failure::Usage(format!(
+            "--nodes {}: a demo with --three-zones has 3 or 5",
             options.nodes
         )));
     }
@@ -187,8 +212,13 @@ mod tests {
 
     #[test]
     fn invalid_counts_and_ports_are_refused() {
-        let options =
-            |nodes, base_port| DemoOptions { nodes, data_dir: None, base_port, traffic: false };
+        let options = |nodes, base_port| DemoOptions {
+            nodes,
+            three_zones: false,
+            data_dir: None,
+            base_port,
+            traffic: false,
+        };
         for right in [options(1, 7400), options(4, 7400), options(16, 65_000)] {
             assert!(check(&right).is_ok(), "{right:?}");
         }

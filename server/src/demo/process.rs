@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use super::PEER_PORT_OFFSET;
 use super::home::DemoDir;
+use super::layout::Layout;
 use super::ports::ReservedPort;
 
 /// A node is killed if it has not stopped after this long. Longer than its default drain time.
@@ -83,20 +84,20 @@ pub(super) struct NodeSpec {
 }
 
 impl NodeSpec {
-    /// The `number`th node of `nodes`, from 1: the first half in data centre a, the rest in b.
-    pub(super) fn of(number: u16, nodes: u16, base_port: u16, home: &DemoDir) -> Self {
+    /// The `number`th node of `layout`, from 1.
+    pub(super) fn of(number: u16, layout: Layout, base_port: u16, home: &DemoDir) -> Self {
         let port = base_port + number - 1;
         let id = u64::from(number);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         NodeSpec {
             id,
-            dc: if number <= nodes.div_ceil(2) { "a" } else { "b" },
+            dc: layout.dc_of(number),
             http: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             peer: SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_PORT_OFFSET)),
             redis: None,
             data_dir: home.data_dir(id),
             log: home.log(id),
-            threads: (cores / usize::from(nodes)).max(1),
+            threads: (cores / usize::from(layout.nodes)).max(1),
         }
     }
 

@@ -18,12 +18,21 @@ fn later(delay: SignedDuration) -> Value {
 fn samples() -> Vec<Value> {
     let price = json!({"original_cents": 499_900, "promotion_cents": 449_900, "currency": "CNY"});
     vec![
-        json!({"promotion_id": "open", "title": "Stainless steel water bottle, 750 ml", "quantity": 1000}),
-        json!({"promotion_id": "by-ip", "title": "Mechanical keyboard, 75%", "quantity": 100, "limits": {"per_ip": 2}}),
-        json!({"promotion_id": "by-pin", "title": "Trail running shoes", "quantity": 100, "limits": {"per_pin": 2}}),
+        json!({
+            "promotion_id": "open", "title": "Stainless steel water bottle, 750 ml", "quantity": 1000,
+            "sku_ids": ["bottle-750"]
+        }),
+        json!({
+            "promotion_id": "by-ip", "title": "Mechanical keyboard, 75%", "quantity": 100,
+            "sku_ids": ["keyboard-75"], "limits": {"per_ip": 2}
+        }),
+        json!({
+            "promotion_id": "by-pin", "title": "Trail running shoes", "quantity": 100,
+            "sku_ids": ["trail-shoes"], "limits": {"per_pin": 2}
+        }),
         json!({
             "promotion_id": "by-ip-and-pin", "title": "Handheld game console, 512 GB", "quantity": 100,
-            "limits": {"per_pin": 1, "per_ip": 3}
+            "sku_ids": ["handheld-512"], "limits": {"per_pin": 1, "per_ip": 3}
         }),
         json!({
             "promotion_id": "later", "title": "Tablet 11-inch, 256 GB", "quantity": 10,
@@ -34,7 +43,10 @@ fn samples() -> Vec<Value> {
             "promotion_id": "phone", "title": "Smartphone Pro, 256 GB", "quantity": 100,
             "sku_ids": ["phone-256"], "price": price
         }),
-        json!({"promotion_id": "case", "title": "Leather phone case", "quantity": 100}),
+        json!({
+            "promotion_id": "case", "title": "Leather phone case", "quantity": 100,
+            "sku_ids": ["leather-case"]
+        }),
     ]
 }
 

@@ -74,13 +74,18 @@ impl Demo {
         Self::start_with(files, nodes, &[])
     }
 
-    fn start_with(mut files: Files, nodes: u16, flags: &[&str]) -> Self {
+    fn start_with(files: Files, nodes: u16, flags: &[&str]) -> Self {
+        Self::start_expecting(files, nodes, &[&["--nodes", &nodes.to_string()], flags].concat())
+    }
+
+    /// Starts a demo whose `flags` must lead to this number of `nodes`.
+    fn start_expecting(mut files: Files, nodes: u16, flags: &[&str]) -> Self {
         // A start overwrites the logs of the previous one.
         files.assert_no_panic();
         let (out, err) = (files.home.path().join("out"), files.home.path().join("err"));
         let base_port = *files.base_port.get_or_insert_with(|| free_port_range(nodes + 1));
         let mut child = Command::new(binary())
-            .args(["demo", "-o", "json", "--nodes", &nodes.to_string()])
+            .args(["demo", "-o", "json"])
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
             .arg(files.home.path().join("data"))
             .args(flags)
@@ -303,7 +308,54 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
 }
 
 #[test]
-fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
+fn a_demo_in_three_zones_passes_the_checks_and_sells_without_its_first_zone() {
+    let demo = Demo::start_expecting(Files::new(), 3, &["--three-zones"]);
+    let dcs: Vec<&Value> = demo.nodes.iter().map(|node| &node["dc"]).collect();
+    assert_eq!(dcs, ["a", "b", "witness"]);
+
+    assert_own_choices_pass_the_checks(&demo.client(1));
+    wait_until(READY_WITHIN, "the layout passes the checks", || {
+        let response = demo.client(1).get("/v1/cluster/checks").expect(200);
+        let checks = response["checks"].as_array().expect("a list");
+        let passes = |name: &str| {
+            checks.iter().any(|check| check["name"] == name && check["status"] == "ok")
+        };
+        let passed = ["nodes", "redundancy", "leader", "settings"].into_iter().all(passes);
+        passed.then_some(()).ok_or_else(|| response.to_string())
+    });
+
+    demo.grab_until_granted(1, "o-1", "open");
+    demo.kill(1);
+    demo.grab_until_granted(2, "o-2", "open");
+    demo.client(3).grab("o-1", "alice").of("open", 1).replayed();
+    demo.stop();
+}
+
+#[test]
+fn every_sample_has_a_sku_and_is_sold_with_or_without_it() {
+    let demo = Demo::start(1);
+    let client = demo.client(1);
+    let list = client.get("/v1/promotions").expect(200);
+    let samples = list["promotions"].as_array().expect("a list");
+    assert_eq!(samples.len(), 7, "{list}");
+
+    for sample in samples {
+        let id = sample["promotion_id"].as_str().expect("an id");
+        assert!(sample["sku_ids"][0].is_string(), "{sample}");
+        if sample["state"] == "scheduled" {
+            continue;
+        }
+
+        client.grab(id, "alice").of(id, 1).granted();
+        let mut with_sku = client.grab(&format!("{id}-with-sku"), "bob").of(id, 1).body();
+        with_sku["items"][0]["sku_ids"] = sample["sku_ids"].clone();
+        client.post("/v1/grabs", &with_sku).expect(200);
+    }
+    demo.stop();
+}
+
+#[test]
+fn the_grabs_that_a_demo_prints_are_granted_as_printed() {
     let files = Files::new();
     let (out, data) = (files.home.path().join("out"), files.home.path().join("data"));
     let base_port = free_port_range(1).to_string();
@@ -316,6 +368,17 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
     });
     let console = format!("Web console: http://127.0.0.1:{base_port}\n");
     assert!(printed.contains(&console), "{printed}");
+
+    let (_, arguments) = printed
+        .lines()
+        .find_map(|line| line.split_once(" grab --"))
+        .unwrap_or_else(|| panic!("no line for qiang grab in {printed}"));
+    for flag in ["--replace", "--revision 1", "--sku", "--total"] {
+        assert!(arguments.contains(flag), "no {flag} in {arguments}");
+    }
+    let granted = run(Command::new(binary()).args(format!("grab --{arguments}").split(' ')));
+    assert!(granted.ok().contains("granted"), "{granted}");
+
     let (port, command) = printed
         .lines()
         .find_map(|line| line.trim().strip_prefix("redis-cli -p ")?.split_once(' '))
