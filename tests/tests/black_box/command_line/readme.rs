@@ -26,6 +26,7 @@ use qiang_tests::{
     free_port_range, matches_printed, run, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -55,7 +56,7 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
     let (demo, steps) = blocks.split_first().expect("a block that starts the demo");
     assert!(demo.serving && steps.len() >= 5, "{blocks:?}");
     let tour = DocExamples::parse(&read("README.md")).blocks;
-    assert_eq!(tour.iter().flat_map(|block| &block.steps).count(), 5);
+    assert_eq!(tour.iter().flat_map(|block| &block.steps).count(), 3);
 
     let mut reader = Reader::new();
     reader.walk(tutorial, std::slice::from_ref(demo));
@@ -77,6 +78,38 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
         reader.run_sh_blocks(&format!("docs/guides/{guide}.md"));
     }
     run_guide_examples(&reader.redis_port());
+}
+
+/// The fields of each grab that `page` sends with `curl`, and those of its first item.
+fn fields_of_grabs(page: &str) -> Vec<Vec<String>> {
+    let fields = |request: &str| {
+        let body = request.split('\'').nth(1).expect("a quoted body");
+        let grab: Value = serde_json::from_str(body).expect("a JSON body");
+        let objects = [&grab, &grab["items"][0]].into_iter().filter_map(Value::as_object);
+
+        let mut names: Vec<String> = objects.flat_map(|object| object.keys().cloned()).collect();
+        names.sort();
+        names
+    };
+    read(page).split(":7400/v1/grabs ").skip(1).map(fields).collect()
+}
+
+#[test]
+fn the_tour_and_the_tutorial_send_the_grab_of_the_checkout_guide() {
+    let expected = &fields_of_grabs("docs/guides/checkout.md")[0];
+    for page in ["README.md", "docs/getting-started.md"] {
+        let grabs = fields_of_grabs(page);
+        assert!(!grabs.is_empty(), "{page} has no grab");
+        assert!(grabs.iter().all(|grab| grab == expected), "{page}: {grabs:?}, not {expected:?}");
+    }
+
+    for block in DocExamples::parse(&read("docs/getting-started.md")).blocks {
+        for step in block.steps.iter().filter(|step| step.command.starts_with("qiang grab")) {
+            for flag in ["--replace", "--revision 1", "--sku", "--total"] {
+                assert!(step.command.contains(flag), "no {flag} in `{}`", step.command);
+            }
+        }
+    }
 }
 
 #[test]
