@@ -57,7 +57,7 @@ export function health(cluster, unready) {
   const wrong = [
     second_life && t("health.second_life", second_life),
     differing_replicas && t("health.replicas_differ", { sides: sideNames(differing_replicas.sides) }),
-    awaited_voter && t("health.awaited_voter", { id: awaited_voter }),
+    awaited_voter ? t("health.awaited_voter", { id: awaited_voter }) : null,
     ...primaryProblems(cluster),
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),

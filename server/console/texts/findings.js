@@ -15,6 +15,7 @@ const CHINESE = {
   "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
   "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`":
     "确认买家只访问本集群、已支付订单也已找回后，运行 `qiang raft take-over`",
+  "the election waits for node {}, which must be kept": "选举正在等待节点 {0}，必须保留该节点",
   "the replicas on nodes {} differ": "节点 {0} 上的副本不一致",
   "no leader accepts writes": "没有可写入的主节点",
   "sales have stopped: {}": "售卖已停止：{0}",

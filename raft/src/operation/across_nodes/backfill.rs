@@ -179,6 +179,18 @@ pub(crate) async fn find_entries(
     earliest
 }
 
+/// The entry at `index` in its stored encoding, if `node` has committed it and still has it.
+pub(crate) async fn fetch_entry(
+    groups: &Groups,
+    node: u64,
+    group: GroupId,
+    index: u64,
+) -> Result<Option<Bytes>, rpc::RpcError> {
+    let request = ShardRequest::Entries { group: group.0, range: index..index + 1 };
+    let page: Option<EntryPage> = call_bulk(groups, node, &request, ENTRIES_TIMEOUT).await?;
+    Ok(page.and_then(|page| page.values.into_iter().next()))
+}
+
 /// Reads the first committed entries in `range` from the local log, for a peer's backfill.
 pub(crate) async fn local_entries(
     groups: &Groups,

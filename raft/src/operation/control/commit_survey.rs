@@ -44,12 +44,20 @@ const WARNED_AFTER_TIMEOUTS: u32 = 10;
 pub struct CommitSurvey {
     groups: Arc<Groups>,
     group: GroupId,
-    /// For each other voter: its last committed entry, and when it reported that.
-    responses: BTreeMap<u64, (LogId, Instant)>,
+    /// The last response of each other voter.
+    responses: BTreeMap<u64, Response>,
     /// Since when the guard has held up the election.
     blocking_since: Option<Instant>,
     /// The voter that the last warning named.
     warned_of: Option<u64>,
+}
+
+struct Response {
+    /// The voter's last committed entry.
+    entry: LogId,
+    /// Whether the voter led the group with a quorum.
+    leads: bool,
+    at: Instant,
 }
 
 impl CommitSurvey {
@@ -100,19 +108,23 @@ impl CommitSurvey {
         let responses = join_all(requests).await;
 
         for (node, response) in members.into_iter().zip(responses) {
-            if let Ok(Some(entry)) = response {
-                self.responses.insert(node, (entry, Instant::now()));
+            if let Ok(Some((entry, leads))) = response {
+                self.responses.insert(node, Response { entry, leads, at: Instant::now() });
             }
         }
-        self.responses.retain(|_, (_, at)| at.elapsed() < REMEMBERED_FOR);
+        self.responses.retain(|_, response| response.at.elapsed() < REMEMBERED_FOR);
     }
 
-    /// The last entry that `node` has committed, if it is a voter according to its own log. This
-    /// node's log may be too old to know that a voter was removed, or a learner promoted.
-    async fn commit_of(&self, node: u64) -> Option<LogId> {
+    /// The last entry that `node` has committed and whether it leads, if it is a voter according to
+    /// its own log. This node's log may be too old to know that a voter was removed, or a learner
+    /// promoted.
+    async fn commit_of(&self, node: u64) -> Option<(LogId, bool)> {
         let request = ShardRequest::Members { group: self.group.0 };
         let call = self.groups.peers.request(node, MessageKind::Shard, &request, RESPONSE_TIMEOUT);
-        let is_voter = match call.await {
+        let members = call.await;
+        let leads = matches!(members, Ok(Members { leads: true, .. }));
+
+        let is_voter = match members {
             Ok(Members { voters, .. }) => voters.contains(&node),
             // A node whose disk has failed has stopped its groups, but still reads its log.
             Err(RpcError::Refused(_)) => self.is_voter_in_own_log(node),
@@ -122,7 +134,7 @@ impl CommitSurvey {
             return None;
         }
 
-        self.last_committed_on(node, u64::MAX).await
+        Some((self.last_committed_on(node, u64::MAX).await?, leads))
     }
 
     fn is_voter_in_own_log(&self, node: u64) -> bool {
@@ -152,7 +164,7 @@ impl CommitSurvey {
     }
 
     fn commits(&self) -> impl Iterator<Item = Commit> {
-        self.responses.iter().map(|(&voter, &(entry, _))| Commit { entry, voter })
+        self.responses.iter().map(|(&voter, response)| Commit { entry: response.entry, voter })
     }
 
     /// Whether this node has yet to commit the entry of `commit`.
@@ -167,23 +179,25 @@ impl CommitSurvey {
         !is_led && self.lacks(commit)
     }
 
-    /// Whether only the guard prevents an election: this node's log lacks `commit`, and a majority
-    /// of the voters responds without having committed it. With intact disks, one of that majority
-    /// has the entry in its log, and is soon elected.
+    /// Whether only the guard prevents an election: no voter leads, this node's log lacks `commit`,
+    /// and a majority of the voters responds without having committed it. With intact disks, one of
+    /// that majority has the entry in its log, and is soon elected.
     fn is_blocking(&self, commit: Commit) -> bool {
-        let Ok(Members { voters, .. }) = local_members(&self.groups, self.group) else {
+        if !self.is_awaited(commit) || self.responses.values().any(|response| response.leads) {
             return false;
-        };
+        }
+
         let own_last = self.groups.store.log(self.group).map(|log| LogStore::new(log).last());
         let is_missing = matches!(own_last, Ok(Ok(last)) if last < Some(commit.entry));
 
+        let members = local_members(&self.groups, self.group);
+        let voters = members.map_or(Vec::new(), |members| members.voters);
         let is_behind = |voter: &&u64| {
             let response = self.responses.get(*voter);
             **voter == self.groups.node_id
-                || response.is_some_and(|(entry, _)| *entry < commit.entry)
+                || response.is_some_and(|response| response.entry < commit.entry)
         };
-        let behind = voters.iter().filter(is_behind).count();
-        self.is_awaited(commit) && is_missing && 2 * behind > voters.len()
+        is_missing && 2 * voters.iter().filter(is_behind).count() > voters.len()
     }
 
     fn warn_if_block_lasts(&mut self, awaited: Option<u64>) {

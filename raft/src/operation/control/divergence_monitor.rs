@@ -13,9 +13,9 @@
 //!   what each follower has acknowledged. The record can be up to a second old.
 //! - If only the group `meta` has diverged, only configuration or membership changes are lost, not
 //!   grabs. The history id does not change.
-//! - If the two logs differ only in entries with equal ids, the history id does not change either,
-//!   because nodes ask each other only for ids. Such entries are found only if a leader sends them.
-//!   `status::replica_comparison` reports the other cases.
+//! - If the two logs differ only in entries with equal ids, the history id does not change either.
+//! - A leader whose first append starts exactly after the end of this log sends no such entry. The
+//!   states then differ, which `status::replica_comparison` reports.
 //! - If no node with the lost entries returns, nothing is reported.
 
 use std::collections::BTreeSet;

@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
+use futures::future::try_join;
 use qiang_engine::protocol;
 use qiang_storage::GroupId;
 
 use crate::base::peer::CallError;
 use crate::base::peer::rpc::{MessageKind, RpcError};
+use crate::operation::across_nodes::backfill::fetch_entry;
 use crate::operation::messages::{LastCommitted, ShardRequest};
 use crate::replication::group::groups::Groups;
 use crate::replication::log::group_id::META_GROUP;
+use crate::replication::log::types::decode_entry;
 
 /// Timeout of the comparison that precedes a snapshot. It is half of the sender's timeout for one
 /// snapshot chunk.
@@ -57,6 +60,21 @@ pub(super) async fn find_contradiction(
     Ok(differs.then_some(response))
 }
 
+/// Whether `node` has a different entry under the id of this node's last committed entry.
+async fn has_collision(groups: &Groups, node: u64, group: GroupId) -> Result<bool, RpcError> {
+    let Some(own_last) = groups.last_committed(group, u64::MAX) else {
+        return Ok(false);
+    };
+
+    let stored = match fetch_entry(groups, node, group, own_last.index).await {
+        // An entry that the node cannot read is not a conflict.
+        Ok(None) | Err(RpcError::Refused(_)) => return Ok(false),
+        Ok(Some(stored)) => stored,
+        Err(error) => return Err(error),
+    };
+    Ok(decode_entry(own_last.index, &stored).is_ok_and(|entry| groups.collides(group, &entry)))
+}
+
 /// Rejects a snapshot if the log of `sender` lacks entries that are committed on this node. The
 /// snapshot alone does not reveal such a loss, and installing it would hide the loss. If the
 /// logs cannot be compared, the snapshot is rejected too, and the sender retries.
@@ -65,9 +83,12 @@ pub(crate) async fn check_snapshot_sender(
     group: GroupId,
     sender: u64,
 ) -> Result<(), String> {
-    match find_contradiction(groups, sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT).await {
-        Ok(Some(_)) => Err(groups.reject_snapshot_sender(group, sender)),
-        Ok(None) => Ok(()),
+    let by_id = find_contradiction(groups, sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT);
+    let by_contents = has_collision(groups, sender, group);
+
+    match try_join(by_id, by_contents).await {
+        Ok((None, false)) => Ok(()),
+        Ok(_) => Err(groups.reject_snapshot_sender(group, sender)),
         Err(error) if may_skip_comparison(group, &error) => Ok(()),
         Err(error) => Err(format!("cannot compare the logs before the snapshot: {error}")),
     }

@@ -4,7 +4,7 @@
 //! Invariant: the comparison only reports. It marks no node, because digests do not show which
 //! replica is right.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,12 +24,11 @@ const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 pub struct DifferingReplicas {
     /// The index of that entry.
     pub index: u64,
-    /// For each state, the numbers of the nodes that had it. There are at least two sides.
+    /// For each state, the ids of the nodes that had it. There are at least two sides.
     pub sides: Vec<Vec<u64>>,
 }
 
-/// The replicas that can be compared, by node number. A replica has no state if its report caught
-/// it between two log entries.
+/// Every member by its id, with the state of its replica if that can be compared.
 type Replicas = BTreeMap<u64, Option<State>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,22 +52,27 @@ impl Reporter {
         self.lock_differing_replicas().clone()
     }
 
-    /// Updates [`Reporter::differing_replicas`] from the reports of a survey.
-    pub(super) fn compare_replicas<'a>(&self, reports: impl Iterator<Item = &'a NodeReport>) {
+    /// Updates [`Reporter::differing_replicas`] from every member's id and report.
+    pub(super) fn compare_replicas<'a>(
+        &self,
+        members: impl Iterator<Item = (u64, Option<&'a NodeReport>)>,
+    ) {
         let incarnation = self.groups.store.identity().incarnation;
-        let replicas: Replicas = reports
-            .filter(|report| report.incarnation == incarnation && is_comparable(report))
-            .map(|report| (node_number(report.node_id), state_in(report)))
-            .collect();
+        let state_of = |report: &NodeReport| {
+            let is_comparable = report.incarnation == incarnation && is_current(report);
+            if is_comparable { state_in(report) } else { None }
+        };
+        let replicas: Replicas =
+            members.map(|(id, report)| (id, report.and_then(state_of))).collect();
 
         let mut known = self.lock_differing_replicas();
         let was_known = known.is_some();
         *known = find_difference(&replicas).or_else(|| known.take()?.if_unresolved(&replicas));
 
-        if !was_known && let Some(DifferingReplicas { index, sides }) = &*known {
+        if !was_known && let Some(differing) = &*known {
             tracing::error!(
-                index,
-                ?sides,
+                index = differing.index,
+                sides = ?differing.numbered_sides(),
                 "the replicas differ after the same log entry, so a change of leader can lose orders: run `qiang status`"
             );
         }
@@ -81,7 +85,7 @@ impl Reporter {
 
 /// A node that has stopped or is catching up is not ready anyway. Its digests may be those of a
 /// state that a recovery or a snapshot is replacing.
-fn is_comparable(report: &NodeReport) -> bool {
+fn is_current(report: &NodeReport) -> bool {
     report.can_commit() && !report.is_in_recovery() && report.catching_up.0.is_none()
 }
 
@@ -107,14 +111,19 @@ fn find_difference(replicas: &Replicas) -> Option<DifferingReplicas> {
     }
 
     let (index, sides) = sides_by_index.into_iter().rfind(|(_, sides)| sides.len() > 1)?;
-    let mut sides: Vec<Vec<u64>> = sides.into_values().collect();
-    sides.sort_unstable();
-    Some(DifferingReplicas { index, sides })
+    Some(DifferingReplicas { index, sides: sides.into_values().collect() })
 }
 
 impl DifferingReplicas {
-    /// Indexes seldom match in a rush, so a difference must outlast the survey that found it. It
-    /// ends once only one side is left, or two sides have the same state.
+    /// The sides with the node numbers that operators use, ascending.
+    pub fn numbered_sides(&self) -> Vec<Vec<u64>> {
+        let numbered = |side: &Vec<u64>| side.iter().copied().map(node_number).collect();
+        let sides: BTreeSet<BTreeSet<u64>> = self.sides.iter().map(numbered).collect();
+        sides.into_iter().map(Vec::from_iter).collect()
+    }
+
+    /// Indexes seldom match in a rush, and a stopped node can return. So a difference lasts until
+    /// two sides have the same state, or all members are on one side. An emptied node has a new id.
     fn if_unresolved(mut self, replicas: &Replicas) -> Option<Self> {
         for side in &mut self.sides {
             side.retain(|node| replicas.contains_key(node));
@@ -171,9 +180,10 @@ mod tests {
                 .map(|&(node, index, digest)| report(&template, node, index, digest))
                 .collect();
             reports.iter_mut().filter(|report| report.node_id == 2).for_each(change);
-            node.status().compare_replicas(reports.iter());
+            let members = reports.iter().map(|report| (report.node_id, Some(report)));
+            node.status().compare_replicas(members);
         }
-        node.status().differing_replicas().map_or(Vec::new(), |found| found.sides)
+        node.status().differing_replicas().map_or(Vec::new(), |found| found.numbered_sides())
     }
 
     const DIFFERING: &[(u64, u64, u64)] = &[(1, 9, 70), (2, 9, 50), (3, 9, 70)];
@@ -196,6 +206,13 @@ mod tests {
         let without_node_2 = &[(1, 22, 72), (3, 21, 71)];
         assert!(sides_after(&[DIFFERING, agreeing], |_| ()).await.is_empty());
         assert!(sides_after(&[DIFFERING, without_node_2], |_| ()).await.is_empty());
+    }
+
+    #[test]
+    fn a_member_that_does_not_respond_stays_on_its_side() {
+        let differing = DifferingReplicas { index: 9, sides: vec![vec![1], vec![2]] };
+        let replicas = [(1, Some(State { index: 20, digests: vec![70] })), (2, None)].into();
+        assert_eq!(differing.clone().if_unresolved(&replicas), Some(differing));
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -41,7 +41,7 @@ impl Reporter {
         });
         let survey: BTreeMap<_, _> = join_all(calls).await.into_iter().collect();
 
-        self.compare_replicas(survey.values().filter_map(|(_, report)| report.as_ref()));
+        self.compare_replicas(survey.iter().map(|(id, (_, report))| (*id, report.as_ref())));
         survey
     }
 

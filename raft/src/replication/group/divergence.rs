@@ -9,7 +9,7 @@
 //! truncated.
 
 use std::cmp::Ordering;
-use std::io;
+use std::{io, slice};
 
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -24,7 +24,7 @@ use crate::replication::log::types::{Entry, LogId, TypeConfig};
 
 impl Groups {
     /// Rejects an append if the leader's log contradicts the entries committed on this node. A
-    /// deposed leader's uncommitted entries are not checked, so that Raft can respond with the
+    /// deposed leader's uncommitted entries may have other ids, so that Raft can respond with the
     /// higher vote.
     pub fn check_append(
         &self,
@@ -116,9 +116,10 @@ impl Groups {
 
         let mut log_ids = prev_log_id.into_iter().chain(entries.iter().map(RaftEntry::log_id));
         let has_committed = commit.is_some_and(|log_id| log_id.leader_id == leader.leader_id);
-        if !(commit.is_none_or(agrees) && (is_deposed || log_ids.all(agrees))) {
+        let do_ids_agree = commit.is_none_or(agrees) && (is_deposed || log_ids.all(agrees));
+        if !do_ids_agree {
             state.record(leader.leader_id, has_committed);
-        } else if !is_deposed && log.collides_with(entries) {
+        } else if log.collides_with(entries) {
             state.record_collision(leader.leader_id, has_committed);
         } else if state.rejected_leader() != Some(leader.leader_id) {
             return Ok(());
@@ -175,6 +176,11 @@ impl Groups {
     pub fn contradicts(&self, group: GroupId, peer_entry: &LogId) -> bool {
         self.committed_log(group)
             .is_some_and(|(log, committed)| !log.is_compatible(peer_entry, &committed))
+    }
+
+    /// Whether this node has a different entry under the id of `peer_entry`.
+    pub fn collides(&self, group: GroupId, peer_entry: &Entry) -> bool {
+        self.log_store(group).is_ok_and(|log| log.collides_with(slice::from_ref(peer_entry)))
     }
 
     /// Whether this node has committed `entry`.

@@ -87,7 +87,10 @@ impl InvariantChecker {
                 }
             }
 
-            if let Some(differing) = process.node.status().differing_replicas() {
+            // A run removes a node that has really diverged, but the cluster still lists it.
+            if let Some(differing) = process.node.status().differing_replicas()
+                && differing.numbered_sides().concat().iter().all(|id| sim.machines().contains(id))
+            {
                 sim.trace.violate(format_args!("node {id} reports {differing:?}"));
             }
 

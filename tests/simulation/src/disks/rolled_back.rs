@@ -297,22 +297,8 @@ impl Run {
 
         // If the diverged node has won an election, the others report that until their next review.
         sleep(REVIEWED_WITHIN).await;
-        self.compare_replicas().await;
         self.checker = InvariantChecker::default();
         Ok(())
-    }
-
-    /// Lets every node compare the replicas, as `qiang status` does. Returns whether any differ.
-    async fn compare_replicas(&self) -> bool {
-        let mut do_differ = false;
-        for (_, Process { life, node, .. }) in self.sim.processes() {
-            let compare = async move {
-                node.status().survey().await;
-                node.status().differing_replicas().is_some()
-            };
-            do_differ |= life.spawn(compare).await.expect("it is not killed");
-        }
-        do_differ
     }
 
     /// Commits entries in `group` that only `holder` keeps, and leaves all machines stopped.

@@ -51,6 +51,8 @@ fn a_removed_or_stopped_voter_does_not_hold_up_rolled_back_nodes() {
 fn a_node_with_other_entries_under_the_leaders_ids_is_reported() {
     // Four nodes, and three zones.
     for seed in [22, 16] {
-        run_rolled_back_disks(seed, Duration::ZERO).unwrap_or_else(|trace| panic!("{trace}"));
+        let trace =
+            run_rolled_back_disks(seed, Duration::ZERO).unwrap_or_else(|trace| panic!("{trace}"));
+        assert!(trace.lines().concat().contains("the election is repeated"), "{trace}");
     }
 }

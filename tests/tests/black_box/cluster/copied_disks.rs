@@ -1,11 +1,13 @@
 //! A node starts on a copy of a disk: on a snapshot of its own past, or as a clone beside the
 //! original.
 
-use super::FAILS_OVER_WITHIN;
 use super::founder::copy;
-use qiang_tests::{Cluster, Node, wait_until};
+use super::{FAILS_OVER_WITHIN, qiang};
+use qiang_tests::{Cluster, Node, binary, run, wait_until};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// The witness is the slowest to start an election.
 fn three_zones() -> Cluster {
@@ -23,6 +25,33 @@ fn snapshot(node: &Node) -> PathBuf {
     copy(node.data_dir(), &copied);
     node.resume();
     copied
+}
+
+/// Kills these nodes, and resets their disks.
+fn roll_back(cluster: &mut Cluster, snapshots: [(u64, PathBuf); 2]) {
+    for (id, snapshot) in snapshots {
+        let node = cluster.node_mut(id);
+        node.kill();
+        fs::remove_dir_all(node.data_dir()).expect("deleted");
+        fs::rename(snapshot, node.data_dir()).expect("rolled back");
+    }
+}
+
+/// Restarts a node so that a write beyond its limit on file sizes fails, and does not kill it.
+fn survive_file_size_limit(node: &mut Node) {
+    let script = node.scratch("qiang");
+    fs::write(&script, format!("#!/bin/sh\ntrap '' XFSZ\nexec '{}' \"$@\"\n", binary().display()))
+        .expect("written");
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("executable");
+
+    node.stop_gracefully();
+    node.use_binary(&script);
+    node.restart();
+}
+
+fn limit_file_size(node: &Node, bytes: &str) {
+    let arguments = [format!("--pid={}", node.pid()), format!("--fsize={bytes}:")];
+    run(Command::new("prlimit").args(arguments)).ok();
 }
 
 #[track_caller]
@@ -46,12 +75,7 @@ fn two_rolled_back_voters_elect_the_third_which_has_the_orders() {
     }
     cluster.settle();
 
-    for (id, snapshot) in snapshots {
-        let node = cluster.node_mut(id);
-        node.kill();
-        fs::remove_dir_all(node.data_dir()).expect("deleted");
-        fs::rename(snapshot, node.data_dir()).expect("rolled back");
-    }
+    roll_back(&mut cluster, snapshots);
     for id in [1, 2] {
         cluster.node_mut(id).launch(false);
     }
@@ -62,6 +86,52 @@ fn two_rolled_back_voters_elect_the_third_which_has_the_orders() {
     }
     cluster.node(1).grab("dan", "dan").of("tea", 1).refused(409, "sold_out");
     cluster.settle();
+}
+
+#[test]
+fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
+    let mut cluster = three_zones();
+    survive_file_size_limit(cluster.node_mut(2));
+    cluster.node(1).promotion("tea").quantity(9).create();
+    let snapshots = [1, 3].map(|id| (id, snapshot(cluster.node(id))));
+    cluster.node(1).grab("ann", "ann").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+    wait_until(FAILS_OVER_WITHIN, "node 2 has committed the order", || {
+        let promotion = cluster.node(2).get("/v1/promotions/tea?consistency=stale");
+        (promotion.json()["remaining"] == 8).then_some(()).ok_or(promotion.text)
+    });
+
+    limit_file_size(cluster.node(2), "1");
+    cluster.node(1).grab("bob", "bob").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+    wait_until(FAILS_OVER_WITHIN, "node 2 is faulted", || {
+        let ready = cluster.node(2).get("/readyz");
+        ready.text.contains("accepts no more writes").then_some(()).ok_or(ready.text)
+    });
+    limit_file_size(cluster.node(2), "unlimited");
+
+    roll_back(&mut cluster, snapshots);
+    for id in [1, 3] {
+        cluster.node_mut(id).launch(false);
+    }
+    wait_until(FAILS_OVER_WITHIN, "node 1 warns", || {
+        let log = cluster.node(1).log();
+        log.contains("Keep node 2 running").then_some(()).ok_or(log)
+    });
+    let status = qiang(&cluster, 1, &["status"]);
+    status.fails_naming(6, &["Keep node 2 and its data", "stop all other nodes first"]);
+    assert!(!status.stderr.contains("restore or replace"), "{status}");
+
+    for id in [1, 3, 2] {
+        cluster.node_mut(id).kill();
+    }
+    cluster.node_mut(2).launch(false);
+    wait_until(FAILS_OVER_WITHIN, "node 2 runs", || {
+        cluster.node(2).try_get("/v1/cluster?local=true").map_err(|error| error.to_string())
+    });
+    for id in [1, 3] {
+        cluster.node_mut(id).launch(false);
+    }
+    cluster.node_mut(1).wait_ready();
+    cluster.node(1).get("/v1/orders/ann").expect(200);
 }
 
 #[test]

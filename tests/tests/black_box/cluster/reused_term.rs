@@ -198,10 +198,12 @@ fn replicas_that_differ_without_a_visible_collision_are_reported_everywhere() {
     let check = qiang(&cluster, 1, &["check"]);
     assert!(check.stdout.contains(&format!("the replicas on {sides} differ")), "{check}");
 
-    // Neither side is marked, and the report ends once only one runs.
+    // Neither side is marked, and the report ends once only one is left.
     let status = qiang(&cluster, 1, &["status"]);
     assert!(!status.to_string().contains("replace"), "{status}");
     assert!(cluster.running().all(|node| node.get("/readyz").status == 200));
     cluster.node_mut(2).kill();
-    assert_eq!(cluster.node(1).get("/v1/cluster").expect(200)["differing_replicas"], Value::Null);
+    qiang(&cluster, 1, &["status"]).fails_naming(6, &[sides]);
+    cluster.remove(2);
+    wait_until(FAILS_OVER_WITHIN, "the report ends", || qiang(&cluster, 1, &["status"]).if_ok());
 }

@@ -2,8 +2,8 @@
 //! ids of the entries that a returning voter still has.
 //!
 //! Invariant: that voter never passes as healthy. It is marked as diverged, or the replicas are
-//! reported to differ once sales are quiet. While it is marked, a restart of the leader loses no
-//! order, and sales resume.
+//! reported to differ once sales are quiet. Sales resume after a restart of the leader. If the
+//! voter is still marked then, no order since the rollback is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{META, NOTICED_WITHIN, REVIEWED_WITHIN, SALES, any_of, one_in, random_ms, without};
 use crate::disks::{POLL_INTERVAL, Run};
+use crate::environment::machine::Process;
 
 /// A stored entry starts with its version, its term and its leader.
 const ENTRY_ID_BYTES: usize = 17;
@@ -34,19 +35,21 @@ impl Run {
     /// Starts the same disks twice, and lets a voter keep the entries of the first time. Its log is
     /// longer or shorter than the new one.
     pub(super) async fn survive_reused_term(&mut self) -> Result<(), String> {
-        let diverged = any_of(&without(&self.voters(), &[1]));
+        let diverged = any_of(&self.voters());
         let others = without(&self.sim.machines(), &[diverged]);
         let (snapshots, granted) = self.snapshot_at_rest(&others).await?;
 
         self.sim.crash(diverged);
         self.roll_back(&others, &snapshots);
         self.sell_after_start(&others).await?;
+        let first_leader = self.leader_and_term();
+
+        // If the voter is the planned leader, it takes over, and so has a later term too.
         self.sim.start(diverged, false).await;
         self.buyers.set_paused(false);
         self.pass(random_ms(2_000..6_000)).await?;
-
         let lost_indexes = self.stop_when_current(diverged).await?;
-        let first_leader = self.leader_and_term();
+
         for _ in 0..ROLLBACKS_MAX {
             self.sim.trace.note(format_args!("{others:?} are rolled back"));
             self.roll_back(&others, &snapshots);
@@ -55,6 +58,7 @@ impl Run {
 
             self.sell_after_start(&others).await?;
             if self.leader_and_term() == first_leader {
+                self.sim.trace.note("the election is repeated");
                 break;
             }
         }
@@ -89,7 +93,8 @@ impl Run {
             report = self.expect_report(diverged).await?;
         }
 
-        // A new leader may never send a colliding entry. Only an operator can then choose a side.
+        // A new leader may start exactly after the end of a follower's log, and so send no
+        // colliding entry. Orders can then be lost, and only an operator can choose a side.
         if report == Report::DifferingReplicas {
             self.sim.trace.note("the replicas are reported to differ");
             self.needs_operator = true;
@@ -128,6 +133,19 @@ impl Run {
             }
         }
         Err(format!("node {diverged} has other entries than the leader, but passes as healthy"))
+    }
+
+    /// Lets every node compare the replicas, as `qiang status` does. Returns whether any differ.
+    async fn compare_replicas(&self) -> bool {
+        let mut do_differ = false;
+        for (_, Process { life, node, .. }) in self.sim.processes() {
+            let compare = async move {
+                node.status().survey().await;
+                node.status().differing_replicas().is_some()
+            };
+            do_differ |= life.spawn(compare).await.expect("it is not killed");
+        }
+        do_differ
     }
 
     /// The leader of the sales, and its term.

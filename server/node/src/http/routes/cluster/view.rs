@@ -146,7 +146,7 @@ impl ClusterReport {
             removed: self.cluster.removed.iter().copied().collect(),
             not_selling: shards.first().and_then(|sales| self.not_selling(sales)),
             differing_replicas: self.differing_replicas.as_ref().map(|differing| {
-                DifferingReplicasView { index: differing.index, sides: differing.sides.clone() }
+                DifferingReplicasView { index: differing.index, sides: differing.numbered_sides() }
             }),
             awaited_voter: self.awaited_voter,
             shards,

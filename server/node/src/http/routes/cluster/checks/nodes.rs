@@ -36,6 +36,13 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         return found.into_check("nodes", "");
     }
 
+    if let Some(voter) = view.awaited_voter {
+        // The usual remedies for that node could lose the orders that only it has.
+        let detail = format!("the election waits for node {voter}, which must be kept");
+        found.fail(detail, "Run `qiang status`, which says how to resolve it");
+        return found.into_check("nodes", "");
+    }
+
     if let Some(other) = &view.second_life {
         let detail = format!("another cluster at {} has the same units", other.peer_address);
         found.fail(detail, SEE_STATUS);

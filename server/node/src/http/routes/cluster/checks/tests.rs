@@ -181,6 +181,13 @@ fn sick_nodes_and_stopped_sales_are_named() {
         found(|it| it["not_selling"] = json!({"cause": "no_commit", "detail": "why"})),
         "Failed: sales have stopped: why"
     );
+    assert_eq!(
+        found(|it| {
+            it["nodes"][2]["disk_stalled"] = true.into();
+            it["awaited_voter"] = 3.into();
+        }),
+        "Failed: the election waits for node 3, which must be kept"
+    );
 }
 
 #[test]
