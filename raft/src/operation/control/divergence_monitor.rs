@@ -14,8 +14,8 @@
 //! - If only the group `meta` has diverged, only configuration or membership changes are lost, not
 //!   grabs. The history id does not change.
 //! - If the two logs differ only in entries with equal ids, the history id does not change either.
-//! - A leader whose first append starts exactly after the end of this log sends no such entry. The
-//!   states then differ, which `status::replica_comparison` reports.
+//! - If such logs are equally long when a leader is elected, it resends no entry. The states then
+//!   differ, which `status::replica_comparison` reports.
 //! - If no node with the lost entries returns, nothing is reported.
 
 use std::collections::BTreeSet;

@@ -35,6 +35,33 @@ impl Groups {
         self.check_leader(group, vote, *leader_commit, *prev_log_id, entries)
     }
 
+    /// Whether the leader should first resend an entry that this node has. That is so if its search
+    /// has landed exactly after the end of this log, among the entries of earlier leaders. Such an
+    /// append could continue other entries with the same ids, and has none to compare.
+    ///
+    /// It is true at most once for each leader. It is never true for a leader's own entries, so a
+    /// current follower delays no failover.
+    pub fn needs_overlap(&self, group: GroupId, append: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let leader = append.vote.leader_id;
+        let inherited = append.entries.first().filter(|first| first.log_id.leader_id != leader);
+        let Some(first) = inherited else {
+            return false;
+        };
+        let Ok(log) = self.log_store(group) else {
+            return false;
+        };
+        let Ok(Some(last)) = log.last() else {
+            return false;
+        };
+
+        let reaches_end = first.index() <= last.index + 1 && append.last_log_id() >= Some(last);
+        let is_first_to_reach_end = reaches_end && self.divergence(group).reach_end(leader);
+
+        // Raft reads no entry that a snapshot covers.
+        let is_purged = log.floor().is_ok_and(|floor| floor == Some(last));
+        is_first_to_reach_end && append.prev_log_id == Some(last) && !is_purged
+    }
+
     /// Like [`Groups::check_append`], for a snapshot that ends at `last`.
     pub fn check_snapshot(
         &self,

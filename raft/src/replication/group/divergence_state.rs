@@ -66,6 +66,8 @@ struct Findings {
     description: Option<String>,
     /// The peers whose rejection has been logged.
     logged: BTreeSet<u64>,
+    /// The latest leader whose inherited entries have reached the end of the local log.
+    reached_end: Option<LeaderId<u64, u64>>,
 }
 
 impl DivergenceState {
@@ -129,6 +131,12 @@ impl DivergenceState {
         let findings = self.lock();
         let description = findings.description.as_ref()?;
         Some(format!("{PREFIX}{description}"))
+    }
+
+    /// Records that the entries of `leader` have reached the end of the local log. Returns true
+    /// only the first time.
+    pub fn reach_end(&self, leader: LeaderId<u64, u64>) -> bool {
+        self.lock().reached_end.replace(leader) != Some(leader)
     }
 
     /// Returns true only the first time for each peer.

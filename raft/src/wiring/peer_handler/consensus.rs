@@ -19,7 +19,7 @@ use crate::replication::group::messages::{Append, AppendResponse, RequestVote};
 use crate::replication::log::types::TypeConfig;
 
 pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendResponse, String> {
-    let (group, request) = Append::decode(payload).map_err(|error| undecodable(&error))?;
+    let (group, mut request) = Append::decode(payload).map_err(|error| undecodable(&error))?;
     let groups = node.groups();
     let id = GroupId(group);
     let is_first_contact = groups.raft(id).is_none();
@@ -27,6 +27,13 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
     // Start the group first, because the check of the leader needs the group's membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
+
+    // Raft must see the leader in any case, because the leader counts a conflict towards its lease.
+    let needs_overlap = groups.needs_overlap(id, &request);
+    if needs_overlap {
+        request.entries.clear();
+        request.leader_commit = None;
+    }
 
     let is_heartbeat = request.entries.is_empty();
     let appended = AppendResponse::from(raft.append_entries(request).await.map_err(error_text)?);
@@ -36,6 +43,11 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
 
     if is_first_contact {
         groups.mark_initialized().await.map_err(error_text)?;
+    }
+
+    // After a conflict, the leader sends earlier entries.
+    if needs_overlap && matches!(appended, AppendResponse::Success) {
+        return Ok(AppendResponse::Conflict);
     }
 
     // A follower whose disk hangs keeps following, but must not count towards the leader's quorum.

@@ -1,9 +1,11 @@
 //! Tests of starting and stopping groups, and of the checks for diverged logs.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use openraft::entry::RaftEntry;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -268,6 +270,34 @@ async fn an_entry_with_the_id_of_a_different_local_entry_rejects_its_leader_at_o
         groups.check_append(GROUP, &colliding).expect_err("the entries collide");
         groups.check_append(GROUP, &append(4, &["dan"])).expect_err("it follows a collision");
     }
+}
+
+#[tokio::test]
+async fn a_leader_that_lands_exactly_after_the_log_is_asked_once_for_an_overlap() {
+    let (_dir, groups) = groups();
+    let log = groups.store.log(GROUP).expect("its log");
+    let local = (0..=5).map(|index| encode_entry(&Entry::new_blank(log_id(index))));
+    log.append(0, local.collect(), Box::new(|_| {}));
+
+    // The entries are of term 1.
+    let needs_overlap = |term, indexes: Range<u64>| {
+        let append = AppendEntriesRequest {
+            vote: Vote { leader_id: LeaderId { term, node_id: 1 }, committed: true },
+            prev_log_id: Some(log_id(indexes.start - 1)),
+            entries: indexes.map(|index| Entry::new_blank(log_id(index))).collect(),
+            leader_commit: None,
+        };
+        groups.needs_overlap(GROUP, &append)
+    };
+    assert!(!needs_overlap(1, 6..9), "they are the leader's own entries");
+
+    assert!(!needs_overlap(2, 8..9), "Raft reports the gap");
+    assert!(!needs_overlap(2, 1..3), "it ends before the last entry");
+    assert!(needs_overlap(2, 6..9));
+    assert!(!needs_overlap(2, 6..9), "a second conflict could repeat for ever");
+
+    assert!(!needs_overlap(3, 4..6), "it has the last entry");
+    assert!(!needs_overlap(3, 6..9), "the last entry was compared");
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use qiang_raft::divergence_in;
 use qiang_storage::GroupId;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +28,9 @@ const LEADER_SETTLED_WITHIN: Duration = Duration::from_secs(3);
 /// How the cluster reports the voter that has returned.
 #[derive(PartialEq, Eq)]
 enum Report {
+    /// It is marked as diverged, and rejects the leader's entries of the sales if they collide.
     Diverged,
+    /// Its replica of the sales has accepted the leader's log.
     DifferingReplicas,
 }
 
@@ -93,8 +96,8 @@ impl Run {
             report = self.expect_report(diverged).await?;
         }
 
-        // A new leader may start exactly after the end of a follower's log, and so send no
-        // colliding entry. Orders can then be lost, and only an operator can choose a side.
+        // If both logs are equally long, a new leader sends no colliding entry. Orders can then be
+        // lost, and only an operator can choose a side.
         if report == Report::DifferingReplicas {
             self.sim.trace.note("the replicas are reported to differ");
             self.needs_operator = true;
@@ -122,17 +125,26 @@ impl Run {
         self.expect_grant("the return").await?;
         self.buyers.set_paused(true);
 
+        let node = self.running(diverged)?.node;
         let began = Instant::now();
         while began.elapsed() < NOTICED_WITHIN {
             sleep(POLL_INTERVAL).await;
-            if self.running(diverged)?.node.status().report().divergence().is_some() {
+            let sales = node.status().group_statuses().swap_remove(0);
+            if sales.stopped.as_deref().and_then(divergence_in).is_some() {
                 return Ok(Report::Diverged);
             }
             if self.compare_replicas().await {
                 return Ok(Report::DifferingReplicas);
             }
         }
-        Err(format!("node {diverged} has other entries than the leader, but passes as healthy"))
+
+        // A node that has diverged in the meta group is not compared.
+        if node.status().report().divergence().is_none() {
+            return Err(format!("node {diverged} has other entries, but passes as healthy"));
+        }
+        let mut others = without(&self.sim.machines(), &[diverged]).into_iter();
+        let do_sales_differ = others.any(|other| self.has_reused_ids_in(SALES, diverged, other));
+        Ok(if do_sales_differ { Report::DifferingReplicas } else { Report::Diverged })
     }
 
     /// Lets every node compare the replicas, as `qiang status` does. Returns whether any differ.
@@ -157,17 +169,19 @@ impl Run {
 
     /// Whether two nodes have different entries with the same id.
     pub(super) fn has_reused_ids(&self, one: u64, other: u64) -> bool {
-        let entries_of = |id, group: GroupId| {
+        [SALES, META].into_iter().any(|group| self.has_reused_ids_in(group, one, other))
+    }
+
+    fn has_reused_ids_in(&self, group: GroupId, one: u64, other: u64) -> bool {
+        let entries_of = |id| {
             let (disk, _) = self.sim.storage_of(id).expect("the machine is not starting");
             disk.synced_entries(group)
         };
 
-        [SALES, META].into_iter().any(|group| {
-            let counterparts: BTreeMap<_, _> = entries_of(other, group).into_iter().collect();
-            entries_of(one, group).iter().any(|(index, entry)| {
-                counterparts.get(index).is_some_and(|counterpart| {
-                    counterpart[..ENTRY_ID_BYTES] == entry[..ENTRY_ID_BYTES] && counterpart != entry
-                })
+        let counterparts: BTreeMap<_, _> = entries_of(other).into_iter().collect();
+        entries_of(one).iter().any(|(index, entry)| {
+            counterparts.get(index).is_some_and(|counterpart| {
+                counterpart[..ENTRY_ID_BYTES] == entry[..ENTRY_ID_BYTES] && counterpart != entry
             })
         })
     }
