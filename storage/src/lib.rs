@@ -47,6 +47,7 @@ pub use bytes::Bytes;
 pub use database::encoding::{GROUPS_MAX, GroupId};
 #[cfg(feature = "simulation")]
 pub use database::{DiskImage, SimulatedDisk};
+pub use directory::INCOMING;
 pub use directory::chown::chown_to_directory_owner;
 pub use directory::classify::holds_no_data;
 pub use directory::founding::FoundingFile;

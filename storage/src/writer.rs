@@ -34,8 +34,6 @@ pub(crate) struct WriterThread {
     batcher: Batcher,
     flushes: FlushPlanner,
     wal_guard: WalGuard,
-    /// Whether a write may have started a new WAL file since the writer was last idle.
-    may_have_new_wal: bool,
     /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<WriteOperation>,
     last_committed_write: Instant,
@@ -56,7 +54,6 @@ impl WriterThread {
         let memtable_bytes = options.memtable_bytes as u64;
         Self {
             wal_guard: WalGuard::new(&core, memtable_bytes, options.recycled_wals),
-            may_have_new_wal: false,
             flushes: FlushPlanner::new(core.clone(), memtable_bytes),
             core,
             queue,
@@ -90,17 +87,6 @@ impl WriterThread {
         }
     }
 
-    /// Does the work that a busy writer leaves to a later batch.
-    fn on_idle(&mut self) {
-        self.update_watermark();
-
-        if std::mem::take(&mut self.may_have_new_wal)
-            && let Some(database) = self.core.database.rocks()
-        {
-            self.wal_guard.open_newest_file(database);
-        }
-    }
-
     /// Waits for the next operation. While waiting, it writes the committed indexes that are due.
     fn next(&mut self) -> Option<WriteOperation> {
         loop {
@@ -109,7 +95,7 @@ impl WriterThread {
             match self.queue.recv_timeout(COMMITTED_WRITE_INTERVAL) {
                 Ok(operation) => return Some(operation),
                 Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => self.on_idle(),
+                Err(RecvTimeoutError::Timeout) => self.update_watermark(),
             }
 
             if self.core.dirty_committed.load(Ordering::SeqCst) != 0 {
@@ -180,8 +166,6 @@ impl WriterThread {
         };
 
         let is_flush_near = self.flushes.before_write(database, summary.bytes);
-        self.may_have_new_wal |= is_flush_near;
-
         let has_flushed =
             if is_flush_near || summary.has_test_request { self.repair_wal() } else { false };
 

@@ -37,8 +37,8 @@ pub struct DiskStatus {
 pub struct DiskReading {
     /// The space that the node can still use, including its reserve.
     pub free_bytes: u64,
-    /// What snapshots in progress have written so far. It is part of the need, so it must not count
-    /// as used too.
+    /// What snapshots in progress have written so far, and the files that they are about to delete.
+    /// The need allows for both, so they must not count as used too.
     pub temporary_bytes: u64,
     pub needed_bytes: u64,
 }

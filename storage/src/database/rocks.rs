@@ -166,11 +166,10 @@ impl RocksDb {
         self.families().filter_map(size).sum()
     }
 
-    /// Flushes all memtables, and waits until that is done. Then allocates the new WAL file.
+    /// Flushes all memtables, and waits until that is done. Call [`Self::allocate_wal`] afterwards.
     pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
         let families: Vec<_> = self.families().collect();
-        self.db.flush_cfs_opt(&families, &FlushOptions::default())?;
-        self.allocate_wal()
+        self.db.flush_cfs_opt(&families, &FlushOptions::default())
     }
 
     /// Gives a new WAL file its space. Call this while that space is still claimed. RocksDB

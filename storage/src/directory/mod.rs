@@ -9,6 +9,7 @@
 //! synced              the sync watermark: the last change known to be durable
 //! reserve             disk space for the time when the disk is full; it holds no data
 //! db/                 RocksDB, and the file OWNER, which names the node
+//! incoming/           snapshots that are being received; a start deletes them
 //! snapshots/<group>/<index>.snapshot
 //! ```
 //! Invariants:
@@ -48,6 +49,8 @@ const DATABASE: &str = "db";
 /// A file that every RocksDB database has.
 const DATABASE_CURRENT: &str = "CURRENT";
 const SNAPSHOTS: &str = "snapshots";
+/// The subdirectory for snapshots that are being received. Opening the store deletes it.
+pub const INCOMING: &str = "incoming";
 
 /// A data directory that this process keeps locked until the value is dropped.
 pub(crate) struct DataDirectory {

@@ -143,10 +143,11 @@ impl WalGuard {
         database.pause_recycling()?;
         let mut numbers: Vec<u64> = self.known.keys().chain(&missing.numbers).copied().collect();
 
-        if missing.has_live_file {
-            let unflushed_bytes = database.unflushed_bytes();
-            let _claim = self.core.reserve.claim(flush_bytes(self.memtable_bytes, unflushed_bytes));
+        let _claim = missing.has_live_file.then(|| {
+            self.core.reserve.claim(flush_bytes(self.memtable_bytes, database.unflushed_bytes()))
+        });
 
+        if missing.has_live_file {
             // The newest file may have been deleted before any listing saw it. RocksDB names it
             // once it is the only live one.
             database.wait_for_flushes();
@@ -170,6 +171,11 @@ impl WalGuard {
 
         // The earlier files stay known, so that a deletion during this repair is found next time.
         self.add_listed_files(database);
+
+        // Only now is the deleted file closed. A full disk needs its space for the new one.
+        if missing.has_live_file {
+            database.allocate_wal()?;
+        }
         Ok(())
     }
 
@@ -179,15 +185,6 @@ impl WalGuard {
             Err(error) => self.warn_once(&error),
         }
         self.core.live_wals.update(database, self.known.keys().copied());
-    }
-
-    /// Opens the file that the last write may have started. This repairs nothing, so it also works
-    /// after a fault.
-    pub(crate) fn open_newest_file(&mut self, database: &RocksDb) {
-        match list(database) {
-            Ok(found) => self.core.live_wals.update(database, found.into_keys()),
-            Err(error) => self.warn_once(&error),
-        }
     }
 
     fn warn_once(&mut self, error: &io::Error) {

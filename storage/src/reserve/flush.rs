@@ -97,7 +97,7 @@ impl FlushPlanner {
         let claim = self.core.reserve.claim(needed_bytes);
         if claim.used_reserve {
             // After a failed flush, RocksDB rejects the next write, which faults the store.
-            if let Err(error) = database.flush() {
+            if let Err(error) = database.flush().and_then(|()| database.allocate_wal()) {
                 tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
             }
 

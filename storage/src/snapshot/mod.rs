@@ -16,7 +16,7 @@ pub use file::{SnapshotReader, SnapshotWriter};
 
 use crate::directory::owner::Owner;
 use crate::directory::sync_directory;
-use crate::{GroupId, OpenError, Reserve, SnapshotError};
+use crate::{GroupId, OpenError, Reserve, SnapshotError, TemporarySpace};
 
 const EXTENSION: &str = "snapshot";
 /// The extension of a file that is still being written.
@@ -185,6 +185,27 @@ impl SnapshotDir {
             }
         }
         Ok(None)
+    }
+
+    /// Finishes a snapshot, and deletes all but the newest `count`. Until the old files are gone,
+    /// they count as temporary. Otherwise the disk would look too full for that moment.
+    ///
+    /// # Errors
+    /// See [`SnapshotWriter::finish`] and [`Self::keep_newest`].
+    pub fn finish_and_keep_newest(
+        &self,
+        writer: SnapshotWriter,
+        count: usize,
+    ) -> Result<SnapshotInfo, SnapshotError> {
+        // The new snapshot will be one of those that are kept.
+        let mut replaced: TemporarySpace = self.reserve.count_temporary_file();
+        for snapshot in self.list()?.iter().rev().skip(count.saturating_sub(1)) {
+            replaced.on_written(snapshot.bytes);
+        }
+
+        let info = writer.finish()?;
+        self.keep_newest(count)?;
+        Ok(info)
     }
 
     /// Deletes all but the newest `count` snapshots, oldest first.

@@ -1,5 +1,6 @@
 //! Opens a store: for writing, offline, or despite damage.
 
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -9,7 +10,7 @@ use crossbeam::channel::{self, Sender};
 use super::{Store, StoreCore, StoreHandle};
 use crate::batch::Batcher;
 use crate::database::{KeyValueDb, RocksDb};
-use crate::directory::{self, DataDirectory};
+use crate::directory::{self, DataDirectory, INCOMING};
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::wal_check;
@@ -29,6 +30,9 @@ impl Store {
         if !directory.is_new() {
             check_integrity(&directory, options)?;
         }
+
+        // A killed process may have left a partial snapshot. The database may need that space.
+        drop(fs::remove_dir_all(dir.join(INCOMING)));
 
         let reserve = Reserve::new(dir);
         let memtable_bytes = options.memtable_bytes as u64;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use qiang_storage::{Bytes, OpenError, Options, Store, WriteError};
+use qiang_storage::{Bytes, INCOMING, Identity, OpenError, Options, Store, WriteError};
 
 use crate::common::{
     DEADLINE, append, check, completion_channel, identity, log, newest_wal, save_vote, small,
@@ -205,6 +205,52 @@ fn an_idle_store_can_write_on_a_disk_that_fills_after_a_flush_from_the_reserve()
     fill(&disk, "more");
 
     append(&log(&store, 1), 1..500).unwrap();
+}
+
+#[test]
+fn a_repair_without_a_reserve_gives_the_space_of_the_deleted_file_to_the_new_one() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = Options { memtable_bytes: 4 << 20, ..small() };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    append_bytes(&store, 0, 2_800 << 10);
+
+    // There is room for the table file, but not for a second WAL file too.
+    let ballast = disk.path().join("ballast");
+    fs::write(&ballast, vec![1; 4 << 20]).unwrap();
+    fill(&disk, "other");
+    fs::remove_file(ballast).unwrap();
+    delete_wal_files(&dir);
+    assert!(probe(&store));
+
+    fill(&disk, "more");
+
+    append(&log(&store, 1), 1..500).unwrap();
+}
+
+#[test]
+fn a_start_on_a_full_disk_uses_the_space_of_a_partly_received_snapshot() {
+    let Some(disk) = SmallDisk::mount(32 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let store = Store::open(&dir, &identity(), &small()).unwrap();
+    append(&log(&store, 1), 0..10).unwrap();
+    store.close();
+    fs::create_dir(dir.join(INCOMING)).unwrap();
+    fill(&disk, "data/incoming/snapshot");
+
+    // A start that is refused deletes nothing.
+    let other_node = Identity { node_id: identity().node_id + 1, ..identity() };
+    assert!(Store::open(&dir, &other_node, &small()).is_err());
+    assert!(dir.join(INCOMING).exists());
+
+    let store = Store::open(&dir, &identity(), &small()).unwrap();
+    fill(&disk, "other");
+
+    append(&log(&store, 1), 10..500).unwrap();
 }
 
 /// Appends one entry of this size.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
+use std::thread;
 
 use qiang_storage::{GroupId, SnapshotDir, SnapshotError, SnapshotReader};
 
@@ -67,6 +68,37 @@ fn a_finished_snapshot_reads_as_written() {
     snapshots.keep_newest(0).unwrap();
     assert!(indexes(&snapshots).is_empty());
     assert!(matches!(snapshots.open(11), Err(SnapshotError::Io { .. })));
+}
+
+#[test]
+fn the_oldest_of_three_snapshots_counts_as_temporary_until_it_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let snapshots = store.snapshots(GroupId(3));
+    write(&snapshots, 1, b"", b"");
+    write(&snapshots, 2, b"", b"");
+
+    // There are three files only for a moment, so try until this thread sees one such moment.
+    let counted = (3..10_000).find_map(|index| {
+        let oldest_bytes = snapshots.list().unwrap()[0].bytes;
+        let writer = snapshots.create(index, &vec![7; index as usize]).unwrap();
+
+        thread::scope(|scope| {
+            let finishing = scope.spawn(|| snapshots.finish_and_keep_newest(writer, 2).unwrap());
+            while !finishing.is_finished() {
+                let had_three = indexes(&snapshots).len() == 3;
+                let temporary_bytes = store.reserve().temporary_bytes();
+                if had_three && indexes(&snapshots).len() == 3 {
+                    return Some((temporary_bytes, oldest_bytes));
+                }
+            }
+            None
+        })
+    });
+
+    let (temporary_bytes, oldest_bytes) = counted.expect("three files were never seen");
+    assert_eq!(temporary_bytes, oldest_bytes);
+    assert_eq!((indexes(&snapshots).len(), store.reserve().temporary_bytes()), (2, 0));
 }
 
 #[test]

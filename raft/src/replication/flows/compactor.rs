@@ -33,7 +33,7 @@ use crate::replication::snapshot::{BuildError, SNAPSHOTS_KEPT, SizeMark, Snapsho
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum log growth, in bytes, that triggers a snapshot. Replaying this much takes a few
-/// seconds. docs/operations/performance.md has the measurement.
+/// seconds. See "New orders make no snapshot due" in docs/internals/decisions.md.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Loading this many bytes of a snapshot takes about as long as replaying one small log entry.
@@ -242,9 +242,7 @@ async fn release_old_entries(
                 return Ok(());
             }
 
-            let sizes = mark_sizes(groups, applied - 1);
-            groups.shards.growth.on_building(sizes);
-            write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
+            let sizes = write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
             // Otherwise the disk budget would count this log again, on top of the new snapshot.
             groups.shards.growth.on_built(sizes);
         }
@@ -312,11 +310,10 @@ impl DiskNeed {
 pub fn disk_need(groups: &Groups) -> DiskNeed {
     let next_bytes = next_snapshot_bytes(groups);
 
-    // The first new snapshot replaces the older of two existing ones. A third file is about to be
-    // deleted.
+    // The first new snapshot replaces the older of the two that are kept.
     let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
     let replaced_bytes = match kept_snapshots.as_deref() {
-        Ok([older @ .., _]) => older.iter().map(|snapshot| snapshot.bytes).sum(),
+        Ok([.., older, _]) => older.bytes,
         _ => 0,
     };
 
@@ -389,15 +386,21 @@ pub fn claim_snapshot_space(groups: &Groups) -> io::Result<SpaceClaim> {
     Ok(groups.store.reserve().claim(bytes))
 }
 
-/// Writes a group's snapshot up to an applied entry. `bytes` is its estimated size.
+/// Writes a group's snapshot up to an applied entry. `bytes` is its estimated size. Returns the
+/// sizes from which growth is counted afterwards.
 async fn write_snapshot(
     groups: &Groups,
     group: GroupId,
     last_log_id: Option<LogId>,
     bytes: u64,
-) -> Result<(), BuildError> {
+) -> Result<SizeMark, BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     check_space(groups, group, bytes).map_err(BuildError::Write)?;
+
+    let sizes = mark_sizes(groups, last_log_id.map_or(0, |last| last.index));
+    if let Some(shards) = groups.shard_group(group) {
+        shards.growth.on_building(sizes);
+    }
 
     let log = groups.store.log(group).map_err(|error| fail(error.to_string()))?;
     let snapshots = groups.store.snapshots(group);
@@ -416,7 +419,8 @@ async fn write_snapshot(
     blocking(move || threads.at_low_priority(SHARDS_AT_ONCE, build))
         .await
         .flatten()
-        .map_err(BuildError::Write)?
+        .map_err(BuildError::Write)??;
+    Ok(sizes)
 }
 
 /// Writes a snapshot of everything that the group has applied, and waits for Raft to adopt it.
@@ -429,11 +433,7 @@ pub async fn make_snapshot(
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
     let applied = raft.with_metrics(|metrics| metrics.last_applied);
-    let sizes = mark_sizes(groups, applied.map_or(0, |applied| applied.index));
-    if let Some(shards) = groups.shard_group(group) {
-        shards.growth.on_building(sizes);
-    }
-    write_snapshot(groups, group, applied, bytes).await?;
+    let sizes = write_snapshot(groups, group, applied, bytes).await?;
 
     raft.trigger().snapshot().await.map_err(|error| fail(error.to_string()))?;
 

@@ -273,8 +273,7 @@ impl SnapshotBuilder {
         } else {
             self.write_shards(newest, from)?
         };
-        let info = writer.finish().map_err(write)?;
-        self.snapshots.keep_newest(SNAPSHOTS_KEPT).map_err(write)?;
+        let info = self.snapshots.finish_and_keep_newest(writer, SNAPSHOTS_KEPT).map_err(write)?;
 
         let group = self.log.group().0;
         tracing::info!(group, index = info.index, bytes = info.bytes, "snapshot written");

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use self::backlog::Backlog;
 use self::consensus::{append, transfer_leader, vote};
-pub use self::snapshots::INCOMING;
 use self::snapshots::{Installations, Transfers, install, receive_chunk};
 use crate::base::peer::rpc::{MessageKind, encode_response};
 use crate::base::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};

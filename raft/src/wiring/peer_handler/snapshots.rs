@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use openraft::Snapshot;
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::VoteOf;
-use qiang_storage::GroupId;
+use qiang_storage::{GroupId, INCOMING};
 
 use super::{decode, error_text};
 use crate::base::peer::rpc::GroupMessage;
@@ -24,9 +24,6 @@ use crate::replication::group::messages::{SnapshotChunk, SnapshotInstall};
 use crate::replication::log::group_id::SALES_GROUP;
 use crate::replication::log::types::{LogId, TypeConfig};
 use crate::replication::snapshot::SnapshotFile;
-
-/// The subdirectory of the data directory for snapshots that are being received.
-pub const INCOMING: &str = "incoming";
 
 /// Snapshots that are being received, by sender and group.
 pub(super) type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;

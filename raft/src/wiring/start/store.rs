@@ -14,7 +14,6 @@ use crate::operation::discovery::{Founding, take_founding};
 use crate::replication::group::groups::group_error;
 use crate::replication::legacy::{old_logs, old_prices};
 use crate::replication::log::group_id::{META_GROUP, name};
-use crate::wiring::peer_handler::INCOMING;
 
 /// Opens the existing store, or creates one for a new cluster or for the cluster to join.
 pub(super) async fn open_store(
@@ -55,12 +54,7 @@ pub(super) async fn open_store(
 
     let dir = options.data_dir.clone();
     let storage = options.storage.clone();
-    let open = move || {
-        // Delete partial snapshots that a killed process left behind.
-        let clear = |_: &Store| drop(std::fs::remove_dir_all(dir.join(INCOMING)));
-        Store::open(&dir, &identity, &storage).inspect(clear)
-    };
-    let store = blocking(open)
+    let store = blocking(move || Store::open(&dir, &identity, &storage))
         .await
         .map_err(|source| StartError::System { doing: "open the store", source })??;
 

@@ -125,22 +125,48 @@ fn unfinished_snapshot_bytes(node: &Node) -> u64 {
         .sum()
 }
 
-/// Sells until a grab is refused. Until then, the node must have the space that it needs, also
-/// while it builds a snapshot.
+/// Sells until the reserve has just grown. A node whose disk then fills has room for more orders.
+fn sell_until_the_reserve_has_a_margin(node: &Node) {
+    const MARGIN_BYTES: u64 = 30 * MIB;
+
+    // Earlier rounds have used the lower numbers.
+    let mut round = 500_000;
+    wait_until(Duration::from_mins(5), "the reserve has a margin", || {
+        let needed_bytes = bytes_in(node, "qiang_storage_needed_bytes");
+        let reserve_bytes = bytes_in(node, "qiang_storage_reserve_bytes");
+        if reserve_bytes >= needed_bytes + MARGIN_BYTES {
+            return Ok(());
+        }
+
+        round += 1;
+        grab_many(node, round);
+        Err(format!("it has {reserve_bytes} bytes, and the node needs {needed_bytes}"))
+    });
+}
+
+/// Waits for a snapshot to begin, and sells until a grab is refused. Until then, the node must have
+/// the space that it needs.
 fn sell_until_the_need_is_reached(node: &Node) {
     /// For the grabs between two readings of the disk, and for the flushes in progress.
     const TOLERANCE_BYTES: u64 = 32 * MIB;
 
+    wait_until(Duration::from_mins(2), "a snapshot has begun", || {
+        has_snapshot(node).then_some(()).ok_or_else(|| node.log())
+    });
+
     // Earlier rounds have used the lower numbers.
+    let mut has_sold_during_snapshot = false;
     for round in 1_000_000.. {
         let (_, results) = grab_many(node, round);
         if let Some(refusal) = results.iter().find(|result| result["status"] != 200) {
             assert_eq!(refusal["code"], "disk_full", "{refusal}");
+            assert!(has_sold_during_snapshot, "no round was granted during the snapshot");
             return;
         }
 
         // The snapshot may grow or finish between these readings.
         let written_before = unfinished_snapshot_bytes(node);
+        has_sold_during_snapshot |= written_before > 0;
         let needed_bytes = bytes_in(node, "qiang_storage_needed_bytes");
         let free_bytes = bytes_in(node, "qiang_storage_free_bytes");
         let written_bytes = written_before.max(unfinished_snapshot_bytes(node));
@@ -172,6 +198,7 @@ fn a_long_sale_builds_no_snapshot_and_retention_still_frees_a_disk_that_fills_at
         let is_complete = bytes >= node.metric("qiang_storage_needed_bytes");
         is_complete.then_some(()).ok_or(bytes.to_string())
     });
+    sell_until_the_reserve_has_a_margin(&node);
     assert!(!has_snapshot(&node));
 
     // For the node, the disk fills at once. That starts a snapshot, and buyers keep coming.

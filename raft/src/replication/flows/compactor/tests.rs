@@ -1,7 +1,12 @@
 //! When a snapshot is due. The sizes are only counted, so no test writes that much.
 
+use std::io::Write;
+
+use openraft::entry::RaftEntry;
+
 use super::*;
-use crate::testing::groups;
+use crate::replication::log::types::{Entry, encode_entry};
+use crate::testing::{groups, log_id};
 
 const MIB: u64 = 1 << 20;
 
@@ -76,12 +81,31 @@ async fn a_tight_disk_makes_a_snapshot_of_new_orders_due_and_claims_room_for_all
 #[tokio::test]
 async fn the_log_that_a_new_snapshot_covers_leaves_the_need_before_raft_adopts_that_snapshot() {
     let (_dir, groups) = groups();
+    let entries = (0..=10).map(|index| encode_entry(&Entry::new_blank(log_id(index))));
+    let log = groups.store.log(SALES_GROUP).unwrap();
+    log.append(0, entries.collect(), Box::new(|written: Result<(), _>| written.unwrap()));
     groups.shards.growth.on_applied(300 * MIB);
-    groups.shards.growth.on_building(mark_sizes(&groups, 10));
+    assert_eq!(next_snapshot_bytes(&groups), 450 * MIB);
+
+    write_snapshot(&groups, SALES_GROUP, Some(log_id(10)), MIB).await.unwrap();
     groups.shards.growth.on_applied(2 * MIB);
-    assert_eq!(next_snapshot_bytes(&groups), 453 * MIB);
 
-    let file = groups.store.snapshots(SALES_GROUP).create(10, &[]).unwrap().finish().unwrap();
-
+    let file = newest(&groups.store.snapshots(SALES_GROUP)).unwrap();
     assert_eq!(next_snapshot_bytes(&groups), file.bytes + 3 * MIB);
+}
+
+#[tokio::test]
+async fn a_third_snapshot_file_does_not_change_the_need() {
+    let (_dir, groups) = groups();
+    let snapshots = groups.store.snapshots(SALES_GROUP);
+    for (index, bytes) in [(1, 1_000), (2, 2_000), (3, 4_000)] {
+        let mut writer = snapshots.create(index, &[]).unwrap();
+        writer.write_all(&vec![7; bytes]).unwrap();
+        writer.finish().unwrap();
+    }
+    let with_three_bytes = disk_need(&groups).snapshots_bytes;
+
+    snapshots.keep_newest(SNAPSHOTS_KEPT).unwrap();
+
+    assert_eq!(with_three_bytes, disk_need(&groups).snapshots_bytes);
 }
