@@ -1,6 +1,7 @@
 """What happens in a real shop. Each scenario states the goods and the money that its buyers must end up with."""
 
 import asyncio
+import contextlib
 import uuid
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
@@ -848,6 +849,25 @@ async def an_unsold_line_without_units_is_refunded_as_an_overpayment(s: Stage) -
     # The return refunds only the rest.
     await ann.get_refund("mug")
     await s.gets(ann, 0)
+
+
+@scenario
+async def two_workers_refund_an_overpayment_once(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=2)
+    await hold_instead(s, sale, 2, cents=800)
+    # The example shop is one process.
+    async with s.second_shop() if isinstance(ann, OscarBuyer) else contextlib.nullcontext():
+        s.network.loses_settles = True
+        assert await ann.pay() is None
+        # Both workers read the job meanwhile, and keep retrying its settle.
+        await asyncio.sleep(1)
+        s.network.loses_settles = False
+        await s.gets(ann, 1_600, mug=2)
+
+        # The slower worker may still be waiting for its retry.
+        await asyncio.sleep(2)
+        await ann.get_refund("mug")
+        await s.gets(ann, 0)
 
 
 @scenario

@@ -83,6 +83,20 @@ class Stage:
         assert shop.returncode == 1, error
         return error.decode()
 
+    @contextlib.asynccontextmanager
+    async def second_shop(self) -> AsyncIterator[None]:
+        """Runs another process, with its own jobs, on the same database. It must not fail."""
+        shop = await asyncio.create_subprocess_exec(*self._command, "--port=0", stdout=asyncio.subprocess.PIPE)
+        try:
+            assert shop.stdout
+            await shop.stdout.readuntil(b"Ctrl-C stops")
+            yield
+            assert shop.returncode is None
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                shop.kill()
+            await shop.wait()
+
     async def kill_shop(self) -> None:
         if self._process and self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):

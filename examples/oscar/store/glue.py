@@ -291,7 +291,8 @@ def run_jobs() -> None:
                 if sale.order.notes.get_or_create(message=f"qiang rejects the order's job with {error.code}")[1]:
                     logging.error("order %s needs a person: %s", sale.order.number, error)
                 continue
-        SaleOrder.objects.filter(pk=sale.pk).update(pending=F("pending") - sale.pending)
+        # A refund or another worker may have changed the count meanwhile.
+        SaleOrder.objects.filter(pk=sale.pk, pending=sale.pending).update(pending=0)
 
 
 def settle(sale: SaleOrder, order: Any) -> None:
@@ -301,6 +302,9 @@ def settle(sale: SaleOrder, order: Any) -> None:
 
     with transaction.atomic():
         lock_order(order)
+        sale.refresh_from_db(fields=["sold", "overpaid_cents"])
+        if sale.sold is not None:
+            return
 
         # The sold units can cost more or less than was charged for them. The rest of the payment is the unsold total.
         for sold in result.sold:
