@@ -44,6 +44,9 @@ public final class FlashSale {
     /** How long a buyer's request waits for qiang. */
     private static final Duration TIMEOUT = Duration.ofSeconds(2);
 
+    /** How many order numbers one click may try. */
+    private static final int NUMBERS_MAX = 3;
+
     /** The longest delay from a payment to its settle. */
     private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
 
@@ -95,7 +98,7 @@ public final class FlashSale {
     private final Database db;
     private final SecretKeySpec secret;
 
-    /** All processes have the same {@code secret}. */
+    /** The {@code secret} is the same in all processes, for ever. */
     public FlashSale(QiangClient qiang, Database db, byte[] secret) {
         this.qiang = qiang;
         this.quick = qiang.withTimeout(TIMEOUT);
@@ -125,6 +128,17 @@ public final class FlashSale {
             return new Refused(Codes.INVALID_REQUEST);
         }
 
+        for (int attempt = 0; attempt < NUMBERS_MAX; attempt++) {
+            Outcome outcome = tryNextNumber(pin, ip, form);
+            if (outcome != null) {
+                return outcome;
+            }
+        }
+        return new Refused("try_again");
+    }
+
+    /** Returns null if another click or a lost attempt has used the number. */
+    private Outcome tryNextNumber(String pin, String ip, Form form) throws SQLException {
         // Read the counter first. A click that sees it raised also sees the order that raised it.
         int used = usedNumbers(pin, form.saleId());
         String open = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?";
@@ -135,20 +149,19 @@ public final class FlashSale {
             release(earlier.id(), Cancel.Reason.DOWNSTREAM);
         }
 
-        // Only the request that stores the order may use its hold, or cancel it.
         String orderId = orderNumber(pin, form.saleId(), used);
         Outcome outcome = reserve(Grab.order(orderId).pin(pin).ip(ip).revision(1), orderId, form);
         if (outcome instanceof Refused refused) {
             if (refused.orderId() == null) {
                 return refused;
             }
-            // An attempt whose answer was lost has left another order under this number.
-            if (store(orderId, pin, form, used, "abandoned")) {
-                release(orderId, Cancel.Reason.DOWNSTREAM);
-            }
-            return new Refused("try_again");
+            // qiang has another order under this number. The next attempt cancels it.
+            store(orderId, pin, form, used, "abandoned");
+            return null;
         }
-        return store(orderId, pin, form, used, "unpaid") ? outcome : new Refused("try_again");
+
+        // Only the request that stores the order may use its hold.
+        return store(orderId, pin, form, used, "unpaid") ? outcome : null;
     }
 
     /** The button "Pay". The library's rising revision holds an expired order again. */
@@ -256,10 +269,16 @@ public final class FlashSale {
         });
     }
 
-    /** The order must not ship, even if its settle is still running. */
+    /** Nothing more is shipped or refunded for this payment, even if its notice comes later. */
     public void recordChargeback(String paymentId) throws SQLException {
+        // This waits for a running notice. It is a transaction of its own, because a duplicate key aborts one.
+        db.unlessDuplicate(tx -> tx.update("INSERT INTO payments VALUES (?)", paymentId));
+
         String stop = "UPDATE orders SET state = 'charged_back' WHERE payment_id = ? AND state IN ('paid', 'settled')";
-        db.update(stop, paymentId);
+        db.transaction(tx -> {
+            tx.update(stop, paymentId);
+            return tx.update("DELETE FROM refunds WHERE payment_id = ? AND sent = 0", paymentId);
+        });
     }
 
     /** Call it several times a second. An order that fails is tried again in the next call. */

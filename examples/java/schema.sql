@@ -37,7 +37,7 @@ CREATE TABLE orders (
 );
 CREATE INDEX orders_by_state ON orders (state, sale_id, pin);
 
--- Every payment whose notice has arrived.
+-- Every payment whose notice or chargeback has arrived.
 CREATE TABLE payments (
     payment_id VARCHAR(128) PRIMARY KEY
 );

@@ -22,6 +22,8 @@ import qiang
 CHANNEL = "web"
 CURRENCY = "CNY"
 TIMEOUT_S = 2
+# How many order numbers one click may try.
+NUMBERS_MAX = 3
 # The longest delay from a payment to its `settle`.
 SETTLE_MARGIN = timedelta(minutes=2)
 # This must exceed the payment provider's shortest deadline.
@@ -32,6 +34,7 @@ CREATE TABLE IF NOT EXISTS products (sku TEXT PRIMARY KEY, units INT CHECK (unit
 CREATE TABLE IF NOT EXISTS sales (sale_id TEXT PRIMARY KEY, sku TEXT, units INT CHECK (units >= 0));
 CREATE TABLE IF NOT EXISTS order_counters (pin TEXT, sale_id TEXT, used INT, PRIMARY KEY (pin, sale_id));
 -- An order is `unpaid`, `paid`, and then `settled`. Only in that state, ship its `kept` units.
+-- The other states are `abandoned`, `cancelled`, `returned` and `charged_back`.
 CREATE TABLE IF NOT EXISTS orders (
     order_id TEXT PRIMARY KEY, pin TEXT, sale_id TEXT, sku TEXT, quantity INT, unit_cents BIGINT,
     state TEXT, payment_id TEXT UNIQUE, kept INT);
@@ -68,7 +71,7 @@ class Shop:
     """Every change of state is a conditional write, so only one of two concurrent calls makes it."""
 
     def __init__(self, database: str, client: qiang.Client, secret: bytes) -> None:
-        """`database` is an SQLite file or a PostgreSQL URL. All processes have the same `secret`."""
+        """`database` is an SQLite file or a PostgreSQL URL. `secret` is the same in all processes, for ever."""
         self.database = database
         self.qiang = client
         self.view = client.sales_view(CHANNEL)
@@ -109,6 +112,16 @@ class Shop:
         if quantity < 1 or unit_cents < 0:
             return Refused("invalid_request")
 
+        form = {"pin": pin, "sale_id": sale_id, "sku": sku, "quantity": quantity, "unit_cents": unit_cents}
+        for _ in range(NUMBERS_MAX):
+            if result := self.try_next_number(form, ip):
+                return result
+        return Refused("try_again")
+
+    def try_next_number(self, form: Row, ip: str) -> PaymentPage | Refused | None:
+        """Returns None if another click or a lost attempt has used the number."""
+        pin, sale_id = form["pin"], form["sale_id"]
+
         # Read the counter first. A click that sees it raised then also sees the order that raised it.
         counters = self.sql("SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?", pin, sale_id)
         used = counters[0]["used"] if counters else 0
@@ -120,18 +133,16 @@ class Shop:
 
         # Every retry and device gets the same number, until an order is stored under it.
         order_id = hmac.new(self.secret, repr((pin, sale_id, used)).encode(), "sha256").hexdigest()[:32]
-        order: Row = {"order_id": order_id, "pin": pin, "sale_id": sale_id, "sku": sku}
-        order |= {"quantity": quantity, "unit_cents": unit_cents}
+        order = {"order_id": order_id, **form}
         result = self.reserve(order, ip, revision=1)
 
-        # Only the request that stores the order may use its hold, or cancel it.
+        # Only the request that stores the order may use its hold.
         if isinstance(result, PaymentPage):
-            return result if self.store(order, used, "unpaid") else Refused("try_again")
+            return result if self.store(order, used, "unpaid") else None
         if result.order_id:
-            # An attempt whose answer was lost has left another order under this number.
-            if self.store(order, used, "abandoned"):
-                self.release(order_id, "downstream")
-            return Refused("try_again")
+            # qiang has another order under this number. The next attempt cancels it.
+            self.store(order, used, "abandoned")
+            return None
         return result
 
     def pay(self, pin: str, ip: str, order_id: str) -> PaymentPage | Refused:
@@ -192,9 +203,12 @@ class Shop:
                 queue_refund(sql, payment_id, payment_id, cents, "unexpected_payment")
 
     def record_chargeback(self, payment_id: str) -> None:
-        """The order must not ship, even if its `settle` is still running."""
+        """Nothing more is shipped or refunded for this payment, even if its notice comes later."""
         stop = "UPDATE orders SET state = 'charged_back' WHERE payment_id = ? AND state IN ('paid', 'settled')"
-        self.sql(stop, payment_id)
+        with self.transaction() as sql:
+            sql("INSERT INTO payments VALUES (?) ON CONFLICT DO NOTHING", payment_id)
+            sql(stop, payment_id)
+            sql("DELETE FROM refunds WHERE payment_id = ? AND sent = 0", payment_id)
 
     def settle_payments(self) -> None:
         """Call it several times a second. An order that fails is tried again in the next call."""
@@ -289,7 +303,8 @@ def rows(cursor: Any) -> list[Row]:
 def main(node: str, database: str) -> None:
     """A new buyer buys two watches from the guide's sale."""
     with qiang.Client([node], token=os.environ.get("QIANG_TOKEN"), timeout=TIMEOUT_S) as client:
-        shop = Shop(database, client, secret=secrets.token_bytes())
+        # A real shop reads its own secret from its settings.
+        shop = Shop(database, client, secret=b"example")
         for statement in SCHEMA.split(";"):
             shop.sql(statement)
         if shop.sql("INSERT INTO products VALUES ('steel-watch', 500) ON CONFLICT DO NOTHING RETURNING sku"):

@@ -61,7 +61,7 @@ async def a_buyer_clicks_three_times(s: MinimalStage) -> None:
     await s.sale(9)
     ann = s.buyer()
     refusals = await s.race(*(s.buy(ann, 2, on=it) for it in (s.first, s.second, s.first)))
-    assert refusals.count(None) == 1, refusals
+    assert (refusals.count(None), refusals.count("unpaid_order")) == (1, 2), refusals
     await s.pays(ann)
     await s.gets(ann, 2)
 
@@ -104,6 +104,16 @@ async def a_chargeback_meets_the_settle(s: MinimalStage) -> int:
     # The provider has taken the money back itself, so the shop refunds nothing.
     assert (await s.units(ann), await s.reasons(ann)) == (0, [])
     return 1 - await s.total("kept", "orders WHERE pin", ann.pin)
+
+
+@race
+async def a_chargeback_meets_its_notice(s: MinimalStage) -> None:
+    await s.sale(9)
+    notice = s.charge(ann := await s.holder())
+    await s.race(s.first.call("record_payment", *notice), s.second.call("record_chargeback", notice[1]))
+    await s.run_jobs()
+    assert (await s.units(ann), await s.reasons(ann)) == (0, [])
+    await s.qiang.cancel(ann.order_id, reason="user")
 
 
 @race

@@ -183,9 +183,12 @@ async def lost_attempt(s: MinimalStage, units: int = 1) -> Buyer:
 async def a_lost_attempt_differs_from_the_next_click(s: MinimalStage) -> None:
     await s.sale(9, limits=Limits(per_pin=2))
     # She asks for fewer units, for too many, and for a price that she has made up.
-    for units, cents in [(1, PRICE), (3, PRICE), (2, 1)]:
+    for units, cents, code in [(1, PRICE, None), (3, PRICE, "pin_limit"), (2, 1, "price_changed")]:
         ann = await lost_attempt(s, 2)
-        assert await s.buy(ann, units, cents) == "try_again"
+        assert await s.buy(ann, units, cents) == code
+        if code is None:
+            await s.holds(units)
+            assert await s.cancel(ann)
         await s.holds(0)
         assert await s.buy(ann, 2) is None
         await s.pays(ann)
@@ -217,7 +220,7 @@ async def the_sku_of_a_lost_attempt_leaves_its_sale(s: MinimalStage) -> None:
     await s.sale(1)
     ann = await lost_attempt(s)
     await s.change(sku_ids=["another"])
-    assert [await s.buy(ann), await s.buy(ann)] == ["try_again", "sku_mismatch"]
+    assert await s.buy(ann) == "sku_mismatch"
 
 
 # Pay and Cancel.
@@ -362,6 +365,32 @@ async def payments_arrive_for_a_cancelled_order_and_with_a_wrong_amount(s: Minim
     await s.pays(bob)
     await s.gets(bob, 1)
     assert await s.press_pay(bob) == "not_unpaid"
+
+
+@quick
+async def a_chargeback_arrives_before_its_notice(s: MinimalStage) -> None:
+    await s.sale(9)
+    notice = s.charge(ann := await s.holder())
+    await s.first.call("record_chargeback", notice[1])
+    await s.first.call("record_payment", *notice)
+    await s.run_jobs()
+    assert (await s.units(ann), await s.reasons(ann)) == (0, [])
+    await s.cancel(ann)
+
+
+@quick
+async def a_chargeback_stops_the_queued_refund_of_its_payment(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann, bob = await s.holder(), await s.holder()
+    for buyer in (ann, bob):
+        await s.cancel(buyer)
+    _, payment_id, _ = await s.pays(ann)
+    await s.pays(bob)
+    await s.first.call("record_chargeback", payment_id)
+    await s.gets(bob, 0)
+
+    # The provider has taken her money back itself, which its books here do not show.
+    assert s.money(ann) == PRICE
 
 
 @scenario

@@ -299,7 +299,7 @@ async def she_finds_the_last_units_again_after_a_lost_answer(sale: Sale) -> None
 async def a_lost_answer_does_not_block_another_quantity(sale: Sale) -> None:
     await sale.open()
     await sale.lose_answer(quantity=1)
-    await sale.pay(await sale.buy(quantity=2))
+    await sale.pay(await sale.shop.call(*sale.click(quantity=2)))
     await sale.ends_with(Books(kept=2))
 
 
@@ -406,6 +406,21 @@ async def an_order_that_qiang_has_lost_needs_a_person_or_can_be_cancelled(sale: 
     await sale.ends_with(Books(kept=2))
 
 
+async def a_settle_that_qiang_rejects_needs_a_person(sale: Sale) -> None:
+    # An empty id gets the status 400.
+    row = f"'rejected', 'bob', '', '{sale.id}', 1, {PRICE}, 'paid', 'rejected', 0"
+    await sale.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
+
+    async def is_reported() -> bool:
+        logged = str((await sale.shop.attempt("settle_payments"))["logged"])
+        is_rejected = "invalid_request" in logged
+        assert not is_rejected or "needs a person" in logged, logged
+        return is_rejected
+
+    await until("qiang rejects the settle", is_reported)
+    await sale.shop.call("execute", "DELETE FROM orders WHERE order_id = 'rejected'")
+
+
 # Unusual payments.
 
 
@@ -483,7 +498,7 @@ async def three_clicks(sale: Sale) -> None:
     # The first order inserts her counter, and the second one raises it.
     for orders in (1, 2):
         results = await sale.shop.race(*[sale.click(quantity=1)] * 3)
-        assert sum("code" not in result for result in results) <= 1, results
+        check(sorted(result.get("code", "page") for result in results), ["page", "unpaid_order", "unpaid_order"])
         await sale.pay(await sale.buy(quantity=1))
         await sale.ends_with(Books(kept=orders))
 
@@ -565,6 +580,24 @@ async def a_chargeback_during_the_settle_stops_the_shipment(sale: Sale) -> None:
     check(await sale.states(), ["charged_back"])
 
 
+async def a_chargeback_before_or_during_the_notice_stops_the_shipment(sale: Sale) -> None:
+    await sale.open()
+    before, during = sale.notice(await sale.buy("ann")), sale.notice(await sale.buy("bob"))
+    await sale.shop.call("record_chargeback", before[2])
+    await sale.shop.call(*before)
+    await sale.shop.race(during, ("record_chargeback", during[2]))
+    await sale.ends_with(Books(held=4))
+
+
+async def a_chargeback_stops_the_queued_refund_of_its_payment(sale: Sale) -> None:
+    notices = [sale.notice({"order_id": "unknown", "cents": 70}, payment) for payment in "ab"]
+    for notice in notices:
+        await sale.shop.call(*notice)
+    await sale.shop.call("record_chargeback", notices[0][2])
+    sent = await sale.shop.call("send_refunds", 1)
+    check([f"{notice[2]} 70" in sent for notice in notices], [False, True])
+
+
 async def a_returned_unit_can_be_resold(sale: Sale) -> None:
     await sale.open()
     page = await sale.buy()
@@ -595,6 +628,7 @@ SCENARIOS: list[Scenario] = [
     a_settle_survives_a_crash,
     a_close_survives_a_crash,
     an_order_that_qiang_has_lost_needs_a_person_or_can_be_cancelled,
+    a_settle_that_qiang_rejects_needs_a_person,
     a_late_payment_is_sold_while_units_are_free,
     a_late_payment_gets_only_the_units_that_a_punctual_buyer_leaves,
     pay_holds_an_expired_order_again,
@@ -615,6 +649,8 @@ ONLY_IN_JAVA: list[Scenario] = [
     two_returns_refund_once,
     a_refund_is_sent_until_the_provider_accepts_it,
     a_chargeback_during_the_settle_stops_the_shipment,
+    a_chargeback_before_or_during_the_notice_stops_the_shipment,
+    a_chargeback_stops_the_queued_refund_of_its_payment,
     a_returned_unit_can_be_resold,
 ]
 
