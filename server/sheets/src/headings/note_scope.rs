@@ -1,8 +1,8 @@
 //! Tells a note about all prices, such as "All prices above are in TWD", from one about some rows,
 //! such as "Overseas prices in USD".
 //!
-//! Invariant: an unknown word before the currency may name some of the rows, so the statement is
-//! then not about all prices.
+//! Invariant: a statement that opens with a word such as "all" is about all prices, unless a known
+//! word restricts it. An unknown word may then stop an import, but never misprices a row.
 
 use qiang_api::fields::Measure;
 
@@ -16,25 +16,37 @@ use crate::cell::{is_one_of, mentions};
 const GENERAL_WORDS: &str = "note|notes|nb|remark|remarks|important|please|that|the|all|every|\
     this|of|in|on|and|are|is|above|below|sheet|table|list|sale|price|prices|amount|amounts|figures|\
     item|items|product|products|currency|unit|listed|shown|quoted|stated|given|noted|expressed|\
-    unless|otherwise|include|includes|included|including|tax|vat";
+    unless|otherwise|include|includes|included|including|tax|vat|our|promo|flash";
 
 /// The same for words that no space ends. Each stands before the shorter ones that it starts with.
 const GENERAL_PREFIXES: &str = "n.b|备注|備註|注意|注|註|特别说明|说明|說明|温馨提示|提示|\
     除特别注明外|除特别说明外|除另有注明外|除另有说明外|如无特别说明|所有|全部|全场|全表|以|上|下|述|\
     本次|本|表格|表中|表内|表|中|所列|所示|的|各|商品|活动|秒杀|促销|售价|报价|单价|标价|价格|價格|\
-    价|金额|单位|單位|币种|货币|含税|均|皆|都|一律|统一|为|為|是|按";
+    特价|特價|售價|价|金额|单位|單位|币种|货币|含税|均|皆|都|一律|统一|为|為|是|按";
 
-/// Words that extend a statement to all rows.
-const ALL_WORDS: &str = "all|every|above|所有|全部|全场|全表|本表|以上|上述|均|皆|都|一律|统一";
+/// Words that make all rows the subject of a statement.
+const ALL_WORDS: &str = "all|every|above|所有|全部|全场|全場|全表|本表|以上|上述";
+
+/// Words that mean "all" of any subject. They count only among general words.
+const EACH_WORDS: &str = "均|皆|都|一律|统一";
 
 /// Words that show that a statement has its own subject, and does not continue the one before it.
-const SUBJECT_WORDS: &str = "price|amount|above|价|價|金额|以上|上述";
+const SUBJECT_WORDS: &str = "price|amount|above|价|價|金额|金額|以上|上述";
 
 /// Words that point to the rows above a note.
 const ABOVE_WORDS: &str = "above|以上|上述";
 
+/// Words that select some of the rows, also in a remark after the currency.
+const SELECTING_WORDS: &str = "overseas|import|imported|foreign|international|cross-border|export|\
+    domestic|marked|starred|highlighted|海外|境外|国外|國外|国际|进口|進口|跨境|海淘|国内|标注|标有";
+
+/// Words that restrict a subject to some places, some goods or other amounts.
+const RESTRICTING_WORDS: &str = "other|remaining|with|from|section|store|warehouse|original|cost|\
+    shipping|us|uk|eu|japan|japanese|taiwan|hong kong|europe|european|american|其他|其余|部分|带|\
+    专区|仓|店|原价|成本|采购|运费|美国|日本|韩国|欧洲|香港|澳门|台湾|台灣";
+
 /// Words that take some rows out of a statement about all prices.
-const EXCEPTIONS: &str = "except|only|除|仅限";
+const EXCEPTIONS: &str = "except|除";
 
 /// A statement that all prices are in one currency.
 pub(super) struct Statement {
@@ -44,9 +56,12 @@ pub(super) struct Statement {
 
 /// Whether a note says nothing but a currency, as "Prices in EUR" does.
 pub(super) fn says_only_a_currency(note: &str) -> bool {
-    phrases(&normalized_note(note)).iter().all(|phrase| {
+    let text = normalized_note(note);
+    let is_restricted = split_at_currency(&text).is_some_and(|(_, _, rest)| is_predicate(rest));
+    let is_general = |phrase: &String| {
         after_general_words(phrase).is_empty() || Unit::default().add_word(Measure::Money, phrase)
-    })
+    };
+    !is_restricted && phrases(&text).iter().all(is_general)
 }
 
 /// The statements about all prices in a note, whatever its other sentences say.
@@ -66,15 +81,58 @@ pub(super) fn statements(note: &str) -> Vec<Statement> {
 }
 
 fn statement(sentence: &str) -> Option<Statement> {
-    let rest = after_general_words(sentence);
-    let subject = sentence.strip_suffix(rest)?;
-    let is_about_all = mentions(subject, ALL_WORDS) && mentions(subject, SUBJECT_WORDS);
-    if !is_about_all || mentions(rest, EXCEPTIONS) {
+    let (subject, codes, rest) = split_at_currency(sentence)?;
+
+    let remark = rest.trim_start_matches([' ', ',']).split(',').next()?;
+    let is_limit = remark.starts_with('(') || mentions(remark, "only|限");
+    let selects_rows = is_limit && mentions(remark, SELECTING_WORDS);
+    if selects_rows || is_predicate(rest) || mentions(rest, EXCEPTIONS) {
         return None;
     }
 
-    let codes = currencies_in(phrases(rest).first()?).pop()?;
-    Some(Statement { codes, is_about_rows_above: mentions(subject, ABOVE_WORDS) })
+    let is_about_rows_above = mentions(subject, ABOVE_WORDS);
+    names_all_prices(subject).then_some(Statement { codes, is_about_rows_above })
+}
+
+/// Whether the text before a currency stands for the prices of all rows.
+fn names_all_prices(subject: &str) -> bool {
+    if !mentions(subject, SUBJECT_WORDS) {
+        return false;
+    }
+
+    let unknown = after_general_words(subject);
+    if unknown.is_empty() {
+        return mentions(subject, ALL_WORDS) || mentions(subject, EACH_WORDS);
+    }
+
+    // A later clause may have its own subject, as in "All prices include tax, books are in USD".
+    let clause = subject.rsplit(',').next().unwrap_or_default();
+    let keeps_subject = mentions(clause, ALL_WORDS) || after_general_words(clause).is_empty();
+
+    let opening = subject.strip_suffix(unknown).unwrap_or_default();
+    let is_restricted = [SELECTING_WORDS, RESTRICTING_WORDS, EXCEPTIONS]
+        .into_iter()
+        .any(|words| mentions(unknown, words));
+    mentions(opening, ALL_WORDS) && keeps_subject && !is_restricted
+}
+
+/// Whether the text after a currency makes it part of the subject, as in "Prices in USD are final".
+fn is_predicate(rest: &str) -> bool {
+    rest.starts_with(" are ") || rest.starts_with(" is ")
+}
+
+/// Splits a normalized text at its first currency.
+fn split_at_currency(text: &str) -> Option<(&str, Codes, &str)> {
+    let (name, codes) = phrases(text).into_iter().find_map(|phrase| {
+        let codes = currencies_in(&phrase).pop()?;
+        Some((phrase, codes))
+    })?;
+
+    // A code may also be part of a word, as EUR is of "European".
+    let is_letter = |c: char| c.is_ascii_alphabetic();
+    text.match_indices(&name)
+        .map(|(at, _)| (&text[..at], codes, &text[at + name.len()..]))
+        .find(|(before, _, after)| !before.ends_with(is_letter) && !after.starts_with(is_letter))
 }
 
 /// Skips the general words at the start of a normalized text, with their punctuation.

@@ -19,7 +19,7 @@ use crate::cell::{is_one_of, mentions, money, normalized, time};
 use crate::preview::Row;
 
 /// Words that separate a unit from the rest of its sentence.
-const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are | is |prices|amounts|times";
+const MARKERS: &str = "单位|币种|货币|时区|为|為|以|按|是|!| in | are | is |prices|amounts|times";
 
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";

@@ -134,9 +134,23 @@ fn a_note_about_all_prices_stops_a_row_without_its_sign() {
         "All prices above are in TWD",
         "Please note that the sale prices are quoted in NT$",
         "Prepared by Mei. All prices in this sheet are in TWD (subject to change)",
+        "All prices shown here are in TWD",
+        "All our prices are in TWD",
+        "All promo prices are in TWD",
+        "All flash sale prices are in TWD",
+        "All Black Friday prices are in TWD",
+        "All the above prices are denominated in TWD",
+        "All prices above are in TWD, only while stocks last",
+        "All prices above are in TWD, overseas shipping is extra",
+        "以上价格均为新台币，仅限会员",
+        "以上特价均为新台币",
+        "以上团购价均为新台币",
+        "以上價格皆為新台幣",
+        "以上價格均以新臺幣計價",
+        "所有價格皆為台幣",
     ];
     for note in notes {
-        let file = |price| format!("id,qty,活动价(元)|a,5,NT$800|b,5,{price}|{note}");
+        let file = |price| format!("id,qty,活动价(元)|a,5,NT$800|b,5,{price}|\"{note}\"");
         check(&[("", &file("400"), "stops"), ("", &file("NT$400"), "TWD TWD")]);
     }
 
@@ -162,8 +176,16 @@ fn a_note_about_all_prices_of_some_rows_leaves_the_other_rows_alone() {
         "Prices in USD (overseas)",
         "All prices in USD (overseas only)",
         "All prices include tax. Imports are in USD",
+        "All prices include tax, books are in USD",
+        "All prices in USD are converted at checkout",
+        "Prices in USD are including tax",
+        "All prices of imported goods are in USD",
+        "All prices are in USD, except for domestic goods",
+        "All refunds are in USD",
+        "苹果手机价格均为美元",
+        "以上日本商品价格均为美元",
     ];
     for note in notes {
-        check(&[("", &format!("id,qty,price|a,5,99|b,5,US$8|{note}"), "CNY? USD")]);
+        check(&[("", &format!("id,qty,price|a,5,99|b,5,US$8|\"{note}\""), "CNY? USD")]);
     }
 }
