@@ -441,8 +441,7 @@ export const en = {
   "sheet.old_rows": "Rows without a year that are read as past: {rows}. If one is a coming sale, write its year.",
   "sheet.filtered_sale":
     "{id} stays on sale, although its row is filtered out. If it must not sell, open it and press Stop.",
-  "sheet.doubled_sale":
-    "A new row has the start of {id}, but another SKU. If it only corrects the SKU, the stock would double.",
+  "sheet.doubled_sale": "A new row may be {id} with a corrected SKU. If so, the stock would double.",
   "sku_correction.update": "First edit the SKUs of that sale, and then choose the file again.",
   "sku_correction.update_and_restore": "Instead, edit the SKUs of that sale, and keep the old SKU in the sheet.",
   "sheet.open_sale": "Open {id}",

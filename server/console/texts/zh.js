@@ -426,7 +426,7 @@ export const zh = {
   "sheet.missed_term": "{column} 列（{heading}）像是「{field}」，但不会导入：{example}",
   "sheet.old_rows": "第 {rows} 行没有年份，已按过去的活动忽略。如果其中有将来的活动，请写明年份。",
   "sheet.filtered_sale": "{id} 所在的行已被筛选排除，但活动仍会照常售卖。如果不应再卖，请打开它并点击「暂停」。",
-  "sheet.doubled_sale": "新增的一行与 {id} 同时开始，但 SKU 不同。如果只是更正 SKU，库存会翻倍。",
+  "sheet.doubled_sale": "新增的一行可能只是更正了 {id} 的 SKU。如果是这样，库存会翻倍。",
   "sku_correction.update": "请先修改那场活动的 SKU，再重新选择文件。",
   "sku_correction.update_and_restore": "请直接修改那场活动的 SKU，表格里保留原来的 SKU。",
   "sheet.open_sale": "打开 {id}",

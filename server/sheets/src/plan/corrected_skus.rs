@@ -23,32 +23,55 @@ pub enum SkuCorrection {
     UpdateAndRestore,
 }
 
+/// A leftover's possible repetition under another SKU.
+pub(super) struct Repetition<'a> {
+    pub correction: SkuCorrection,
+    /// The id of the new sale. `None` if several are equally likely.
+    pub new_id: Option<&'a str>,
+}
+
+/// A sale's start, quantity and price.
+type Offer = (Option<Timestamp>, u64, u64);
+
 /// The sales that an import creates.
+#[derive(Default)]
 pub(super) struct NewSales<'a> {
-    skus_by_start: HashMap<Option<Timestamp>, HashSet<BTreeSet<&'a str>>>,
+    ids_by_offer: HashMap<Offer, Vec<&'a str>>,
+    ids_by_start: HashMap<Timestamp, Vec<&'a str>>,
+    starts_and_skus: HashSet<(Option<Timestamp>, BTreeSet<&'a str>)>,
     is_identified_by_sku_and_start: bool,
 }
 
 impl<'a> NewSales<'a> {
     pub(super) fn of(rows: &'a [Row], is_identified_by_sku_and_start: bool) -> Self {
-        let mut skus_by_start: HashMap<_, HashSet<_>> = HashMap::new();
+        let mut sales = NewSales { is_identified_by_sku_and_start, ..Self::default() };
         for row in rows.iter().filter(|row| row.outcome == Outcome::Valid) {
             let skus: BTreeSet<&str> = row.texts("sku_ids").collect();
-            if !skus.is_empty() {
-                skus_by_start.entry(row.time("starts_at")).or_default().insert(skus);
+            if skus.is_empty() {
+                continue;
+            }
+
+            let start = row.time("starts_at");
+            sales.starts_and_skus.insert((start, skus));
+            if let Some(start) = start {
+                sales.ids_by_start.entry(start).or_default().push(row.id());
+            }
+
+            let cents = row.term("price")["promotion_cents"].as_u64();
+            if let Some((quantity, cents)) = row.term("quantity").as_u64().zip(cents) {
+                sales.ids_by_offer.entry((start, quantity, cents)).or_default().push(row.id());
             }
         }
-        NewSales { skus_by_start, is_identified_by_sku_and_start }
+        sales
     }
 
-    /// The advice for a leftover, if a new sale has its start and other SKUs, and pruning cannot
-    /// take back its quantity.
-    pub(super) fn correction(
+    /// Finds out whether a new sale resembles a leftover whose quantity pruning cannot take back.
+    pub(super) fn repetition(
         &self,
         sale: &'a PlannedJson,
         obstacle: Option<Obstacle>,
         planned: &Planned,
-    ) -> Option<SkuCorrection> {
+    ) -> Option<Repetition<'a>> {
         let slot_pool = sale.pools.iter().find(|id| is_pool_of_slots(id));
         let has_used_pool =
             slot_pool.and_then(|id| planned.get(id)).is_some_and(|pool| pool.has_orders);
@@ -58,13 +81,22 @@ impl<'a> NewSales<'a> {
 
         let start = sale.planned_starts_at.map(Time::timestamp);
         let skus: BTreeSet<&str> = sale.planned_sku_ids.iter().map(String::as_str).collect();
-        if skus.is_empty() || self.skus_by_start.get(&start)?.contains(&skus) {
+        if skus.is_empty() || self.starts_and_skus.contains(&(start, skus)) {
             return None;
         }
+
+        // Two sales without a start are alike only if they have the same quantity and price.
+        let terms = sale.planned_quantity.zip(sale.planned_promotion_cents);
+        let ids = terms
+            .and_then(|(quantity, cents)| self.ids_by_offer.get(&(start, quantity, cents)))
+            .or_else(|| self.ids_by_start.get(&start?))?;
+        let new_id = ids.first().copied().filter(|_| ids.len() == 1);
 
         // The pool of shared slots is found only by its id, which has the old SKU.
         let is_moved = sale.starts_at.map(Time::timestamp) != start;
         let is_found = self.is_identified_by_sku_and_start && !is_moved && slot_pool.is_none();
-        Some(if is_found { SkuCorrection::Update } else { SkuCorrection::UpdateAndRestore })
+        let correction =
+            if is_found { SkuCorrection::Update } else { SkuCorrection::UpdateAndRestore };
+        Some(Repetition { correction, new_id })
     }
 }

@@ -26,6 +26,9 @@ pub struct Leftover {
     /// Set if a new row may be this sale with a corrected SKU, which would double its stock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sku_correction: Option<SkuCorrection>,
+    /// The id of that row's sale, unless several rows are equally likely.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corrected_id: Option<String>,
 }
 
 /// Why a leftover cannot be pruned. Each message completes a sentence that starts with "it".
@@ -219,11 +222,14 @@ impl Sheet {
                 if obstacle.is_some() {
                     used_pools.extend(&sale.pools);
                 }
+
+                let repetition = new_sales.repetition(sale, obstacle, &options.planned);
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
                     obstacle,
-                    sku_correction: new_sales.correction(sale, obstacle, &options.planned),
+                    sku_correction: repetition.as_ref().map(|found| found.correction),
+                    corrected_id: repetition.and_then(|found| found.new_id).map(str::to_owned),
                 });
             } else if obstacle != Some(Obstacle::UnreadRow) {
                 plan.obsolete.push(id.clone());

@@ -28,6 +28,8 @@ fn imported(rows: &str, quantity: SlotQuantity) -> SheetOptions {
             pools: texts("pools"),
             planned_sku_ids: texts("sku_ids"),
             planned_starts_at: time("starts_at"),
+            planned_quantity: row.term("quantity").as_u64(),
+            planned_promotion_cents: row.term("price")["promotion_cents"].as_u64(),
             ..PlannedJson::default()
         };
         options.planned.insert(row.id().to_owned(), sale);

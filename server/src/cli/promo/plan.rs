@@ -100,10 +100,11 @@ impl LeftoverArgs {
             ));
         }
 
-        for id in &plan.filtered_sales {
+        if !plan.filtered_sales.is_empty() {
             print_stderr(printable(&format!(
-                "warning: {id} stays on sale, although its row is filtered out: if it must not \
-                 sell, run qiang promo stop {id}"
+                "warning: sales that stay on, although their rows are filtered out: {}. If one \
+                 must not sell, run qiang promo stop ID",
+                plan.filtered_sales.join(", ")
             )));
         }
 
@@ -162,17 +163,22 @@ impl LeftoverArgs {
 
 /// Warns if a new row may be this leftover with a corrected SKU.
 fn warn_of_double_stock(leftover: &Leftover) {
-    let next_step = match leftover.sku_correction {
+    let (next_step, after_creation) = match leftover.sku_correction {
         None => return,
-        Some(SkuCorrection::Update) => "then import the sheet",
-        Some(SkuCorrection::UpdateAndRestore) => "keep the old SKU in the sheet",
+        Some(SkuCorrection::Update) => {
+            ("then import the sheet", ", and keep the old SKU in the sheet")
+        }
+        Some(SkuCorrection::UpdateAndRestore) => ("keep the old SKU in the sheet", ""),
     };
 
     let id = &leftover.promotion_id;
+    let new_id = leftover.corrected_id.as_deref();
+    let new_sale = new_id.map_or("a new sale".to_owned(), |id| format!("the new sale {id}"));
+    let new_id = new_id.unwrap_or("NEW_ID");
     print_stderr(printable(&format!(
-        "warning: a new row has the start of {id}, but another SKU. If it only corrects the SKU, \
-         the stock would double, also with --prune: run qiang promo update {id} --skus NEW_SKU, \
-         and {next_step}"
+        "warning: {new_sale} may be {id} with a corrected SKU. If so, the stock would double, also \
+         with --prune: run qiang promo update {id} --skus NEW_SKU, and {next_step}. If this import \
+         creates the new sale, first run qiang promo stop {new_id}{after_creation}"
     )));
 }
 

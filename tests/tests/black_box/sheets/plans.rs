@@ -246,8 +246,9 @@ fn a_sale_whose_row_is_filtered_out_is_named_until_it_is_stopped() {
 
     let emptied = export.replace(",9,", ",,");
     let run = import(&node, &emptied, flags);
-    run.fails_naming(0, &["warning: 7 stays on sale", "qiang promo stop 7"]);
-    assert!(!run.stderr.contains("stop 8"), "{run}");
+    run.fails_naming(0, &["their rows are filtered out: 7. If", "qiang promo stop ID"]);
+    let both_emptied = format!("{}9,X,1,5,7,12\n", emptied.replace(",8,", ",,"));
+    import(&node, &both_emptied, &format!("{flags} --dry-run")).fails_naming(0, &["out: 7, 8. If"]);
     assert_eq!(node.promotion_by_id("7").view()["state"], "active");
 
     let path = "/v1/sheets/preview?plan=shop&mapping=woocommerce&currency=USD&strict=true";
@@ -257,7 +258,7 @@ fn a_sale_whose_row_is_filtered_out_is_named_until_it_is_stopped() {
     node.cli(&["promo", "stop", "7", "--yes"]).ok();
     let run = import(&node, &emptied, flags);
     run.ok();
-    assert!(!run.stderr.contains("stays on sale"), "{run}");
+    assert!(!run.stderr.contains("sales that stay on"), "{run}");
 }
 
 /// A sale that is running, and a sheet in which its SKU is corrected.
@@ -299,4 +300,42 @@ fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
 
     // Other goods may really take the slot.
     import(&node, CORRECTED, "--plan weekly --prune --strict").fails_naming(0, &["1 created"]);
+}
+
+#[test]
+fn the_advice_also_helps_after_a_script_has_created_the_second_sale() {
+    let node = Node::start();
+    let (old, new) = ("L1-20201111-1000", "L01-20201111-1000");
+    let script = format!("{PLAN} --prune");
+    import(&node, RUNNING, &script).ok();
+
+    // Another new row has the same start, but another price.
+    let tea = "T,5,3,2020/11/11 10:00,2127/11/11 10:00\n";
+    let advice = format!("first run qiang promo stop {new}, and keep the old SKU");
+    import(&node, &format!("{CORRECTED}{tea}"), &script).fails_naming(0, &["2 created", &advice]);
+
+    node.cli(&["promo", "stop", new, "--yes"]).ok();
+    node.cli(&["promo", "update", old, "--skus", "L01"]).ok();
+    import(&node, &format!("{RUNNING}{tea}"), &script).fails_naming(0, &["0 created, 0 updated"]);
+
+    let [old, new] = [old, new].map(|id| node.promotion_by_id(id).view());
+    assert_eq!([&old["state"], &new["state"]], ["active", "stopped"]);
+    assert_eq!(old["sku_ids"], json!(["L01"]));
+}
+
+#[test]
+fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
+    let node = Node::start();
+    import(&node, "SKU,qty,price\nA,5,9\nB,6,9\nC,7,8\n", "--plan weekly").ok();
+    let warnings = |rows: &str| -> Vec<String> {
+        let run =
+            import(&node, &format!("SKU,qty,price\n{rows}"), "--plan weekly --prune --dry-run");
+        run.ok();
+        let subjects = run.stderr.lines().filter_map(|line| line.split_once(" with a corrected"));
+        subjects.map(|(subject, _)| subject.to_owned()).collect()
+    };
+
+    assert_eq!(warnings("X,5,8\n"), [""; 0]);
+    assert_eq!(warnings("X,6,9\n"), ["warning: the new sale X may be B"]);
+    assert_eq!(warnings("X,6,9\nY,6,9\n"), ["warning: a new sale may be B"]);
 }
