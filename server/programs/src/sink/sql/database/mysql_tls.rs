@@ -112,7 +112,8 @@ fn warn_once() {
     WARNED.call_once(|| {
         print_warning(format_args!(
             "ssl-mode=REQUIRED does not verify the database's certificate: add \
-             &root_cert_path=FILE with the certificate of its CA"
+             &root_cert_path=FILE with the certificate of its CA, and, if the database's \
+             certificate lacks its host name, &danger_skip_domain_validation=true"
         ));
     });
 }
