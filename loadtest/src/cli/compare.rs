@@ -147,13 +147,21 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
     let compared = compared?;
 
     match args.output {
-        OutputFormat::Table => print(&tables(&compared)),
+        OutputFormat::Table => print(&tables(&compared))?,
         OutputFormat::Json => {
             let json =
                 serde_json::to_string(&compared).expect("all keys of a comparison are strings");
-            print(&json)
+            print(&json)?;
         }
     }
+
+    let cases = compared.iter().flat_map(|row| &row.cases);
+    let mut samples = cases.flat_map(|case| &case.samples);
+    if samples.any(|figures| figures.whole_sale.is_some() && figures.restart.is_none()) {
+        let reason = "a restart after a sale failed; the other figures are complete";
+        return Err(LoadTestError::Server(reason.to_owned()));
+    }
+    Ok(())
 }
 
 /// The temporary directory, or `/var/tmp` if that is a tmpfs, where fsync would cost nothing.

@@ -1,7 +1,7 @@
 //! One measurement of one case: starts or resumes the contender, and applies the row's method.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::contender::{BenchEnv, Contender};
@@ -10,7 +10,7 @@ use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::RunningContender;
 use super::snapshots::SnapshotWatch;
-use super::{ComparisonPlan, Effort, disk, postgres, restart, whole_sale};
+use super::{CompareObserver, ComparisonPlan, Effort, disk, postgres, restart, whole_sale};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
@@ -33,6 +33,7 @@ pub(super) fn take(
     row: &ComparisonRow,
     case: &Case,
     paused: &mut Option<RunningContender>,
+    observer: &mut impl CompareObserver,
 ) -> Result<Figures, LoadTestError> {
     let (server_cores, generator_cores) = match row.method {
         MeasureMethod::CpuTime => (Cores::First, Cores::Others),
@@ -51,7 +52,12 @@ pub(super) fn take(
     let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
     figures.disk_wait = disk_wait;
     if row.method == MeasureMethod::WholeSale {
-        figures.restart = Some(restart::measure(env, &mut running)?);
+        // The sale is measured and audited, so a failed restart costs only its own figures.
+        match restart::measure(env, &mut running) {
+            Ok(restart) => figures.restart = Some(restart),
+            Err(error) if env.stop.load(Ordering::Relaxed) => return Err(error),
+            Err(error) => observer.on_note(&format!("error: {}: {error}", case.name())),
+        }
     }
 
     if comparison.preload.is_some() && row.method.is_timed() {

@@ -210,7 +210,7 @@ fn compare_row(
             }
 
             observer.on_case(row.name, &case.name(), round + 1);
-            let measured = measurement::take(env, plan, row, case, &mut paused[index]);
+            let measured = measurement::take(env, plan, row, case, &mut paused[index], observer);
             if round + 1 == plan.effort.rounds {
                 paused[index] = None;
             }
