@@ -1,8 +1,8 @@
 //! Tells a note about all prices, such as "All prices above are in TWD", from one about some rows,
 //! such as "Overseas prices in USD".
 //!
-//! Invariant: a statement that opens with a word such as "all" is about all prices, unless a known
-//! word restricts it. An unknown word may then stop an import, but never misprices a row.
+//! Invariant: a statement is about all prices only if every word of its subject is known. An
+//! unknown word may select rows, as in "All Nike prices are in USD".
 
 use qiang_api::fields::Measure;
 
@@ -16,7 +16,8 @@ use crate::cell::{is_one_of, mentions};
 const GENERAL_WORDS: &str = "note|notes|nb|remark|remarks|important|please|that|the|all|every|\
     this|of|in|on|and|are|is|above|below|sheet|table|list|sale|price|prices|amount|amounts|figures|\
     item|items|product|products|currency|unit|listed|shown|quoted|stated|given|noted|expressed|\
-    unless|otherwise|include|includes|included|including|tax|vat|our|promo|flash";
+    unless|otherwise|include|includes|included|including|tax|vat|our|promo|flash|here|\
+    denominated|black|friday";
 
 /// The same for words that no space ends. Each stands before the shorter ones that it starts with.
 const GENERAL_PREFIXES: &str = "n.b|备注|備註|注意|注|註|特别说明|说明|說明|温馨提示|提示|\
@@ -24,11 +25,9 @@ const GENERAL_PREFIXES: &str = "n.b|备注|備註|注意|注|註|特别说明|�
     本次|本|表格|表中|表内|表|中|所列|所示|的|各|商品|活动|秒杀|促销|售价|报价|单价|标价|价格|價格|\
     特价|特價|售價|价|金额|单位|單位|币种|货币|含税|均|皆|都|一律|统一|为|為|是|按";
 
-/// Words that make all rows the subject of a statement.
-const ALL_WORDS: &str = "all|every|above|所有|全部|全场|全場|全表|本表|以上|上述";
-
-/// Words that mean "all" of any subject. They count only among general words.
-const EACH_WORDS: &str = "均|皆|都|一律|统一";
+/// Words that mean "all".
+const ALL_WORDS: &str =
+    "all|every|above|所有|全部|全场|全場|全表|本表|以上|上述|均|皆|都|一律|统一";
 
 /// Words that show that a statement has its own subject, and does not continue the one before it.
 const SUBJECT_WORDS: &str = "price|amount|above|价|價|金额|金額|以上|上述";
@@ -36,14 +35,9 @@ const SUBJECT_WORDS: &str = "price|amount|above|价|價|金额|金額|以上|上
 /// Words that point to the rows above a note.
 const ABOVE_WORDS: &str = "above|以上|上述";
 
-/// Words that select some of the rows, also in a remark after the currency.
+/// Words that select some of the rows in a remark after the currency.
 const SELECTING_WORDS: &str = "overseas|import|imported|foreign|international|cross-border|export|\
     domestic|marked|starred|highlighted|海外|境外|国外|國外|国际|进口|進口|跨境|海淘|国内|标注|标有";
-
-/// Words that restrict a subject to some places, some goods or other amounts.
-const RESTRICTING_WORDS: &str = "other|remaining|with|from|section|store|warehouse|original|cost|\
-    shipping|us|uk|eu|japan|japanese|taiwan|hong kong|europe|european|american|其他|其余|部分|带|\
-    专区|仓|店|原价|成本|采购|运费|美国|日本|韩国|欧洲|香港|澳门|台湾|台灣";
 
 /// Words that take some rows out of a statement about all prices.
 const EXCEPTIONS: &str = "except|除";
@@ -96,24 +90,9 @@ fn statement(sentence: &str) -> Option<Statement> {
 
 /// Whether the text before a currency stands for the prices of all rows.
 fn names_all_prices(subject: &str) -> bool {
-    if !mentions(subject, SUBJECT_WORDS) {
-        return false;
-    }
-
-    let unknown = after_general_words(subject);
-    if unknown.is_empty() {
-        return mentions(subject, ALL_WORDS) || mentions(subject, EACH_WORDS);
-    }
-
-    // A later clause may have its own subject, as in "All prices include tax, books are in USD".
-    let clause = subject.rsplit(',').next().unwrap_or_default();
-    let keeps_subject = mentions(clause, ALL_WORDS) || after_general_words(clause).is_empty();
-
-    let opening = subject.strip_suffix(unknown).unwrap_or_default();
-    let is_restricted = [SELECTING_WORDS, RESTRICTING_WORDS, EXCEPTIONS]
-        .into_iter()
-        .any(|words| mentions(unknown, words));
-    mentions(opening, ALL_WORDS) && keeps_subject && !is_restricted
+    mentions(subject, SUBJECT_WORDS)
+        && mentions(subject, ALL_WORDS)
+        && after_general_words(subject).is_empty()
 }
 
 /// Whether the text after a currency makes it part of the subject, as in "Prices in USD are final".

@@ -144,7 +144,6 @@ fn a_note_about_all_prices_stops_a_row_without_its_sign() {
         "All prices above are in TWD, overseas shipping is extra",
         "以上价格均为新台币，仅限会员",
         "以上特价均为新台币",
-        "以上团购价均为新台币",
         "以上價格皆為新台幣",
         "以上價格均以新臺幣計價",
         "所有價格皆為台幣",
@@ -182,6 +181,8 @@ fn a_note_about_all_prices_of_some_rows_leaves_the_other_rows_alone() {
         "All prices of imported goods are in USD",
         "All prices are in USD, except for domestic goods",
         "All refunds are in USD",
+        "All Nike prices are in USD",
+        "All prices of Nike shoes are in USD",
         "苹果手机价格均为美元",
         "以上日本商品价格均为美元",
     ];

@@ -323,7 +323,7 @@ fn a_demo_in_three_zones_passes_the_checks_and_sells_without_its_first_zone() {
         let passed = ["nodes", "redundancy", "leader", "settings"].into_iter().all(passes);
         passed.then_some(()).ok_or_else(|| response.to_string())
     });
-    run(Command::new(binary()).args(["check", "--server", &demo.address(1).to_string()])).exits(0);
+    run(Command::new(binary()).args(["check", "--server", demo.address(1)])).exits(0);
 
     demo.grab_until_granted(1, "o-1", "open");
     demo.kill(1);
