@@ -428,7 +428,7 @@ export const zh = {
   "sheet.filtered_sale": "{id} 所在的行已被筛选排除，但活动仍会照常售卖。如果不应再卖，请打开它并点击「暂停」。",
   "sheet.doubled_sale": "新增的一行可能只是更正了 {id} 的 SKU。如果是这样，库存会翻倍。",
   "sku_correction.update": "请先修改那场活动的 SKU，再重新选择文件。",
-  "sku_correction.update_and_restore": "请直接修改那场活动的 SKU，表格里保留原来的 SKU。",
+  "sku_correction.update_and_restore": "请直接修改这一行每个场次的 SKU，表格里保留原来的 SKU。",
   "sheet.open_sale": "打开 {id}",
   "sheet.past_slots": "已跳过 {count} 个已经结束的场次。",
   "sheet.pool": "各场次共用的库存",

@@ -119,8 +119,9 @@ impl Admin {
         let (peer, body) = match response {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                let version = self.status.report().version;
                 return refused(format!(
-                    "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
+                    "the node at {address} rejects this node's connection: {error}. If it speaks another protocol, install this node's version there, {version}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
                 ));
             }
             Err(error) if error.kind() == ErrorKind::InvalidData => {

@@ -55,20 +55,20 @@ pub fn outsider_warning(view: &ClusterView) -> Option<String> {
 
 /// Fails if a node has diverged, or if replicas have different states.
 pub fn check_replicas_agree(view: &ClusterView) -> Result<(), Failure> {
-    check_not_diverged(view)?;
+    let differing = view.differing_replicas.as_ref().map(|differing| {
+        format!(
+            "{differing}. A change of leader can lose orders, and qiang cannot tell which side is right. \
+             Keep the data of every node, and follow \"Replicas that differ\" in docs/operations/damaged-disk.md"
+        )
+    });
 
-    let Some(differing) = &view.differing_replicas else {
-        return Ok(());
-    };
-    Err(Failure::Check(format!(
-        "{differing}. A change of leader can lose orders, and qiang cannot tell which side is right. \
-         Keep the data of every node, and follow \"Replicas that differ\" in docs/operations/damaged-disk.md"
-    )))
+    let reports: Vec<String> = divergence_report(view).into_iter().chain(differing).collect();
+    if reports.is_empty() { Ok(()) } else { Err(Failure::Check(reports.join("\n"))) }
 }
 
-/// Fails if a node has committed entries that the leader lacks. This checks the replicas rather
-/// than the `diverged` field, because nodes of older versions do not send that field.
-fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
+/// Describes the nodes that have committed entries which the leader lacks. This reads the replicas
+/// rather than the `diverged` field, because nodes of older versions do not send that field.
+fn divergence_report(view: &ClusterView) -> Option<String> {
     let divergences: BTreeSet<String> = view
         .groups()
         .flat_map(|group| &group.replicas)
@@ -76,9 +76,9 @@ fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
         .map(printable)
         .collect();
     if divergences.is_empty() {
-        return Ok(());
+        return None;
     }
 
     let lines = Vec::from_iter(divergences).join("\n");
-    Err(Failure::Check(format!("the logs have diverged:\n{lines}")))
+    Some(format!("the logs have diverged:\n{lines}"))
 }

@@ -59,7 +59,7 @@ fn warn_of_uncertain_entries(offline: &Offline) {
         let entries = if count == 1 { "entry" } else { "entries" };
         print_stderr(format_args!(
             "warning: the result omits {count} log {entries} that this node did not know to be committed, so the last \
-             acknowledged changes may be missing; to include them, let the node rejoin its cluster first"
+             acknowledged changes may be missing; to include them, let the node rejoin its cluster first, unless it has diverged"
         ));
     }
 }

@@ -219,7 +219,7 @@ fn is_piece(word: &str) -> bool {
 /// Strips the words around a unit: `in cents` becomes `cents`, and `单位为分` and `以分为单位`
 /// become `分`.
 pub(crate) fn without_introduction(phrase: &str) -> &str {
-    let endings = ["为单位", "为准", "计价", "計價", "结算", "计算", "填写", "计"];
+    let endings = ["为单位", "为准", "计价", "計價", "结算", "计算", "計算", "填写", "计"];
     let phrase = phrase.trim_matches([':', '*', ' ']);
     let mut rest = endings.iter().find_map(|end| phrase.strip_suffix(end)).unwrap_or(phrase);
 

@@ -17,7 +17,7 @@ const GENERAL_WORDS: &str = "note|notes|nb|remark|remarks|important|please|that|
     this|of|in|on|and|are|is|above|below|sheet|table|list|sale|price|prices|amount|amounts|figures|\
     item|items|product|products|currency|unit|listed|shown|quoted|stated|given|noted|expressed|\
     unless|otherwise|include|includes|included|including|tax|vat|our|promo|flash|here|\
-    denominated|black|friday";
+    denominated|mentioned|displayed|final|black|friday";
 
 /// The same for words that no space ends. Each stands before the shorter ones that it starts with.
 const GENERAL_PREFIXES: &str = "n.b|备注|備註|注意|注|註|特别说明|说明|說明|温馨提示|提示|\

@@ -117,7 +117,7 @@ impl LeftoverArgs {
             let fate = match (self.action(leftover), leftover.obstacle) {
                 (Some(PlanAction::Prune), _) => ", to be discarded".to_owned(),
                 (Some(_), _) => ", to be kept".to_owned(),
-                (None, Some(obstacle)) => format!(", stays on sale because it {obstacle}"),
+                (None, Some(obstacle)) => format!(", stays as it is because it {obstacle}"),
                 (None, None) => String::new(),
             };
 
@@ -168,7 +168,9 @@ fn warn_of_double_stock(leftover: &Leftover) {
         Some(SkuCorrection::Update) => {
             ("then import the sheet", ", and keep the old SKU in the sheet")
         }
-        Some(SkuCorrection::UpdateAndRestore) => ("keep the old SKU in the sheet", ""),
+        Some(SkuCorrection::UpdateAndRestore) => {
+            ("keep the old SKU in the sheet", ". If the row has other slots, do the same for each")
+        }
     };
 
     let id = &leftover.promotion_id;

@@ -16,8 +16,11 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     let is_member = outsider_warning(view).is_none();
 
     let voters = view.nodes.iter().filter(|node| node.voter && is_member);
-    // An awaited voter may have the only copy of some orders, so it must not be replaced.
-    let is_missing = |node: &&NodeView| node.is_absent() && view.awaited_voter != Some(node.id);
+    // An awaited or diverged voter may have the only copy of some orders. The error says whether
+    // to keep it.
+    let is_missing = |node: &&NodeView| {
+        node.is_absent() && node.state != "diverged" && view.awaited_voter != Some(node.id)
+    };
     let missing = voters.filter(is_missing).map(|node| {
         format!(
             "voter {} is {}: restore or replace it before another node fails",

@@ -2,6 +2,7 @@
 
 use clap::Parser;
 use qiang_api::reply::cluster_view::ClusterView;
+use qiang_programs::client::cluster_view::check_replicas_agree;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;
@@ -195,6 +196,18 @@ fn status_says_to_keep_the_voter_that_the_election_waits_for() {
     let advice = status::check_no_voter_is_awaited(&view(&cluster)).unwrap_err().to_string();
     assert!(advice.contains("Keep node 2 and its data"), "{advice}");
     assert!(advice.contains("stop all other nodes first"), "{advice}");
+}
+
+#[test]
+fn status_reports_a_diverged_voter_beside_differing_replicas_without_other_advice() {
+    let mut cluster = cluster();
+    cluster["nodes"][1]["state"] = json!("diverged");
+    cluster["meta"]["replicas"][1]["stopped"] = json!("diverged: Keep node 2");
+    cluster["differing_replicas"] = json!({"index": 9, "sides": [[1, 3], [4]]});
+    assert_eq!(redundancy::warnings(&view(&cluster), jiff::Timestamp::now()).concat(), "");
+
+    let report = check_replicas_agree(&view(&cluster)).unwrap_err().to_string();
+    assert!(report.contains("Keep node 2") && report.contains("nodes [1, 3] and [4]"), "{report}");
 }
 
 #[test]

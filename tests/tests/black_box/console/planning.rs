@@ -132,7 +132,7 @@ fn a_corrected_sku_of_a_running_sale_is_warned_about_until_the_import() {
     page.press("I have reviewed these warnings").press("Create").sees("1 created");
 
     upload("L01");
-    let warning = "the stock would double. Instead, edit the SKUs of that sale";
+    let warning = "the stock would double. Instead, edit the SKUs of each sale";
     page.sees(warning).sees("Open L1").press("Keep 1 sale").press("Keep").sees("1 sale kept");
     page.press("Create 1 promotion").press("Create").sees("I have reviewed").sees(warning);
 }

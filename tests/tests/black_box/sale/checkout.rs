@@ -56,10 +56,10 @@ fn a_removed_sku_is_refused_at_the_next_checkout_but_its_payment_is_sold() {
     let sale = node.promotion("A").with("sku_ids", json!(["cable", "手表 XL"])).create();
     let cart = |revision| node.grab("o", "ann").replace(revision).of("A", 1).skus(&["手表 XL"]);
     cart(2).granted();
+    cart(2).replayed();
 
     sale.merge(&json!({"sku_ids": ["cable"]})).expect(200);
-    cart(2).replayed();
-    for revision in [1, 3] {
+    for revision in [1, 2, 3] {
         let refusal = cart(revision).refused(409, "sku_mismatch");
         assert_eq!(json!([refusal["promotion_id"], refusal["sku_id"]]), json!(["A", "手表 XL"]));
         assert_eq!(refusal["order"], node.order("o").view());
