@@ -443,7 +443,8 @@ export const en = {
     "{id} stays on sale, although its row is filtered out. If it must not sell, open it and press Stop.",
   "sheet.doubled_sale": "A new row may be {id} with a corrected SKU. If so, the stock would double.",
   "sku_correction.update": "First edit the SKUs of that sale, and then choose the file again.",
-  "sku_correction.update_and_restore": "Instead, edit the SKUs of each sale of that row, and keep the old SKU in the sheet.",
+  "sku_correction.update_and_restore":
+    "Instead, edit the SKUs of each sale of that row, and keep the old SKU in the sheet.",
   "sheet.open_sale": "Open {id}",
   "sheet.past_slots": "Left out: {count|time slot that is|time slots that are} already over.",
   "sheet.pool": "Stock that the slots share",
