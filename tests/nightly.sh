@@ -274,6 +274,7 @@ run_nightly() {
                 check "shop-$from" test_shop shop --seed "$from" --rounds 5
                 check "oscar-$from" test_shop oscar --seed "$from"
                 check "minimal-$from" test_minimal_shop "$from"
+                check ports test_ports
                 ;;
             site)
                 check site test_site
@@ -322,6 +323,12 @@ test_features() {
 test_shop() {
     build_binary
     examples/python shop tests/shops/run.py "$@"
+}
+
+# Runs the PHP page and the Java program on both databases. The gate runs each on one.
+test_ports() {
+    build_binary
+    with_report run_cargo test --workspace --test black_box -- --include-ignored keeps_its_books
 }
 
 # Runs all scenarios and races of the minimal shop, on SQLite and on PostgreSQL.

@@ -26,6 +26,7 @@ fn the_java_program_keeps_its_books_on_postgres() {
 }
 
 #[test]
+#[ignore = "repeats a slow test on another database; run ./dev nightly shops"]
 fn the_java_program_keeps_its_books_on_mysql() {
     play(DatabaseKind::MySql, "mysql", "mariadb-java-client.jar", "libmariadb-java");
 }

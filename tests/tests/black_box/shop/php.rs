@@ -344,6 +344,7 @@ fn the_first_php_pages_after_a_start_wait_for_the_list() {
 }
 
 #[test]
+#[ignore = "repeats a slow test on another database; run ./dev nightly shops"]
 fn the_php_page_keeps_its_books_on_postgres() {
     play(DatabaseKind::Postgres);
 }
