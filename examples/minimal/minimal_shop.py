@@ -2,16 +2,12 @@
 
 docs/guides/checkout.md explains it. A sale needs one SKU and a price, and no limit by card. Your web
 framework calls `Shop` from any thread or process, and offers "Try again" after an exception.
-`main` makes one purchase. Only PostgreSQL needs a driver, which `examples/python minimal` installs.
 """
 
 import contextlib
 import hmac
 import logging
-import os
-import secrets
 import sqlite3
-import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -21,6 +17,7 @@ import qiang
 
 CHANNEL = "web"
 CURRENCY = "CNY"
+# The `timeout` of the client that `Shop` gets.
 TIMEOUT_S = 2
 # How many order numbers one click may try.
 NUMBERS_MAX = 3
@@ -298,32 +295,3 @@ def queue_refund(sql: Sql, refund_id: str, payment_id: str, cents: int, reason: 
 def rows(cursor: Any) -> list[Row]:
     names = [column[0] for column in cursor.description or ()]
     return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
-
-
-def main(node: str, database: str) -> None:
-    """A new buyer buys two watches from the guide's sale."""
-    with qiang.Client([node], token=os.environ.get("QIANG_TOKEN"), timeout=TIMEOUT_S) as client:
-        # A real shop reads its own secret from its settings.
-        shop = Shop(database, client, secret=b"example")
-        for statement in SCHEMA.split(";"):
-            shop.sql(statement)
-        if shop.sql("INSERT INTO products VALUES ('steel-watch', 500) ON CONFLICT DO NOTHING RETURNING sku"):
-            shop.set_aside("watch", "steel-watch", 100)
-
-        shop.view.wait_until_fresh(10)
-        if (unit_cents := shop.offers("steel-watch").get("watch")) is None:
-            sys.exit(f"the sale watch is not on offer: {shop.view.error or 'create it as the guide shows'}")
-        page = shop.buy(secrets.token_hex(8), "203.0.113.9", "watch", "steel-watch", 2, unit_cents)
-        if isinstance(page, Refused):
-            sys.exit(f"the purchase was refused: {page.code}")
-
-        shop.record_payment(page.order_id, f"payment-{page.order_id}", page.cents)
-        shop.settle_payments()
-        (order,) = shop.sql("SELECT * FROM orders WHERE order_id = ?", page.order_id)
-        print(f"charged {page.cents}, {order['state']}, ship {order['kept']} of {order['sku']}")
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 3:
-        sys.exit("usage: minimal_shop.py http://127.0.0.1:7400 shop.db|postgresql://HOST/DATABASE")
-    main(sys.argv[1], sys.argv[2])

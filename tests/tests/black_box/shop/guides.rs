@@ -9,8 +9,6 @@ use std::iter;
 use std::process::Command;
 use tempfile::TempDir;
 
-const MINIMAL_SHOP: &str = "examples/minimal/minimal_shop.py";
-
 /// A node with the tokens of `qiang init`.
 pub(super) struct NodeWithTokens {
     pub(super) node: Node,
@@ -39,7 +37,7 @@ impl NodeWithTokens {
 }
 
 #[test]
-fn the_requests_and_the_program_of_the_checkout_guide_need_only_the_shop_token() {
+fn the_requests_of_the_checkout_guide_need_only_the_shop_token() {
     let secured = NodeWithTokens::start();
     let blocks = blocks("docs/guides/checkout.md", "sh");
     // The first block is the staff's, who create the promotion.
@@ -55,17 +53,6 @@ fn the_requests_and_the_program_of_the_checkout_guide_need_only_the_shop_token()
     let admin = secured.node.with_token(&secured.admin_token);
     let counters = ["confirmed", "remaining"].map(|it| admin.promotion_by_id("watch").number(it));
     assert_eq!(counters, [2, 98]);
-
-    if !has_python_venv() {
-        return skip_missing("python3-venv");
-    }
-    let mut program = python(MINIMAL_SHOP);
-    program.arg(format!("http://{}", secured.node.http_address()));
-    program.arg(secured.node.scratch("shop.db")).env("QIANG_TOKEN", &secured.shop_token);
-    let done = run_within(&mut program, STARTS_WITHIN);
-    let printed = format!("`{}`", done.ok().trim());
-    assert!(read("docs/guides/checkout.md").contains(&printed), "the guide lacks {printed}");
-    assert_eq!(admin.promotion_by_id("watch").number("confirmed"), 4);
 }
 
 /// The `qiang` commands in the row of a problem in `sale-night.md`, for the promotion `A`.
@@ -142,7 +129,8 @@ fn the_checkout_guide_shows_the_sql_of_the_minimal_shop() {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let blocks = blocks("docs/guides/checkout.md", "sql");
     assert_eq!(blocks.len(), 1);
-    assert!(words(&read(MINIMAL_SHOP)).contains(&words(&blocks[0])), "it lacks {}", blocks[0]);
+    let program = read("examples/minimal/minimal_shop.py");
+    assert!(words(&program).contains(&words(&blocks[0])), "it lacks {}", blocks[0]);
 }
 
 #[test]
