@@ -2,6 +2,7 @@
 
 docs/guides/checkout.md explains it. A sale needs one SKU and a price, and no limit by card. Your web
 framework calls `Shop` from any thread or process, and offers "Try again" after an exception.
+Run `SCHEMA` once, and give `Shop` a `qiang.Client(nodes, token=..., timeout=TIMEOUT_S)`.
 """
 
 import contextlib
@@ -17,7 +18,6 @@ import qiang
 
 CHANNEL = "web"
 CURRENCY = "CNY"
-# The `timeout` of the client that `Shop` gets.
 TIMEOUT_S = 2
 # How many order numbers one click may try.
 NUMBERS_MAX = 3
