@@ -1,8 +1,8 @@
 """The smallest complete shop: a "Buy now" button, and orders that never change.
 
-docs/guides/checkout.md explains it. A sale needs one SKU and a price, and no limit by card. Your web
+docs/guides/checkout.md explains its steps. A sale needs one SKU and a price, and no limit by card. Your web
 framework calls `Shop` from any thread or process, and offers "Try again" after an exception.
-Run `SCHEMA` once, and give `Shop` a `qiang.Client(nodes, token=..., timeout=TIMEOUT_S)`.
+Run `SCHEMA` once, and give every `Shop` the same secret and a `qiang.Client(nodes, token=..., timeout=TIMEOUT_S)`.
 """
 
 import contextlib
@@ -10,9 +10,8 @@ import hmac
 import logging
 import sqlite3
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 import qiang
 
@@ -39,14 +38,14 @@ CREATE INDEX IF NOT EXISTS orders_by_state ON orders (state, sale_id, pin);
 CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS refunds (refund_id TEXT PRIMARY KEY, payment_id TEXT, cents BIGINT, reason TEXT, sent INT)
 """
+IS_OPEN = "state IN ('unpaid', 'abandoned')"
 
 Row = dict[str, Any]
 # Runs a statement with the values of its `?`, and returns its rows.
 Sql = Callable[..., list[Row]]
 
 
-@dataclass
-class PaymentPage:
+class PaymentPage(NamedTuple):
     """Open the provider's page with these values. If it `outlives_hold`, warn of a possible refund."""
 
     order_id: str
@@ -55,8 +54,7 @@ class PaymentPage:
     outlives_hold: bool
 
 
-@dataclass
-class Refused:
+class Refused(NamedTuple):
     """Show a message for the code. For `unpaid_order`, show that order with Pay and Cancel."""
 
     code: str
@@ -67,36 +65,28 @@ class Refused:
 class Shop:
     """Every change of state is a conditional write, so only one of two concurrent calls makes it."""
 
-    def __init__(self, database: str, client: qiang.Client, secret: bytes) -> None:
-        """`database` is an SQLite file or a PostgreSQL URL. `secret` is the same in all processes, for ever."""
+    def __init__(self, database: Any, client: qiang.Client, secret: bytes) -> None:
+        """`database` is an SQLite file's name or a `psycopg_pool.ConnectionPool`. `secret` must never change."""
         self.database = database
         self.qiang = client
         self.view = client.sales_view(CHANNEL)
         self.secret = secret
 
-        self.pool = None
-        if database.startswith(("postgres://", "postgresql://")):
-            from psycopg_pool import ConnectionPool
-
-            self.pool = ConnectionPool(database, open=True)
-
     @contextlib.contextmanager
     def transaction(self) -> Iterator[Sql]:
-        if self.pool:
-            with self.pool.connection() as db:
-                yield lambda statement, *values: rows(db.execute(statement.replace("?", "%s"), values))
-        else:
+        if isinstance(self.database, str):
             with contextlib.closing(sqlite3.connect(self.database, timeout=30)) as db, db:
                 yield lambda statement, *values: rows(db.execute(statement, values))
+        else:
+            with self.database.connection() as db, db.transaction():
+                yield lambda statement, *values: rows(db.execute(statement.replace("?", "%s"), values))
 
     def sql(self, statement: str, *values: object) -> list[Row]:
         with self.transaction() as sql:
             return sql(statement, *values)
 
-    # What a buyer does.
-
     def offers(self, sku: str) -> dict[str, int]:
-        """The unit price of each sale that gets a button. A sold-out one may hold her own units."""
+        """Step 2. The unit price of each sale that gets a button. A sold-out one may hold her own units."""
         return {
             sale.promotion_id: sale.price.promotion_cents
             for sale in self.view.sales(sku)
@@ -105,59 +95,55 @@ class Shop:
         }
 
     def buy(self, pin: str, ip: str, sale_id: str, sku: str, quantity: int, unit_cents: int) -> PaymentPage | Refused:
-        """The buttons "Buy now" and "Try again". The last four arguments come from the form."""
+        """Steps 3 and 4. The buttons "Buy now" and "Try again". The last four arguments come from the form."""
         if quantity < 1 or unit_cents < 0:
             return Refused("invalid_request")
 
         form = {"pin": pin, "sale_id": sale_id, "sku": sku, "quantity": quantity, "unit_cents": unit_cents}
         for _ in range(NUMBERS_MAX):
-            if result := self.try_next_number(form, ip):
+            # Read the counter first. A click that sees it raised then also sees the order that raised it.
+            counters = self.sql("SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?", pin, sale_id)
+            used = counters[0]["used"] if counters else 0
+            for earlier in self.sql(f"SELECT * FROM orders WHERE {IS_OPEN} AND sale_id = ? AND pin = ?", sale_id, pin):
+                if earlier["state"] == "unpaid":
+                    return Refused("unpaid_order", order_id=earlier["order_id"])
+                self.cancel(pin, earlier["order_id"], reason="downstream")
+
+            # Every retry and device gets the same number, until an order is stored under it.
+            order_id = hmac.new(self.secret, repr((pin, sale_id, used)).encode(), "sha256").hexdigest()[:32]
+            order = {"order_id": order_id, **form}
+            result = self.reserve(order, ip, revision=1)
+
+            if isinstance(result, Refused):
+                if not result.order_id:
+                    return result
+                # qiang has another order under this number. The next round cancels it.
+                self.store(order, used, "abandoned")
+            elif self.store(order, used, "unpaid"):
                 return result
         return Refused("try_again")
 
-    def try_next_number(self, form: Row, ip: str) -> PaymentPage | Refused | None:
-        """Returns None if another click or a lost attempt has used the number."""
-        pin, sale_id = form["pin"], form["sale_id"]
-
-        # Read the counter first. A click that sees it raised then also sees the order that raised it.
-        counters = self.sql("SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?", pin, sale_id)
-        used = counters[0]["used"] if counters else 0
-        open_orders = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?"
-        for earlier in self.sql(open_orders, sale_id, pin):
-            if earlier["state"] == "unpaid":
-                return Refused("unpaid_order", order_id=earlier["order_id"])
-            self.release(earlier["order_id"], "downstream")
-
-        # Every retry and device gets the same number, until an order is stored under it.
-        order_id = hmac.new(self.secret, repr((pin, sale_id, used)).encode(), "sha256").hexdigest()[:32]
-        order = {"order_id": order_id, **form}
-        result = self.reserve(order, ip, revision=1)
-
-        # Only the request that stores the order may use its hold.
-        if isinstance(result, PaymentPage):
-            return result if self.store(order, used, "unpaid") else None
-        if result.order_id:
-            # qiang has another order under this number. The next attempt cancels it.
-            self.store(order, used, "abandoned")
-            return None
-        return result
-
     def pay(self, pin: str, ip: str, order_id: str) -> PaymentPage | Refused:
-        """The button "Pay". The library's rising revision holds an expired order again."""
+        """Step 5. The button "Pay". The library's rising revision holds an expired order again."""
         unpaid = self.sql("SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
         return self.reserve(unpaid[0], ip, revision=None) if unpaid else Refused("not_unpaid")
 
-    def cancel(self, pin: str, order_id: str) -> bool:
-        """The button "Cancel", also for staff. Returns False if the order is no longer unpaid."""
-        unpaid = self.sql("SELECT 1 FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
-        return self.release(order_id, "user") if unpaid else False
+    def cancel(self, pin: str, order_id: str, reason: str = "user") -> bool:
+        """Step 5. The button "Cancel", also for staff. Returns False if the order is no longer open."""
+        if not self.sql(f"SELECT 1 FROM orders WHERE order_id = ? AND pin = ? AND {IS_OPEN}", order_id, pin):
+            return False
+
+        # qiang comes first, so after a failure her next click still finds the order.
+        self.qiang.cancel(order_id, reason=reason)
+        cancel = f"UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND {IS_OPEN} RETURNING state"
+        return bool(self.sql(cancel, order_id))
 
     def units_set_aside(self, sale_id: str, sku: str) -> int:
         sales = self.sql("SELECT units FROM sales WHERE sale_id = ? AND sku = ?", sale_id, sku)
         return int(sales[0]["units"]) if sales else 0
 
     def reserve(self, order: Row, ip: str, revision: int | None) -> PaymentPage | Refused:
-        """A refusal has `order_id` if qiang already knows this number."""
+        """Steps 4 and 6. A refusal has `order_id` if qiang already knows this number."""
         order_id, pin, quantity = order["order_id"], order["pin"], order["quantity"]
         if (units := self.units_set_aside(order["sale_id"], order["sku"])) < quantity:
             return Refused("sold_out", remaining=units)
@@ -173,7 +159,7 @@ class Shop:
         return PaymentPage(order_id, cents, max(safe, earliest), outlives_hold=safe < earliest)
 
     def store(self, order: Row, used: int, state: str) -> bool:
-        """Uses up the order's number. Returns False if another request has done so first."""
+        """Uses up the order's number. Only the request that gets True may use or cancel its hold."""
         count = """INSERT INTO order_counters VALUES (?, ?, 1) ON CONFLICT (pin, sale_id)
             DO UPDATE SET used = order_counters.used + 1 WHERE order_counters.used = ? RETURNING used"""
         with self.transaction() as sql:
@@ -182,16 +168,8 @@ class Shop:
             sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)", *order.values(), state)
         return True
 
-    def release(self, order_id: str, reason: str) -> bool:
-        """qiang comes first, so after a failure her next click still finds the order."""
-        self.qiang.cancel(order_id, reason=reason)
-        cancel = "UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state IN ('unpaid', 'abandoned')"
-        return bool(self.sql(f"{cancel} RETURNING state", order_id))
-
-    # Payments and refunds.
-
     def record_payment(self, order_id: str, payment_id: str, cents: int) -> None:
-        """The provider's webhook. Only the first notice of a payment counts."""
+        """Step 7. The provider's webhook. Only the first notice of a payment counts."""
         pay = """UPDATE orders SET state = 'paid', payment_id = ?
             WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ? RETURNING state"""
         with self.transaction() as sql:
@@ -208,7 +186,7 @@ class Shop:
             sql("DELETE FROM refunds WHERE payment_id = ? AND sent = 0", payment_id)
 
     def settle_payments(self) -> None:
-        """Call it several times a second. An order that fails is tried again in the next call."""
+        """Steps 8 and 9. Call it several times a second. An order that fails is tried again in the next call."""
         for order in self.sql("SELECT * FROM orders WHERE state = 'paid'"):
             try:
                 self.settle(order)
@@ -239,12 +217,9 @@ class Shop:
         for refund in self.sql("SELECT * FROM refunds WHERE sent = 0"):
             try:
                 send(refund["payment_id"], refund["cents"], refund["refund_id"])
+                self.sql("UPDATE refunds SET sent = 1 WHERE refund_id = ?", refund["refund_id"])
             except Exception:
                 logging.exception("cannot refund payment %s yet", refund["payment_id"])
-            else:
-                self.sql("UPDATE refunds SET sent = 1 WHERE refund_id = ?", refund["refund_id"])
-
-    # What staff do.
 
     def take_back(self, order_id: str) -> bool:
         """The buyer returns her order. Returns False unless it is settled."""
@@ -258,7 +233,7 @@ class Shop:
         return False
 
     def set_aside(self, sale_id: str, sku: str, units: int) -> None:
-        """Call it before you create the sale in qiang, and before you add units there."""
+        """Step 1. Call it before you create the sale in qiang, and before you add units there."""
         add = """INSERT INTO sales VALUES (?, ?, ?) ON CONFLICT (sale_id)
             DO UPDATE SET units = sales.units + excluded.units WHERE sales.sku = excluded.sku RETURNING sku"""
         take = "UPDATE products SET units = units - ? WHERE sku = ? AND units >= ? RETURNING sku"
@@ -267,7 +242,7 @@ class Shop:
                 raise ValueError(f"the sale {sale_id} has another SKU, or the stock lacks {units} of {sku}")
 
     def close_sale(self, sale_id: str) -> bool:
-        """Returns False while the sale is running, or any of its units are held or settling."""
+        """Step 10. Returns False while the sale is running, or any of its units are held or settling."""
         try:
             sale = self.qiang.get_promotion(sale_id)
             if sale.state not in ("ended", "deleted") or sale.held:
@@ -294,4 +269,4 @@ def queue_refund(sql: Sql, refund_id: str, payment_id: str, cents: int, reason: 
 
 def rows(cursor: Any) -> list[Row]:
     names = [column[0] for column in cursor.description or ()]
-    return [dict(zip(names, row, strict=True)) for row in cursor] if names else []
+    return [row if isinstance(row, dict) else dict(zip(names, row, strict=True)) for row in cursor] if names else []

@@ -8,7 +8,6 @@ step, and `pause_s` waits at each, so that two calls overlap. `stall_at=N` waits
 import argparse
 import asyncio
 import contextlib
-import dataclasses
 import functools
 import json
 import logging
@@ -47,10 +46,20 @@ class Call(threading.local):
 call = Call()
 
 
+def open_database(name: str) -> object:
+    if not name.startswith(("postgres://", "postgresql://")):
+        return name
+
+    # Only the runs on PostgreSQL need this package.
+    from psycopg_pool import ConnectionPool
+
+    return ConnectionPool(name, open=True)
+
+
 class Site(Shop):
     def __init__(self, arguments: argparse.Namespace) -> None:
         client = qiang.Client([arguments.qiang], token=os.environ["QIANG_TOKEN"], timeout=TIMEOUT_S)
-        super().__init__(arguments.database, client, b"the secret of all processes")
+        super().__init__(open_database(arguments.database), client, b"the secret of all processes")
         self._provider = Provider(arguments.provider)
         self._writes = 0
         self._stall: threading.Event | None = None
@@ -99,7 +108,7 @@ class Site(Shop):
             return {"code": "unavailable"}
         except ValueError:
             return {"code": "ValueError"}
-        return dataclasses.asdict(result) if isinstance(result, PaymentPage | Refused) else result
+        return result._asdict() if isinstance(result, PaymentPage | Refused) else result
 
 
 def main(arguments: argparse.Namespace) -> None:
