@@ -403,7 +403,8 @@ test_systemd() {
 # those that only this layout needs.
 test_incidents() {
     local runbook
-    command -v rclone >/dev/null || die "the test of the archive's copy needs rclone"
+    # The machines have only the system's PATH.
+    [[ -x /usr/bin/rclone ]] || die "the test of the archive's copy needs /usr/bin/rclone: apt-get install rclone"
     run_cargo build --workspace --bin qiang --bin qiang-load
     for runbook in hold_expiry rehearsal salvage restore_until undo_call_off split_brain same_address same_address_of_the_archiver \
         living_machine dead_archiver 'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
