@@ -118,19 +118,20 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
     });
     let status = qiang(&cluster, 1, &["status"]);
     status.fails_naming(6, &["Keep node 2 and its data", "stop all other nodes first"]);
+    status.fails_naming(6, &["only as many other voters as a majority needs"]);
     assert!(!status.stderr.contains("restore or replace"), "{status}");
 
     for id in [1, 3, 2] {
         cluster.node_mut(id).kill();
     }
-    cluster.node_mut(2).launch(false);
-    wait_until(FAILS_OVER_WITHIN, "node 2 runs", || {
-        cluster.node(2).try_get("/v1/cluster?local=true").map_err(|error| error.to_string())
-    });
-    for id in [1, 3] {
+    for id in [2, 1] {
         cluster.node_mut(id).launch(false);
     }
     cluster.node_mut(1).wait_ready();
+    cluster.node(1).grab("cai", "cai").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+
+    cluster.node_mut(3).launch(false);
+    cluster.settle();
     cluster.node(1).get("/v1/orders/ann").expect(200);
 }
 
