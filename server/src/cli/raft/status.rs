@@ -204,7 +204,7 @@ fn hold_notice(view: &ClusterView) -> Option<String> {
 /// Fails if the responding node elects no leader without the entries of another node.
 ///
 /// A restart can make that node forget that its last entries were committed. Then only its vote
-/// protects them, so the advice keeps it in every majority until there is a leader.
+/// protects them, so the advice keeps it in every majority until sales have resumed.
 pub(super) fn check_no_voter_is_awaited(view: &ClusterView) -> Result<(), Failure> {
     let Some(voter) = view.awaited_voter else {
         return Ok(());
@@ -213,8 +213,8 @@ pub(super) fn check_no_voter_is_awaited(view: &ClusterView) -> Result<(), Failur
     Err(Failure::Check(format!(
         "the election waits for node {voter}, which has committed entries that the other voters lack: their disks may have been rolled back.\n\
          Keep node {voter} and its data until `qiang raft wait` succeeds. If it is stopped or replaced while they run, they continue without its orders.\n\
-         If node {voter} cannot lead, stop all other nodes first. Then repair and restart node {voter}.\n\
-         After that, start only as many other voters as a majority needs, so that they cannot outvote it. Start the rest once sales have resumed"
+         If node {voter} cannot lead, stop all other nodes first. Then repair and restart node {voter}, and read the voters from its `qiang status --stale`.\n\
+         Start just enough voters to form a majority together with node {voter}, beginning in another data centre. Start the rest only once sales have resumed"
     )))
 }
 

@@ -196,7 +196,7 @@ fn status_says_to_keep_the_voter_that_the_election_waits_for() {
     let advice = status::check_no_voter_is_awaited(&view(&cluster)).unwrap_err().to_string();
     assert!(advice.contains("Keep node 2 and its data"), "{advice}");
     assert!(advice.contains("stop all other nodes first"), "{advice}");
-    assert!(advice.contains("only as many other voters as a majority needs"), "{advice}");
+    assert!(advice.contains("a majority together with node 2"), "{advice}");
 }
 
 #[test]

@@ -117,16 +117,19 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
         log.contains("Keep node 2 running").then_some(()).ok_or(log)
     });
     let status = qiang(&cluster, 1, &["status"]);
-    status.fails_naming(6, &["Keep node 2 and its data", "stop all other nodes first"]);
-    status.fails_naming(6, &["only as many other voters as a majority needs"]);
+    let advice =
+        ["Keep node 2 and its data", "stop all other nodes first", "majority together with node 2"];
+    status.fails_naming(6, &advice);
     assert!(!status.stderr.contains("restore or replace"), "{status}");
 
     for id in [1, 3, 2] {
         cluster.node_mut(id).kill();
     }
-    for id in [2, 1] {
-        cluster.node_mut(id).launch(false);
-    }
+    cluster.node_mut(2).launch(false);
+    wait_until(FAILS_OVER_WITHIN, "node 2 runs", || {
+        cluster.node(2).try_get("/v1/cluster?local=true").map_err(|error| error.to_string())
+    });
+    cluster.node_mut(1).launch(false);
     cluster.node_mut(1).wait_ready();
     cluster.node(1).grab("cai", "cai").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
 

@@ -183,6 +183,34 @@ fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
     cluster.node(1).grab("o-2", "bob").of("P", 1).granted_within(FAILS_OVER_WITHIN);
 }
 
+/// `qiang status` advises this order of starts after a rollback of disks.
+#[test]
+fn sales_resume_with_one_voter_of_each_site() {
+    let mut cluster = with_primary();
+    cluster.node(1).promotion("tea").quantity(9).create();
+    wait_until(FAILS_OVER_WITHIN, "the primary has the majority", || {
+        let sites = voters(cluster.node(1));
+        (sites == ["a", "a", "b"]).then_some(()).ok_or(format!("{sites:?}"))
+    });
+    cluster.settle();
+    for id in 1..=4 {
+        cluster.node_mut(id).kill();
+    }
+
+    cluster.node_mut(1).launch(false);
+    let voter_of_b = wait_until(FAILS_OVER_WITHIN, "node 1 lists the voters", || {
+        let status = qiang(&cluster, 1, &["status", "--stale", "-o", "json"]);
+        let view: Value = serde_json::from_str(&status.stdout).map_err(|_| status.to_string())?;
+        let mut nodes = view["nodes"].as_array().into_iter().flatten();
+        let voter = nodes.find(|node| node["voter"] == true && node["dc"] == "b");
+        voter.and_then(|node| node["id"].as_u64()).ok_or(status.to_string())
+    });
+    cluster.node_mut(voter_of_b).launch(false);
+
+    cluster.node_mut(1).wait_ready();
+    cluster.node(1).grab("ann", "ann").of("tea", 1).granted_within(FAILS_OVER_WITHIN);
+}
+
 #[test]
 fn the_primary_is_moved_maintained_and_cleared_under_load() {
     let random = Random::from_environment();
