@@ -5,13 +5,14 @@
 
 #![cfg(target_os = "linux")]
 
+use std::fs;
 use std::net::Ipv4Addr;
 use std::ops::Range;
-use std::{env, fs, process, thread};
 
 use qiang_engine::Shard;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::shard_of;
+use qiang_testkit::has_run_in_own_process;
 
 use crate::sale_script::SaleScript;
 use crate::script::BEGINNING;
@@ -21,8 +22,9 @@ use crate::support::promotion_id;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// This variable is set in the process that measures.
-const MEASURING: &str = "TEST_MEASURES_MEMORY";
+/// With these settings, the resident memory follows the allocations closely.
+const ALLOCATOR_SETTINGS: &[(&str, &str)] =
+    &[("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")];
 
 /// The earlier orders allocate each table's first chunks.
 const MEASURED: Range<u32> = 2_000..10_000;
@@ -91,8 +93,8 @@ fn a_changed_cart_fits_the_rules() {
 
 /// Each buyer reserves the `carts` in turn, and pays for the last. `rows` are the rules that apply.
 fn check(terms: &str, carts: &[&str], rows: &[&str]) {
-    if env::var_os(MEASURING).is_none() {
-        return run_in_own_process();
+    if has_run_in_own_process(ALLOCATOR_SETTINGS) {
+        return;
     }
     let [resident, estimate, snapshot, flows] = measure(terms, carts);
     println!("resident {resident}, estimate {estimate}, snapshot {snapshot}, flows {flows}");
@@ -110,19 +112,6 @@ fn check(terms: &str, carts: &[&str], rows: &[&str]) {
         let fits = (need..=need * 3 / 2).contains(&planned);
         assert!(fits, "column {column} plans {planned} bytes for {need}");
     }
-}
-
-fn run_in_own_process() {
-    let output = process::Command::new(env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", thread::current().name().unwrap()])
-        .envs([(MEASURING, "1"), ("MIMALLOC_ALLOW_THP", "0")])
-        .env("MIMALLOC_PURGE_DELAY", "0")
-        .output()
-        .unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success(), "{text}");
-    let (_, figures) = text.split_once("resident").expect("the test has run");
-    println!("resident{}", figures.lines().next().unwrap());
 }
 
 /// The numbers in the manual's row that starts with `name`.

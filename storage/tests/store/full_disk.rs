@@ -209,6 +209,11 @@ fn an_idle_store_can_write_on_a_disk_that_fills_after_a_flush_from_the_reserve()
 
 #[test]
 fn a_repair_without_a_reserve_gives_the_space_of_the_deleted_file_to_the_new_one() {
+    // A child process of another test would hold the deleted file open until its `exec`.
+    if qiang_testkit::has_run_in_own_process(&[]) {
+        return;
+    }
+
     let Some(disk) = SmallDisk::mount(32 * MIB) else {
         return;
     };
