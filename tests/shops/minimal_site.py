@@ -15,7 +15,6 @@ import os
 import random
 import signal
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -40,7 +39,8 @@ class Call(threading.local):
         self.steps_until_crash -= 1
         if self.steps_until_crash == 0:
             os.kill(os.getpid(), signal.SIGKILL)
-        time.sleep(random.uniform(self.pause_s / 2, self.pause_s))
+        # `time.sleep` fails under libfaketime, which the nightly test of future dates uses.
+        threading.Event().wait(random.uniform(self.pause_s / 2, self.pause_s))
 
 
 call = Call()
