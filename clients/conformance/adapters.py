@@ -23,7 +23,7 @@ import json
 import os
 import shlex
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import IO, Any, Self
 
 Json = dict[str, Any]
@@ -56,6 +56,15 @@ class Call:
         problem: Json = (await self.fails("api"))["problem"]
         assert problem["code"] == code, problem
         return problem
+
+
+async def fails_unsent(start: Callable[[], Call]) -> Json:
+    """The failure of a write that is retried until its deadline, and can never be sent.
+
+    A retry may start just before the deadline, and count as possibly sent. That is rare, so a second call decides.
+    """
+    outcome = await start().fails("unavailable", "unknown")
+    return outcome if outcome["error"] == "unavailable" else await start().fails("unavailable")
 
 
 class Adapter:

@@ -9,7 +9,7 @@ import tomllib
 from functools import partial
 from pathlib import Path
 
-from adapters import unique
+from adapters import fails_unsent, unique
 from cases_mock import PROMOTION
 from fixture import Fixture, expect
 from mock_node import Request, problem
@@ -185,9 +185,9 @@ async def test_a_token_from_a_callback_rotates_without_a_new_client(t: Fixture) 
     mock.handler = Request.succeed
     c = await t.client(mock, token_file=str(file))
     # The callback throws, and then it returns an invalid token.
-    await c.grab("o", timeout_ms=200).fails("unavailable")
+    await fails_unsent(lambda: c.grab("o", timeout_ms=200))
     file.write_text("secret\n")
-    assert "secret" not in (await c.grab("o", timeout_ms=200).fails("unavailable"))["message"]
+    assert "secret" not in (await fails_unsent(lambda: c.grab("o", timeout_ms=200)))["message"]
     for token in ("first", "second"):
         file.write_text(token)
         await c.grab("o")

@@ -4,7 +4,7 @@ import asyncio
 import socket
 from pathlib import Path
 
-from adapters import unique
+from adapters import fails_unsent, unique
 from cases_view import page, sale
 from fixture import Fixture, expect
 from mock_node import Request
@@ -48,7 +48,7 @@ async def test_every_address_of_a_name_is_tried(t: Fixture) -> None:
         expect(await c.grab("o"), granted=True)
         assert mock.requests[0].headers["host"] == f"qiang_1.test:{port}"
         c = await adapter.open([f"http://unknown.test:{port}"], timeout_ms=1000)
-        assert "unknown.test" in (await c.grab("o").fails("unavailable"))["message"]
+        assert "unknown.test" in (await fails_unsent(lambda: c.grab("o")))["message"]
     finally:
         await adapter.stop()
 
