@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The order id is the idempotency key: a retry with the same id and content returns the original result.
-// Optional fields are not sent while they have their zero value.
+// The order id is the idempotency key: a retry with the same id and content reserves no further units. Optional
+// fields are not sent while they have their zero value.
 type Grab struct {
 	_ extensible
 

@@ -96,7 +96,7 @@ export type ErrorCode = Open<
   | "sku_mismatch"
 >;
 
-/** The order id is the idempotency key: a retry with the same id and content returns the original result. */
+/** The order id is the idempotency key: a retry with the same id and content reserves no further units. */
 export interface GrabRequest {
   order_id: string;
   pin: string;

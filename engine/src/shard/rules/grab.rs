@@ -1,10 +1,13 @@
 //! Decides a grab, over all shards that its items are on.
 //!
-//! The order id is checked first. A retry of a granted grab gets the original response, even if the
-//! promotions have changed since. The other checks run item by item, in the documented order: the
-//! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
-//! of the items, the capacity and the SKUs are checked last. A grab with `wait` joins the waiting
-//! list if it fails only the stock check.
+//! The order id is checked first. Without `replace`, a retry of a granted grab gets the original
+//! response, even if the promotions have changed since. With `replace`, a retry has its SKUs
+//! checked again in [`super::replace`], so it is refused if one of them has left the sale.
+//!
+//! The other checks run item by item, in the documented order: the promotion's state, the channel,
+//! the rate limit, the purchase limits, then the stock. The pools of the items, the capacity and
+//! the SKUs are checked last. A grab with `wait` joins the waiting list if it fails only the stock
+//! check.
 //!
 //! After a sell-out, [`crate::early_refusal`] rejects most grabs before they get here.
 //!
