@@ -213,6 +213,10 @@ class ShopBuyer(Buyer):
     async def deliver_notice(self) -> None:
         assert await self._act("POST", "/notice") is None
 
+    async def deliver_notice_for(self, order_id: str) -> None:
+        """The order is one of hers, but need not be that of her cart."""
+        await self.http.post(f"/api/orders/{order_id.removeprefix(f'{self.name}-')}/notice", raise_for_status=True)
+
     async def cancel(self) -> None:
         assert await self._act("POST", "/cancel") is None
 

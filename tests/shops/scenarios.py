@@ -359,6 +359,64 @@ async def a_payment_notice_arrives_twice_at_once(s: Stage) -> None:
 
 
 @scenario
+@needs_notices
+async def an_unknown_payment_of_a_restored_shop_goes_to_a_person_and_pays_no_later_order(s: Stage) -> None:
+    # The backup lacks her whole order, or only its charge.
+    for is_order_in_backup in (False, True):
+        sale, ann = await s.sale("mug", 9), s.buyer()
+        assert isinstance(ann, ShopBuyer)
+        await ann.choose(mug=1)
+        if is_order_in_backup:
+            await s.reserves(ann)
+        async with s.restores_database():
+            await s.reserves(ann)
+            await ann.pay_without_notice()
+        order_id = await s.order_id(sale)
+        s.expect_unknown_payment(order_id, SALE)
+
+        await ann.deliver_notice_for(order_id)
+        await s.alerts(order_id, "payment")
+
+        # Her browser still has the old number, under which the provider would not charge her again.
+        await ann.choose(mug=2)
+        assert await s.checks_out(ann) == "order_returned"
+        await s.shows("mug", SALE)
+        await ann.see_new_prices()
+        await s.reserves(ann)
+        await ann.deliver_notice_for(order_id)
+        await s.gets(ann, 0)
+        await s.pays(ann, 2 * SALE, mug=2)
+
+        # The person who was told releases the old hold.
+        assert await s.qiang.cancel(order_id, reason="user")
+        await s.end_scenario()
+
+
+@scenario
+async def an_unknown_payment_of_another_site_is_not_refunded(s: Stage) -> None:
+    """The other site shares the provider's account and the sale, so its order is also in the change feed."""
+    sale, stranger = await s.sale("mug", 9), s.buyer()
+    order_id = f"{stranger.name}-1"
+    assert await s.qiang.reserve(order_id=order_id, pin="stranger", ip="192.0.2.1", channel="web", items={sale: 1})
+    s.charge_for_another_site(order_id, SALE)
+    await s.qiang.settle(order_id, {sale: 1})
+
+    # Oscar charges within the buyer's request, and has no route for notices.
+    if isinstance(stranger, ShopBuyer):
+        await stranger.deliver_notice_for(order_id)
+        await s.alerts(order_id, "payment")
+
+    assert await s.qiang.cancel(order_id, reason="user", refund=True)
+    if s.reads_feed:
+        feed = s.qiang.changes(after=FeedPosition("now"), follow=False)
+        assert not [change async for change in feed]
+        await s.has_read(feed.position.cursor)
+
+    # The shop's jobs run for this purchase, and must leave the other payment alone.
+    await s.pays(await s.reserves(mug=1), SALE, mug=1)
+
+
+@scenario
 async def two_of_the_staff_refund_the_same_line_at_once(s: Stage) -> None:
     await s.sale("mug", 9)
     await s.pays(ann := await s.reserves(mug=2, cable=1), 2 * SALE + CABLE, mug=2, cable=1)
@@ -658,6 +716,19 @@ async def a_removed_sku_is_settled_if_its_payment_has_started(s: Stage) -> None:
     await s.expire(sale)
     await remove_watch(s, sale)
     await s.pays(ann, SALE, smartwatch=1)
+
+
+@scenario
+async def a_late_payment_takes_no_stock_of_the_product_for_which_its_sale_was_reopened(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.expire(sale)
+    await s.qiang.merge_promotion(sale, ends_at=datetime.now(UTC))
+    await s.qiang.merge_promotion(sale, sku_ids=["speaker"], ends_at=datetime.now(UTC) + timedelta(hours=2))
+    await s.shows("speaker", SALE)
+
+    s.set_stock("speaker", 1)
+    await s.pays(ann, SALE, mug=1)
+    await s.pays(await s.reserves(speaker=1), SALE, speaker=1)
 
 
 @scenario
@@ -1407,6 +1478,7 @@ QUICK_SCENARIOS: list[Scenario] = [
     the_cart_is_edited,
     the_shop_refunds_the_only_sale_line_of_a_mixed_order,
     support_refunds_in_qiang,
+    an_unknown_payment_of_another_site_is_not_refunded,
     a_late_payment_finds_its_units,
     one_of_two_sales_is_called_off,
     a_removed_sku_does_not_get_the_held_units_of_another_sku,

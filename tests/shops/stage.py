@@ -19,6 +19,7 @@ from qiang import ApiError, AsyncClient, Price
 from buyers import Buyer
 from network import Network
 from shop.catalogue import CURRENCY, PRODUCTS
+from shop.provider import Provider
 
 WITHIN_S = 60
 STOCK = 10_000
@@ -57,6 +58,8 @@ class Stage:
         self._open_sales: list[str] = []
         self._expected: dict[str, tuple[int, Counter[str]]] = {}
         self._alerted: set[str] = set()
+        # The cents of each payment that the provider has, and the shop has no record of.
+        self._unknown_payments: dict[str, int] = {}
         # What the current scenario has added to each SKU's stock.
         self._added_stock = Counter[str]()
         self.visitor = self.buyer()
@@ -102,6 +105,19 @@ class Stage:
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
             await self._process.wait()
+
+    @contextlib.asynccontextmanager
+    async def restores_database(self) -> AsyncIterator[None]:
+        """The shop loses what it writes in this block. The provider and qiang keep their records."""
+        with (
+            contextlib.closing(sqlite3.connect(self._database, timeout=WITHIN_S)) as database,
+            contextlib.closing(sqlite3.connect(":memory:")) as backup,
+        ):
+            database.backup(backup)
+            yield
+            await self.kill_shop()
+            backup.backup(database)
+        await self.start_shop()
 
     async def close(self) -> None:
         await self.kill_shop()
@@ -220,6 +236,14 @@ class Stage:
     def expect(self, buyer: Buyer, cents: int, **units: int) -> None:
         self._expected[buyer.name] = (cents, Counter(units))
 
+    def expect_unknown_payment(self, order_id: str, cents: int) -> None:
+        """The provider must keep all of this payment, and no order of the shop may count it."""
+        self._unknown_payments[order_id] = cents
+
+    def charge_for_another_site(self, order_id: str, cents: int) -> None:
+        Provider(f"{self._database}.payments").charge(order_id, cents, "stranger")
+        self.expect_unknown_payment(order_id, cents)
+
     async def has_money_right(self) -> None:
         """Compares the shop with its provider, and leaves qiang out."""
         await eventually(lambda: self.compare_books([]))
@@ -271,7 +295,7 @@ class Stage:
             # A further charge of the order o-1 has a reference such as o-1+2.
             payments[reference.partition("+")[0]] += cents
         charged = {(order_id, cents) for _, order_id, cents, is_on_delivery in orders if not is_on_delivery}
-        differences = charged ^ set(payments.items())
+        differences = charged ^ set(self._unknown_payments.items()) ^ set(payments.items())
         assert not differences, f"the shop and the provider differ: {differences}"
         for name in (buyer.name for buyer in self._buyers):
             goods = Counter(sku for buyer, sku, _, units, _ in lines if buyer == name for _ in range(units))

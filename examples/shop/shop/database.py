@@ -64,6 +64,8 @@ CREATE TABLE IF NOT EXISTS refunds (
     charge TEXT,
     cents INTEGER NOT NULL
 );
+-- The payments that the shop learned of only by their notice. The mock provider's id of a payment is its order number.
+CREATE TABLE IF NOT EXISTS unknown_payments (order_id TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS alerts (order_id TEXT, message TEXT, PRIMARY KEY (order_id, message));
 CREATE TABLE IF NOT EXISTS feed (id INTEGER PRIMARY KEY, cursor TEXT NOT NULL, history TEXT);
 """
@@ -131,6 +133,9 @@ class Database:
         order = self.order(order_id)
         if order and order["card"]:
             return "order_confirmed"
+        if self._sql.execute("SELECT 1 FROM unknown_payments WHERE order_id = ?", (order_id,)).fetchone():
+            # The number is used up, or that payment would pay for another cart.
+            return "order_returned"
         return "order_returned" if order and order["reason"] == "user" else None
 
     def has_stock(self, order_id: str, cart: list[Line]) -> bool:
@@ -188,9 +193,17 @@ class Database:
             self._update(order_id, card=card)
 
     def record_payment(self, order_id: str) -> None:
-        """Handles the provider's notice, which may be late or repeated."""
+        """Handles the provider's notice, which may be late or repeated.
+
+        An unknown payment is not refunded. It may belong to another site on the same provider account, or to an order
+        that a restore of this database has lost. Its goods may have been shipped.
+        """
         with self._sql:
-            if (order := self.order(order_id)) and order["card"] and order["payment"] == "none":
+            order = self.order(order_id)
+            if not order or not order["card"]:
+                self._sql.execute("INSERT OR IGNORE INTO unknown_payments VALUES (?)", (order_id,))
+                self._alert(order_id, "the shop has no record of this payment; look it up at the provider")
+            elif order["payment"] == "none":
                 self._accept(order_id)
 
     def accept_on_delivery(self, order_id: str) -> None:
@@ -329,8 +342,7 @@ class Database:
     def alert(self, order_id: str, message: str) -> None:
         """Stands in for a ticket that a person must handle."""
         with self._sql:
-            if self._sql.execute("INSERT OR IGNORE INTO alerts VALUES (?, ?)", (order_id, message)).rowcount:
-                log.error("order %s needs a person: %s", order_id, message)
+            self._alert(order_id, message)
 
     def feed_position(self) -> qiang.FeedPosition | None:
         row = self._sql.execute("SELECT cursor, history FROM feed").fetchone()
@@ -359,6 +371,10 @@ class Database:
                 self._allocate(line, line["quantity"])
         self._update(order_id, state="held", payment="paid", reason=None, stock_until=None)
         self._queue(order_id)
+
+    def _alert(self, order_id: str, message: str) -> None:
+        if self._sql.execute("INSERT OR IGNORE INTO alerts VALUES (?, ?)", (order_id, message)).rowcount:
+            log.error("order %s needs a person: %s", order_id, message)
 
     def _cancel(self, order_id: str) -> None:
         self._release(order_id)

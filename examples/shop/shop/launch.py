@@ -25,7 +25,7 @@ SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 
 # How long a starting shop waits for the sales. Without them, it opens with its usual prices.
 FIRST_PRICES_S = 5.0
 # Raise this when the tables of either shop change. The examples have no migrations.
-DATABASE_VERSION = 4
+DATABASE_VERSION = 5
 
 Serve = Callable[[AsyncClient, argparse.Namespace], Awaitable[None]]
 

@@ -111,15 +111,17 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
             refusal = await checkout.pay(order_id, ip_of(request), card)
         except DeclinedError:
             refusal = "declined"
-        if request.query.get("notice") != "later":
+
+        is_charged = db.why_final(order_id) == "order_confirmed"
+        if is_charged and request.query.get("notice") != "later":
             db.record_payment(order_id)
         return order_response(order_id, refusal)
 
     @routes.post(f"{order_path}/notice")
     async def notice(request: web.Request) -> web.Response:
-        """Stands in for the provider's notice that the buyer has paid."""
-        db.record_payment(order_id := order_id_of(request))
-        return order_response(order_id)
+        """Stands in for the provider's notice that the buyer has paid. After an error, a provider would repeat it."""
+        db.record_payment(order_id_of(request))
+        return web.json_response({})
 
     @routes.post(f"{order_path}/pay-on-delivery")
     async def pay_on_delivery(request: web.Request) -> web.Response:
