@@ -8,7 +8,10 @@ Run `SCHEMA` once, and give every `Shop` the same secret and a `qiang.Client(nod
 import contextlib
 import hmac
 import logging
+import re
+import secrets
 import sqlite3
+import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
@@ -24,6 +27,13 @@ NUMBERS_MAX = 3
 SETTLE_MARGIN = timedelta(minutes=2)
 # This must exceed the payment provider's shortest deadline.
 TIME_TO_PAY_MIN = timedelta(minutes=2)
+# The longest delay from a payment to its notice, with the provider's retries.
+NOTICE_DELAY_MAX = timedelta(hours=1)
+# How often product pages may read a sale's stock, and report that it is missing.
+STOCK_READ_INTERVAL_S = 1
+STOCK_ERROR_INTERVAL_S = 60
+# qiang's rule for ids: no control characters or line breaks, no whitespace at either end, and not `.` or `..`.
+ID = re.compile(r"(?!\s|\.\.?$)[^\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]+(?<!\s)")
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS products (sku TEXT PRIMARY KEY, units INT CHECK (units >= 0));
@@ -46,16 +56,20 @@ Sql = Callable[..., list[Row]]
 
 
 class PaymentPage(NamedTuple):
-    """Open the provider's page with these values. If it `outlives_hold`, warn of a possible refund."""
+    """Open the provider's page under `page_id`, and put `order_id` into its metadata.
+
+    If the page `outlives_hold`, warn of a possible refund.
+    """
 
     order_id: str
     cents: int
     deadline: datetime
     outlives_hold: bool
+    page_id: str
 
 
 class Refused(NamedTuple):
-    """Show a message for the code. For `unpaid_order`, show that order with Pay and Cancel."""
+    """Show a message for the code, and a link to her orders. For `unpaid_order`, show that one with Pay and Cancel."""
 
     code: str
     remaining: int | None = None
@@ -71,6 +85,8 @@ class Shop:
         self.qiang = client
         self.view = client.sales_view(CHANNEL)
         self.secret = secret
+        self.stock_cache: dict[tuple[str, str], bool] = {}
+        self.due_at: dict[tuple[str, ...], float] = {}
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[Sql]:
@@ -91,42 +107,110 @@ class Shop:
             sale.promotion_id: sale.price.promotion_cents
             for sale in self.view.sales(sku)
             if sale.buyable or sale.reason == "sold_out"
-            if sale.price and sale.currency == CURRENCY and self.units_set_aside(sale.promotion_id, sku)
+            if sale.price and sale.currency == CURRENCY and self.has_units(sale.promotion_id, sku, bool(sale.buyable))
         }
+
+    def has_units(self, sale_id: str, sku: str, is_buyable: bool) -> bool:
+        """One page view in each second reads the sale's stock. The others do not wait for it."""
+        if self.is_due(STOCK_READ_INTERVAL_S, "read", sale_id, sku):
+            units = self.units_set_aside(sale_id, sku)
+            self.stock_cache[sale_id, sku] = units > 0
+            if is_buyable and not units and self.is_due(STOCK_ERROR_INTERVAL_S, "error", sale_id, sku):
+                logging.error("cannot offer the sale %s: it is on sale, but no units of %s are set aside", sale_id, sku)
+
+        # Until the first read ends, show the button. `buy` checks the stock itself.
+        return self.stock_cache.get((sale_id, sku), True)
+
+    def is_due(self, interval_s: int, *task: str) -> bool:
+        """Returns True once in each interval."""
+        now = time.monotonic()
+        if now < self.due_at.get(task, now):
+            return False
+        self.due_at[task] = now + interval_s
+        return True
 
     def buy(self, pin: str, ip: str, sale_id: str, sku: str, quantity: int, unit_cents: int) -> PaymentPage | Refused:
         """Steps 3 and 4. The buttons "Buy now" and "Try again". The last four arguments come from the form."""
-        if quantity < 1 or unit_cents < 0:
+        if not is_valid_form(sale_id, sku, quantity, unit_cents):
             return Refused("invalid_request")
-
         form = {"pin": pin, "sale_id": sale_id, "sku": sku, "quantity": quantity, "unit_cents": unit_cents}
+
+        # Ask qiang before any query. If it does not know her first number, she has had no order in this sale.
+        first_order = self.numbered(form, 0)
+        first_result = self.reserve(first_order, ip, revision=1)
+        if isinstance(first_result, Refused) and not first_result.order_id:
+            return first_result
+
+        if self.used_numbers(form):
+            self.cancel_stray_hold(first_order, first_result)
+        elif page := self.store_first_order(first_order, first_result):
+            return page
+
         for _ in range(NUMBERS_MAX):
-            # Read the counter first. A click that sees it raised then also sees the order that raised it.
-            counters = self.sql("SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?", pin, sale_id)
-            used = counters[0]["used"] if counters else 0
-            for earlier in self.sql(f"SELECT * FROM orders WHERE {IS_OPEN} AND sale_id = ? AND pin = ?", sale_id, pin):
-                if earlier["state"] == "unpaid":
-                    return Refused("unpaid_order", order_id=earlier["order_id"])
-                self.cancel(pin, earlier["order_id"], reason="downstream")
-
-            # Every retry and device gets the same number, until an order is stored under it.
-            order_id = hmac.new(self.secret, repr((pin, sale_id, used)).encode(), "sha256").hexdigest()[:32]
-            order = {"order_id": order_id, **form}
-            result = self.reserve(order, ip, revision=1)
-
-            if isinstance(result, Refused):
-                if not result.order_id:
-                    return result
-                # qiang has another order under this number. The next round cancels it.
-                self.store(order, used, "abandoned")
-            elif self.store(order, used, "unpaid"):
+            if result := self.try_next_number(form, ip):
                 return result
         return Refused("try_again")
+
+    def store_first_order(self, order: Row, result: PaymentPage | Refused) -> PaymentPage | None:
+        """Returns None if she cannot pay this order, or another click has stored it."""
+        # She may have an open order under another number, from a waiting list.
+        if isinstance(result, PaymentPage) and not self.check_stock(order) and not self.open_orders(order):
+            return result if self.store(order, 0, "unpaid") else None
+
+        # `try_next_number` cancels it. If it expired instead, it would count against her `unpaid_per_pin`.
+        self.store(order, 0, "abandoned")
+        return None
+
+    def cancel_stray_hold(self, first_order: Row, result: PaymentPage | Refused) -> None:
+        """qiang grants a used number again once it has purged that order. Such a hold would block her next one."""
+        if isinstance(result, Refused) and result.code in ("order_returned", "order_confirmed"):
+            return
+
+        order_id = first_order["order_id"]
+        if not self.sql("SELECT 1 FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')", order_id):
+            self.qiang.cancel(order_id, reason="downstream")
+
+    def try_next_number(self, form: Row, ip: str) -> PaymentPage | Refused | None:
+        """Returns None if another click or a lost attempt has used the number."""
+        # Read the counter first. A click that sees it raised then also sees the order that raised it.
+        used = self.used_numbers(form)
+        for earlier in self.open_orders(form):
+            if earlier["state"] == "unpaid":
+                return Refused("unpaid_order", order_id=earlier["order_id"])
+            self.cancel(form["pin"], earlier["order_id"], reason="downstream")
+
+        order = self.numbered(form, used)
+        result = self.check_stock(order) or self.reserve(order, ip, revision=1)
+        if isinstance(result, PaymentPage):
+            return result if self.store(order, used, "unpaid") else None
+        if not result.order_id:
+            return result
+
+        # qiang has another order under this number. The next round cancels it.
+        self.store(order, used, "abandoned")
+        return None
+
+    def numbered(self, form: Row, used: int) -> Row:
+        """Every retry and device gets the same number, until an order is stored under it."""
+        attempt = repr((form["pin"], form["sale_id"], used)).encode()
+        return {"order_id": hmac.new(self.secret, attempt, "sha256").hexdigest()[:32], **form}
+
+    def used_numbers(self, form: Row) -> int:
+        counter = "SELECT used FROM order_counters WHERE pin = ? AND sale_id = ?"
+        counters = self.sql(counter, form["pin"], form["sale_id"])
+        return int(counters[0]["used"]) if counters else 0
+
+    def open_orders(self, form: Row) -> list[Row]:
+        """The `abandoned` ones come first, so they are cancelled even if she has an `unpaid` one."""
+        orders = f"SELECT * FROM orders WHERE {IS_OPEN} AND sale_id = ? AND pin = ? ORDER BY state"
+        return self.sql(orders, form["sale_id"], form["pin"])
 
     def pay(self, pin: str, ip: str, order_id: str) -> PaymentPage | Refused:
         """Step 5. The button "Pay". The library's rising revision holds an expired order again."""
         unpaid = self.sql("SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
-        return self.reserve(unpaid[0], ip, revision=None) if unpaid else Refused("not_unpaid")
+        if not unpaid:
+            return Refused("not_unpaid")
+        return self.check_stock(unpaid[0]) or self.reserve(unpaid[0], ip, revision=None)
 
     def cancel(self, pin: str, order_id: str, reason: str = "user") -> bool:
         """Step 5. The button "Cancel", also for staff. Returns False if the order is no longer open."""
@@ -138,6 +222,24 @@ class Shop:
         cancel = f"UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND {IS_OPEN} RETURNING state"
         return bool(self.sql(cancel, order_id))
 
+    def cancel_if_expired(self, pin: str, order_id: str) -> bool:
+        """Step 5. Your timer repeats this for an `unpaid` order that locks a coupon or ordinary goods."""
+        # The order's age says nothing, because Pay and a hold of expiry both move its deadline.
+        try:
+            order = self.qiang.get_order(order_id)
+            closed_at = order.closed_at if order.state == "returned" else None
+            if not closed_at or datetime.now(UTC) < closed_at + NOTICE_DELAY_MAX:
+                return False
+        except qiang.ApiError as error:
+            if error.code != "order_not_found":
+                raise
+
+        return self.cancel(pin, order_id, reason="downstream")
+
+    def check_stock(self, order: Row) -> Refused | None:
+        units = self.units_set_aside(order["sale_id"], order["sku"])
+        return Refused("sold_out", remaining=units) if units < order["quantity"] else None
+
     def units_set_aside(self, sale_id: str, sku: str) -> int:
         sales = self.sql("SELECT units FROM sales WHERE sale_id = ? AND sku = ?", sale_id, sku)
         return int(sales[0]["units"]) if sales else 0
@@ -145,9 +247,6 @@ class Shop:
     def reserve(self, order: Row, ip: str, revision: int | None) -> PaymentPage | Refused:
         """Steps 4 and 6. A refusal has `order_id` if qiang already knows this number."""
         order_id, pin, quantity = order["order_id"], order["pin"], order["quantity"]
-        if (units := self.units_set_aside(order["sale_id"], order["sku"])) < quantity:
-            return Refused("sold_out", remaining=units)
-
         cents = quantity * order["unit_cents"]
         line = qiang.Line(order["sale_id"], quantity, cents, CURRENCY, sku_ids=[order["sku"]])
         result = self.qiang.reserve(order_id=order_id, pin=pin, ip=ip, channel=CHANNEL, items=[line], revision=revision)
@@ -156,7 +255,8 @@ class Shop:
             return Refused(code, result.remaining, order_id if result.order else None)
 
         safe, earliest = result.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN
-        return PaymentPage(order_id, cents, max(safe, earliest), outlives_hold=safe < earliest)
+        page_id = secrets.token_hex(16)
+        return PaymentPage(order_id, cents, max(safe, earliest), outlives_hold=safe < earliest, page_id=page_id)
 
     def store(self, order: Row, used: int, state: str) -> bool:
         """Uses up the order's number. Only the request that gets True may use or cancel its hold."""
@@ -169,13 +269,19 @@ class Shop:
         return True
 
     def record_payment(self, order_id: str, payment_id: str, cents: int) -> None:
-        """Step 7. The provider's webhook. Only the first notice of a payment counts."""
+        """Step 7. The provider's webhook, for a sale's orders alone. Only the first notice of a payment counts."""
         pay = """UPDATE orders SET state = 'paid', payment_id = ?
             WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ? RETURNING state"""
         with self.transaction() as sql:
             is_first = sql("INSERT INTO payments VALUES (?) ON CONFLICT DO NOTHING RETURNING payment_id", payment_id)
-            if is_first and not sql(pay, payment_id, order_id, cents):
+            if not is_first or sql(pay, payment_id, order_id, cents):
+                return
+
+            if sql("SELECT 1 FROM orders WHERE order_id = ?", order_id):
                 queue_refund(sql, payment_id, payment_id, cents, "unexpected_payment")
+            else:
+                # Another site may share the provider's account, or a restore may have lost the order.
+                logging.error("payment %s is for the unknown order %s, and needs a person", payment_id, order_id)
 
     def record_chargeback(self, payment_id: str) -> None:
         """Nothing more is shipped or refunded for this payment, even if its notice comes later."""
@@ -205,8 +311,8 @@ class Shop:
             if not sql(first, order_id):
                 return
 
-            take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND units >= ? RETURNING units"
-            kept = sold if sql(take, sold, sale_id, sold) else 0
+            take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND sku = ? AND units >= ? RETURNING units"
+            kept = sold if sql(take, sold, sale_id, order["sku"], sold) else 0
             sql("UPDATE orders SET kept = ? WHERE order_id = ?", kept, order_id)
 
             reason = "out_of_stock" if kept < sold else result.unsold_reasons.get(sale_id, "unsold")
@@ -259,6 +365,12 @@ class Shop:
             for left in sql("DELETE FROM sales WHERE sale_id = ? RETURNING *", sale_id):
                 sql("UPDATE products SET units = units + ? WHERE sku = ?", left["units"], left["sku"])
         return True
+
+
+def is_valid_form(sale_id: str, sku: str, quantity: int, unit_cents: int) -> bool:
+    """A form beyond qiang's limits would get `400`, so anyone could fill the log with errors."""
+    are_ids_valid = all(ID.fullmatch(it) and len(it.encode()) <= 128 for it in (sale_id, sku))
+    return are_ids_valid and 1 <= quantity < 2**31 and 0 <= quantity * unit_cents < 2**53
 
 
 def queue_refund(sql: Sql, refund_id: str, payment_id: str, cents: int, reason: str) -> None:

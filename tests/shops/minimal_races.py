@@ -67,6 +67,16 @@ async def a_buyer_clicks_three_times(s: MinimalStage) -> None:
 
 
 @race
+async def a_buyer_clicks_three_times_after_a_cancel(s: MinimalStage) -> None:
+    await s.sale(9)
+    await s.cancel(ann := await s.holder())
+    refusals = await s.race(*(s.buy(ann, 2, on=it) for it in (s.first, s.second, s.first)))
+    assert (refusals.count(None), refusals.count("unpaid_order")) == (1, 2), refusals
+    await s.pays(ann)
+    await s.gets(ann, 2)
+
+
+@race
 async def two_clicks_have_different_quantities(s: MinimalStage) -> None:
     await s.sale(9)
     ann = s.buyer()
@@ -148,14 +158,27 @@ async def the_close_is_overtaken_by_a_punctual_payment(s: MinimalStage) -> None:
 
 @race
 async def a_click_is_overtaken_after_each_of_its_transactions(s: MinimalStage) -> None:
+    await overtake_each_transaction(s, cancelled_orders=0)
+
+
+@race
+async def a_click_after_a_cancel_is_overtaken_after_each_of_its_transactions(s: MinimalStage) -> None:
+    await overtake_each_transaction(s, cancelled_orders=1)
+
+
+async def overtake_each_transaction(s: MinimalStage, cancelled_orders: int) -> None:
     await s.sale(9)
     for transaction in itertools.count(1):
         ann = s.buyer()
+        for _ in range(cancelled_orders):
+            await s.comes_back(ann)
+            await s.cancel(ann)
+
         async with s.stalls_at(transaction, "buy", *s.form(ann)) as click:
             has_stalled = not click.done()
             await s.comes_back(ann)
 
-        assert len(await s.sql("SELECT 1 FROM orders WHERE pin = ?", ann.pin)) == 1
+        assert len(await s.sql("SELECT 1 FROM orders WHERE pin = ?", ann.pin)) == 1 + cancelled_orders
         await s.pays(ann)
         await s.gets(ann, 1)
         if not has_stalled:

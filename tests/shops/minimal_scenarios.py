@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -45,10 +46,58 @@ async def the_refused_buyers_of_a_rush_write_nothing(s: MinimalStage) -> None:
 
 
 @quick
+async def a_refused_click_runs_no_query(s: MinimalStage) -> None:
+    await s.sale(2, limits=ONE_EACH)
+    holders = [await s.holder(), await s.holder()]
+    async with s.runs_no("queries"):
+        # No view has seen the sell-out yet.
+        for process in s.processes:
+            assert [await s.buy(s.buyer(), units, on=process) for units in (1, 2)] == ["sold_out", "pin_limit"]
+
+        await s.change(add_quantity=1, rate={"attempts": 1, "window_ms": 3_600_000})
+        await s.buy(s.buyer(), 2)
+        assert await s.buy(s.buyer()) == "rate_limited"
+        await s.end()
+        assert await s.buy(s.buyer()) == "ended"
+
+    for buyer in holders:
+        await s.cancel(buyer)
+
+
+@quick
+async def a_repeated_click_writes_nothing(s: MinimalStage) -> None:
+    await s.sale(9, limits=ONE_EACH)
+    ann = s.buyer()
+    # Her first number is used first, and then a later one.
+    for _ in range(2):
+        assert await s.buy(ann) is None
+        async with s.runs_no("writes"):
+            assert [await s.buy(ann, units) for units in (1, 1, 2)] == ["unpaid_order"] * 3
+        await s.holds(1)
+        await s.cancel(ann)
+
+    bob = await s.customer()
+    async with s.runs_no("writes"):
+        assert await s.buy(bob) == "pin_limit"
+
+
+@quick
+async def page_views_read_the_stock_once_a_second(s: MinimalStage) -> None:
+    await s.sale(9)
+    await s.shows({s.sale_id: PRICE})
+    started, before = time.monotonic(), await s.first.call("queries")
+    offers = await asyncio.gather(*(s.first.call("offers", s.sku) for _ in range(100)))
+    assert {s.sale_id: PRICE} in offers
+    assert await s.first.call("queries") - before <= 1 + time.monotonic() - started
+
+
+@quick
 async def a_buyer_wants_more_units_than_are_left(s: MinimalStage) -> None:
     await s.sale(3)
     ann, bob = await s.holder(), s.buyer()
-    # The first refusal is qiang's, and the second is the shop's.
+    assert await s.buy(bob) is None
+    await s.cancel(bob)
+    # The first refusal is qiang's, and the second is the shop's, which checks the stock before a later number.
     for _ in range(2):
         refusal = await s.ask(s.first, "buy", *s.form(bob, 3))
         assert (refusal["code"], refusal["remaining"]) == ("sold_out", 2)
@@ -61,7 +110,8 @@ async def a_buyer_wants_more_units_than_are_left(s: MinimalStage) -> None:
 async def a_sold_out_sale_does_not_invite_a_retry_after_its_rate_limit(s: MinimalStage) -> None:
     await s.sale(1, rate=Rate(attempts=1, window_ms=3_600_000))
     ann = await s.holder()
-    assert [await s.buy(s.buyer()) for _ in range(2)] == ["sold_out"] * 2
+    async with s.runs_no("queries"):
+        assert [await s.buy(s.buyer()) for _ in range(2)] == ["sold_out"] * 2
     await s.cancel(ann)
 
 
@@ -70,17 +120,25 @@ async def a_buyer_edits_the_form(s: MinimalStage) -> None:
     await s.sale(9)
     dear_sku, ann = s.sku, s.buyer()
     await s.sale(9, limits=ONE_EACH)
-    for units, cents, code in [
-        (1, 1, "price_changed"),
-        (1, -1, "invalid_request"),
-        (0, PRICE, "invalid_request"),
-        (-1, PRICE, "invalid_request"),
-        (2, PRICE, "pin_limit"),
-        (10**30, PRICE, "sold_out"),
-    ]:
-        assert await s.buy(ann, units, cents) == code
-    for sale_id, sku in [(s.sale_id, dear_sku), ("unknown", s.sku), ("", s.sku)]:
-        assert await s.press(ann, "buy", ann.pin, IP, sale_id, sku, 1, PRICE) == "sold_out"
+    forms = [
+        (s.sale_id, s.sku, 1, 1, "price_changed"),
+        (s.sale_id, s.sku, 1, 2**53 - 1, "price_changed"),
+        (s.sale_id, s.sku, 2, PRICE, "pin_limit"),
+        (s.sale_id, s.sku, 2**31 - 1, PRICE, "pin_limit"),
+        (s.sale_id, dear_sku, 1, PRICE, "sku_mismatch"),
+        (s.sale_id, "红色\u3000XL", 1, PRICE, "sku_mismatch"),
+        ("x" * 128, s.sku, 1, PRICE, "promotion_not_found"),
+    ]
+    for units, cents in [(1, -1), (0, PRICE), (-1, PRICE), (-1, -1), (2**31, 0), (10**30, PRICE), (2, 2**52)]:
+        forms.append((s.sale_id, s.sku, units, cents, "invalid_request"))
+    for bad_id in ["", ".", "..", " a", "a\u3000", "a\n", "a\0b", "a\x85b", "a\u2028b", "\ud800", "红" * 43]:
+        forms += [(bad_id, s.sku, 1, PRICE, "invalid_request"), (s.sale_id, bad_id, 1, PRICE, "invalid_request")]
+
+    async with s.runs_no("queries"):
+        for *form, code in forms:
+            # An error of qiang would have only its `code`.
+            refusal = await s.ask(s.first, "buy", ann.pin, IP, *form)
+            assert refusal == {"code": code, "remaining": None, "order_id": None}, (form, refusal)
 
     assert await s.buy(ann) is None
     stranger = Buyer("stranger", ann.page)
@@ -112,6 +170,33 @@ async def sales_that_the_shop_cannot_sell_get_no_button(s: MinimalStage) -> None
     await s.shows({s.sale_id: 900})
     ann = s.buyer()
     assert await s.press(ann, "buy", ann.pin, IP, "tomorrow", s.sku, 1, 1) == "not_started"
+
+
+@quick
+async def staff_create_a_sale_and_nobody_sets_its_units_aside(s: MinimalStage) -> None:
+    await s.sale(9, limits=Limits(unpaid_per_pin=1, unpaid_counts_cancels=True))
+    await s.sql("DELETE FROM sales WHERE sale_id = ?", s.sale_id)
+    await s.sql("UPDATE products SET units = ? WHERE sku = ?", STOCK, s.sku)
+    before = await s.first.call("queries")
+
+    async def check() -> None:
+        assert await s.first.call("offers", s.sku) == {}
+        assert await s.first.call("queries") >= before + 2
+
+    await eventually(check)
+    assert s.log().count(f"ERROR:root:cannot offer the sale {s.sale_id}:") == 1
+
+    # A forged form gets no page. Its hold is given up, and does not count against her.
+    ann = s.buyer()
+    assert await s.buy(ann) == "sold_out"
+    await s.holds(0)
+    async with s.runs_no("writes"):
+        assert await s.buy(ann) == "sold_out"
+
+    await s.first.call("set_aside", s.sale_id, s.sku, 9)
+    await s.shows({s.sale_id: PRICE})
+    assert await s.buy(ann) is None
+    await s.cancel(ann)
 
 
 @scenario
@@ -223,6 +308,59 @@ async def the_sku_of_a_lost_attempt_leaves_its_sale(s: MinimalStage) -> None:
     assert await s.buy(ann) == "sku_mismatch"
 
 
+# Her first number.
+
+
+async def purged_buyer(s: MinimalStage) -> Buyer:
+    """A buyer who has used her first number, on an order that qiang no longer knows."""
+    ann = s.buyer()
+    await s.sql("INSERT INTO order_counters VALUES (?, ?, 1)", ann.pin, s.sale_id)
+    return ann
+
+
+@quick
+async def a_first_number_that_qiang_has_purged_does_not_block_her(s: MinimalStage) -> None:
+    await s.sale(1, limits=Limits(per_pin=1, unpaid_per_pin=1, unpaid_counts_cancels=True))
+    ann = await purged_buyer(s)
+    assert await s.buy(ann) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+@quick
+async def a_purged_number_is_held_and_her_next_click_differs(s: MinimalStage) -> None:
+    await s.sale(2, limits=Limits(per_pin=2))
+    await s.loses_answer(ann := await purged_buyer(s))
+    assert await s.buy(ann, 2) is None
+    await s.pays(ann)
+    await s.gets(ann, 2)
+
+
+@quick
+async def a_click_leaves_the_hold_of_a_paid_first_order(s: MinimalStage) -> None:
+    await s.sale(9, limits=ONE_EACH)
+    await s.pays(ann := await s.holder())
+    assert [await s.buy(ann, units) for units in (1, 2)] == ["pin_limit"] * 2
+    await s.gets(ann, 1)
+
+
+@quick
+async def a_buyer_with_an_order_from_a_waiting_list_gets_no_second_one(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann = s.buyer()
+    ann.page = {"order_id": f"served-{ann.pin}"}
+    assert await s.qiang.grab(order_id=ann.order_id, pin=ann.pin, ip=IP, channel="web", items={s.sale_id: 1})
+    served = "INSERT INTO orders VALUES (?, ?, ?, ?, 1, ?, 'unpaid', NULL, 0)"
+    await s.sql(served, ann.order_id, ann.pin, s.sale_id, s.sku, PRICE)
+
+    refusal = await s.ask(s.first, "buy", *s.form(ann))
+    assert (refusal["code"], refusal["order_id"]) == ("unpaid_order", ann.order_id)
+    await s.holds(1)
+    assert await s.press_pay(ann) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
 # Pay and Cancel.
 
 
@@ -288,6 +426,49 @@ async def an_unpaid_order_that_qiang_has_purged_is_cancelled(s: MinimalStage) ->
     ann.page = {"order_id": "purged"}
     await s.sql("INSERT INTO orders VALUES ('purged', ?, ?, ?, 1, 1, 'unpaid', NULL, 0)", ann.pin, s.sale_id, s.sku)
     assert await s.cancel(ann)
+
+
+@quick
+async def the_timer_cancels_an_order_an_hour_after_its_expiry(s: MinimalStage) -> None:
+    async def timer(buyer: Buyer, minutes_ahead: int) -> object:
+        return await s.ask(s.first, "run_timer", buyer.pin, buyer.order_id, minutes_ahead)
+
+    await s.sale(1)
+    ann = await s.holder()
+    assert await timer(ann, 600) is False
+    await s.expire()
+    assert await timer(ann, 50) is False
+    assert await s.press_pay(ann) is None
+    assert await timer(ann, 600) is False
+
+    await s.expire()
+    assert [await timer(ann, 61) for _ in range(2)] == [True, False]
+    await s.pays(ann)
+    await s.gets(ann, 0)
+
+    # A notice that arrives in time wins, although qiang still shows the order expired.
+    bob = await s.holder()
+    await s.expire()
+    await s.pays(bob)
+    assert await timer(bob, 61) is False
+    await s.gets(bob, 1)
+
+    cai = Buyer("cai", {"order_id": f"purged-{s.sale_id}"})
+    purged = "INSERT INTO orders VALUES (?, ?, ?, ?, 1, 1, 'unpaid', NULL, 0)"
+    await s.sql(purged, cai.order_id, cai.pin, s.sale_id, s.sku)
+    assert await timer(cai, 0) is True
+
+
+@quick
+async def each_payment_page_has_an_id_of_its_own(s: MinimalStage) -> None:
+    await s.sale(1)
+    ann = await s.holder()
+    first = ann.page
+    assert await s.press_pay(ann) is None
+    assert ann.order_id == first["order_id"]
+    assert ann.page["page_id"] != first["page_id"]
+    assert len(ann.page["page_id"]) <= 32
+    await s.cancel(ann)
 
 
 @quick
@@ -403,18 +584,30 @@ async def a_sale_is_called_off_while_a_payment_is_settling(s: MinimalStage) -> N
 
 
 @quick
-async def a_refunded_payment_pays_no_order_after_a_restore(s: MinimalStage) -> None:
+async def a_notice_of_another_site_moves_no_money(s: MinimalStage) -> None:
+    await s.sale(9)
+    ann = s.buyer()
+    ann.page = {"order_id": "other-site-1001", "cents": PRICE}
+    _, payment_id, _ = await s.pays(ann)
+    await s.run_jobs()
+    assert (await s.reasons(ann), s.money(ann)) == ([], PRICE)
+    assert f"ERROR:root:payment {payment_id} is for the unknown order other-site-1001, and needs a person" in s.log()
+
+
+@quick
+async def a_payment_for_a_lost_order_pays_no_other_one_after_a_restore(s: MinimalStage) -> None:
     await s.sale(9)
     ann = await lost_attempt(s)
     notice = await s.pays(ann)
-    await s.gets(ann, 0)
+    assert f"payment {notice[1]} is for the unknown order" in s.log()
 
     # Her new order has the number of the one that the restore has lost.
     assert await s.buy(ann) is None
     assert ann.order_id == notice[0]
     await s.first.call("record_payment", *notice)
-    await s.gets(ann, 0)
-    await s.cancel(ann)
+    await s.run_jobs()
+    assert (await s.units(ann), await s.reasons(ann), s.money(ann)) == (0, [], PRICE)
+    assert await s.cancel(ann)
 
 
 @quick
@@ -504,6 +697,24 @@ async def staff_reopen_a_closed_sale_and_a_late_payment_arrives(s: MinimalStage)
     assert [await s.buy(s.buyer()), await s.press_pay(late)] == ["sold_out"] * 2
     await s.pays(late)
     await s.gets(late, 0)
+    return 1
+
+
+@quick
+async def staff_reopen_a_closed_sale_for_another_sku_and_a_late_payment_arrives(s: MinimalStage) -> int:
+    await s.sale(4)
+    late = await s.holder()
+    await s.expire()
+    await s.end()
+    assert await s.try_to_close() is True
+
+    s.sku = f"other-{s.sku}"
+    await s.sql("INSERT INTO products VALUES (?, ?)", s.sku, STOCK)
+    await s.first.call("set_aside", s.sale_id, s.sku, 4)
+    await s.change(ends_at=datetime.now(UTC) + timedelta(hours=1), sku_ids=[s.sku])
+    await s.pays(late)
+    await s.gets(late, 0)
+    assert await s.stocks() == (STOCK - 4, 4)
     return 1
 
 
@@ -649,6 +860,16 @@ async def the_shop_dies_at_each_step_of_giving_up_a_lost_attempt(s: MinimalStage
         await s.comes_back(ann, 2)
         await s.pays(ann)
         await s.gets(ann, 2)
+
+
+@scenario
+async def the_shop_dies_at_each_step_of_a_click_with_a_purged_number(s: MinimalStage) -> None:
+    async for crash in crashes(s):
+        await s.sale(1, limits=ONE_EACH)
+        await crash("buy", *s.form(ann := await purged_buyer(s)))
+        await s.comes_back(ann)
+        await s.pays(ann)
+        await s.gets(ann, 1)
 
 
 @scenario

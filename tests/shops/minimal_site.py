@@ -17,12 +17,14 @@ import signal
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from typing import Any
+from unittest import mock
 
 import qiang
 from aiohttp import web
 
-from minimal_shop import TIMEOUT_S, PaymentPage, Refused, Row, Shop, Sql
+from minimal_shop import NOTICE_DELAY_MAX, TIMEOUT_S, PaymentPage, Refused, Row, Shop, Sql
 from shop.provider import Provider
 
 THREADS = 32
@@ -61,7 +63,7 @@ class Site(Shop):
         client = qiang.Client([arguments.qiang], token=os.environ["QIANG_TOKEN"], timeout=TIMEOUT_S)
         super().__init__(open_database(arguments.database), client, b"the secret of all processes")
         self._provider = Provider(arguments.provider)
-        self._writes = 0
+        self._statements: list[str] = []
         self._stall: threading.Event | None = None
 
     @contextlib.contextmanager
@@ -70,7 +72,7 @@ class Site(Shop):
 
             def disturbed(statement: str, *values: object) -> list[Row]:
                 call.step()
-                self._writes += not statement.startswith("SELECT")
+                self._statements.append(statement)
                 return sql(statement, *values)
 
             yield disturbed
@@ -89,8 +91,16 @@ class Site(Shop):
         if self._stall:
             self._stall.set()
 
+    def queries(self) -> int:
+        return len(self._statements)
+
     def writes(self) -> int:
-        return self._writes
+        return sum(not it.startswith("SELECT") for it in self._statements)
+
+    def run_timer(self, pin: str, order_id: str, minutes_ahead: int) -> bool:
+        """Runs the timer as if that much time had passed."""
+        with mock.patch("minimal_shop.NOTICE_DELAY_MAX", NOTICE_DELAY_MAX - timedelta(minutes=minutes_ahead)):
+            return self.cancel_if_expired(pin, order_id)
 
     def refund_at_provider(self) -> None:
         self.send_refunds(self._provider.refund)

@@ -109,6 +109,13 @@ class MinimalStage:
     async def in_both(self, name: str, *values: object) -> list[Any]:
         return await asyncio.gather(*(it.call(name, *values) for it in self.processes))
 
+    @contextlib.asynccontextmanager
+    async def runs_no(self, statements: str) -> AsyncIterator[None]:
+        """Neither process runs any "queries", or any "writes", during the block."""
+        before = await self.in_both(statements)
+        yield
+        assert (after := await self.in_both(statements)) == before, f"the {statements} rose from {before} to {after}"
+
     # Staff.
 
     async def sale(self, units: int, **terms: Any) -> None:
