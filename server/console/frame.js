@@ -5,7 +5,7 @@ import { currentToken, may } from "./base/access.js";
 import { element, redraw } from "./base/dom.js";
 import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
-import { awaitsRecovery, lacksQuorum } from "./cluster/health.js";
+import { adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
 import { badge, button, heading, link, paragraph } from "./parts/parts.js";
 import { explain } from "./parts/refusal.js";
 import { askForToken } from "./parts/token.js";
@@ -95,13 +95,14 @@ function notices(known, { view }) {
 /** @param {Known} known */
 const noQuorum = ({ cluster }) => [
   element("strong", {}, t("quorum.lost")),
-  paragraph(
-    null,
-    t(cluster && awaitsRecovery(cluster) ? "quorum.recovering" : "quorum.in_short"),
-    " ",
-    link(t("quorum.what_to_do"), "cluster"),
-  ),
+  paragraph(null, cluster ? shortAdvice(cluster) : t("quorum.in_short"), " ", link(t("quorum.what_to_do"), "cluster")),
 ];
+
+/** @param {Cluster} cluster */
+function shortAdvice(cluster) {
+  if (awaitsRecovery(cluster)) return t("quorum.recovering");
+  return adviceToKeepVoters(cluster).join(" ") || t("quorum.in_short");
+}
 
 /** @param {Known} known */
 const trouble = ({ problem, cluster }) =>

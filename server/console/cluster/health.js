@@ -22,6 +22,30 @@ export const isAway = ({ state }) => AWAY.includes(state);
 export const lacksQuorum = ({ shards }) => shards.some(({ has_quorum }) => has_quorum === false);
 
 /**
+ * The faulted and stalled voters while there is no quorum. The others may wait for their orders, and
+ * would continue without them if they were stopped. `ClusterView::may_have_only_copy` is the same rule.
+ * @param {Cluster} cluster
+ */
+function votersToKeep(cluster) {
+  if (!lacksQuorum(cluster)) return [];
+
+  const members = cluster.nodes.filter(({ state }) => !["fenced", "removed"].includes(state));
+  const voters = members.filter(({ id, voter }) => voter || cluster.meta.planned_voters.includes(id));
+  return voters.filter(({ state, disk_stalled }) => state === "faulted" || disk_stalled);
+}
+
+/**
+ * Says to keep those voters, and the one that the election waits for. A diverged voter has its own advice.
+ * @param {Cluster} cluster
+ */
+export function adviceToKeepVoters(cluster) {
+  const { awaited_voter } = cluster;
+  const others = votersToKeep(cluster).filter(({ id, diverged }) => id !== awaited_voter && !diverged);
+  const advice = others.map(({ id }) => t("health.keep_voter", { id }));
+  return awaited_voter ? [t("health.awaited_voter", { id: awaited_voter }), ...advice] : advice;
+}
+
+/**
  * Whether the node has joined a recovery, but has not learned its result yet. It then still lists the
  * abandoned nodes, which must not be started.
  * @param {Cluster} cluster
@@ -57,7 +81,7 @@ export function health(cluster, unready) {
   const wrong = [
     second_life && t("health.second_life", second_life),
     differing_replicas && t("health.replicas_differ", { sides: sideNames(differing_replicas.sides) }),
-    awaited_voter ? t("health.awaited_voter", { id: awaited_voter }) : null,
+    ...adviceToKeepVoters(cluster),
     ...primaryProblems(cluster),
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),
@@ -123,6 +147,10 @@ function wayBack(cluster) {
   if (voters.length === 0) return null;
   // A majority is there, and elects a leader by itself.
   if (!own || isAway(own) || away.length * 2 < voters.length) return null;
+  const kept = votersToKeep(cluster);
+  const missing = away.filter((node) => !kept.includes(node));
+  if (missing.length === 0) return null;
+
   const others = voters.filter(({ dc }) => dc !== own.dc && dc !== WITNESS_DC);
   const isCentreLost =
     own.dc !== WITNESS_DC && others.length === away.length && others.every(({ state }) => state === "unreachable");
@@ -130,7 +158,7 @@ function wayBack(cluster) {
   const force = needsForce ? " --force" : "";
   const command = element("pre", {}, `qiang raft recover --dc ${own.dc}${force} --server ${own.http_address}`);
   const steps = [
-    t("quorum.bring_back", { nodes: ids(away) }),
+    t("quorum.bring_back", { nodes: ids(missing) }),
     isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), command] : t("quorum.recover_with_care"),
     ...(needsForce ? [t("quorum.primary_lost", { dc: primary?.dc })] : []),
   ];

@@ -36,8 +36,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// orders. With intact disks, a remembered commit delays no election.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3);
 
-/// For how many election timeouts the guard must block before the node warns. A voter that can lead
-/// is elected sooner, even a witness.
+/// For how many election timeouts the guard must block before the node reports that, in its log and
+/// its status. A voter that can lead is elected sooner, even a witness.
 const WARNED_AFTER_TIMEOUTS: u32 = 10;
 
 /// The task that sets one group's guard.
@@ -86,8 +86,9 @@ impl CommitSurvey {
                 return guard.lift();
             }
 
-            guard.require(newest, newest.is_some_and(|commit| self.is_blocking(commit)));
-            self.warn_if_block_lasts(guard.awaited_voter());
+            let is_blocking = newest.is_some_and(|commit| self.is_blocking(commit));
+            guard.require(newest, self.has_block_lasted(is_blocking));
+            self.warn_once(guard.awaited_voter());
 
             sleep_to_tick(ROUND_INTERVAL).await;
             let lacks_entries = newest.is_some_and(|commit| self.lacks(commit));
@@ -200,15 +201,22 @@ impl CommitSurvey {
         is_missing && 2 * voters.iter().filter(is_behind).count() > voters.len()
     }
 
-    fn warn_if_block_lasts(&mut self, awaited: Option<u64>) {
-        let Some(voter) = awaited else {
+    /// Records whether the guard blocks now, and returns whether it has done so for too long. An
+    /// ordinary crash also causes a block, which the next election ends.
+    fn has_block_lasted(&mut self, is_blocking: bool) -> bool {
+        if !is_blocking {
             self.blocking_since = None;
-            return;
-        };
+            return false;
+        }
 
         let blocked_for = self.blocking_since.get_or_insert_with(Instant::now).elapsed();
         let election_timeout = Duration::from_millis(self.groups.timing.election_ms_max());
-        if blocked_for < WARNED_AFTER_TIMEOUTS * election_timeout || self.warned_of == awaited {
+        blocked_for >= WARNED_AFTER_TIMEOUTS * election_timeout
+    }
+
+    fn warn_once(&mut self, awaited: Option<u64>) {
+        let Some(voter) = awaited else { return };
+        if self.warned_of == awaited {
             return;
         }
 

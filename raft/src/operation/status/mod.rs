@@ -101,7 +101,7 @@ impl Reporter {
     }
 
     /// The number of the voter without which this node elects no leader, because only that voter is
-    /// known to have some committed entries.
+    /// known to have some committed entries. It is set only once the wait has lasted.
     pub fn awaited_voter(&self) -> Option<u64> {
         let awaited_in = |group| self.groups.vote_guard(group).awaited_voter();
         GROUPS.into_iter().find_map(awaited_in).map(node_number)

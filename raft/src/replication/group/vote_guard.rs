@@ -34,7 +34,8 @@ enum State {
     /// The other voters have not responded yet, so no log gets support.
     #[default]
     Asking,
-    /// A log must reach `commit`. If `is_blocking`, no leader can be elected without its voter.
+    /// A log must reach `commit`. If `is_blocking`, the election has waited for its voter for
+    /// longer than after an ordinary crash. That flag is only reported, and affects no vote.
     Requires { commit: Option<Commit>, is_blocking: bool },
     /// Raft's own rules apply until the process ends.
     Lifted,

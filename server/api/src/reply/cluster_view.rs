@@ -62,7 +62,7 @@ pub struct ClusterView {
     /// Set if the responding node has found replicas with different states at one log index.
     pub differing_replicas: Option<DifferingReplicasView>,
     /// The voter without which the responding node elects no leader, because that voter has
-    /// committed entries that a majority seems to have lost.
+    /// committed entries that a majority seems to have lost. It is set once the wait has lasted.
     pub awaited_voter: Option<u64>,
 }
 
@@ -347,6 +347,20 @@ impl ClusterView {
     /// The node with this id, if it belongs to the cluster.
     pub fn node(&self, id: u64) -> Option<&NodeView> {
         self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Whether `node` is a faulted or stalled voter while the sales group has no known quorum. The
+    /// other voters may then wait for its orders, and would continue without them if it stopped.
+    ///
+    /// `awaited_voter` cannot rule that out. Only the waiting nodes set it, and only after a while.
+    pub fn may_have_only_copy(&self, node: &NodeView) -> bool {
+        let lacks_quorum = self.shards.iter().any(|shard| shard.has_quorum != Some(true));
+
+        // A faulted node reports no voters, and rolled-back nodes report former ones.
+        let is_voter = node.voter || self.meta.planned_voters.contains(&node.id);
+        let is_member = !matches!(node.state.as_str(), "fenced" | "removed");
+        let has_bad_disk = node.state == "faulted" || node.disk_stalled == Some(true);
+        lacks_quorum && is_voter && is_member && has_bad_disk
     }
 
     /// The pairs of nodes that both run, although the second does not respond to the first.

@@ -16,10 +16,13 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     let is_member = outsider_warning(view).is_none();
 
     let voters = view.nodes.iter().filter(|node| node.voter && is_member);
-    // An awaited or diverged voter may have the only copy of some orders. The error says whether
-    // to keep it.
+    // An awaited or diverged voter may have the only copy of some orders, and so may a faulted one.
+    // The error says whether to keep it.
     let is_missing = |node: &&NodeView| {
-        node.is_absent() && node.state != "diverged" && view.awaited_voter != Some(node.id)
+        node.is_absent()
+            && node.state != "diverged"
+            && view.awaited_voter != Some(node.id)
+            && !view.may_have_only_copy(node)
     };
     let missing = voters.filter(is_missing).map(|node| {
         format!(

@@ -10,7 +10,7 @@ pub(super) fn lines(view: &ClusterView) -> Vec<String> {
     // The error gives the only safe steps for an awaited voter.
     let repairable = view.nodes.iter().filter(|node| view.awaited_voter != Some(node.id));
     let nodes = repairable.filter_map(|node| {
-        let fault = disk_fault(node).or_else(|| stopped_shards(view, node))?;
+        let fault = disk_fault(view, node).or_else(|| stopped_shards(view, node))?;
         Some(format!("node {}: {fault}", node.id))
     });
 
@@ -23,8 +23,12 @@ pub(super) fn lines(view: &ClusterView) -> Vec<String> {
     nodes.chain(links).chain(stop).collect()
 }
 
-fn disk_fault(node: &NodeView) -> Option<String> {
-    let fault = if node.disk_stalled == Some(true) {
+fn disk_fault(view: &ClusterView, node: &NodeView) -> Option<String> {
+    let is_stalled = node.disk_stalled == Some(true);
+    let fault = if is_stalled && view.may_have_only_copy(node) {
+        // The error has the advice.
+        "its disk is stalled"
+    } else if is_stalled {
         "its disk is stalled: repair or replace it, and restart no other node meanwhile"
     } else if node.disk_slow == Some(true) {
         "its disk is too slow for a failover: repair it, or raise peer.election_timeout_ms"

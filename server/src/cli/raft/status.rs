@@ -1,5 +1,7 @@
 //! `qiang status`: prints one row per node, including unreachable nodes.
 
+use std::iter::once;
+
 use clap::Args;
 use jiff::Timestamp;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
@@ -67,14 +69,64 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     // Check for split brain first. Nodes that fenced themselves after a split brain have no quorum
     // either, and the quorum error would hide the real cause.
     check_split_brain(&view, client.server())?;
-    check_replicas_agree(&view)?;
+    check_health(&view)?;
+
+    // The local view of a faulted node does not show whether there is a quorum, so nothing fails.
+    for advice in advice_to_keep_voters(&view) {
+        print_stderr(advice);
+    }
+    Ok(())
+}
+
+/// Fails with the cluster's worst problem, and names the voters that must keep running. That advice
+/// is part of the error, because the JSON output has no warnings.
+pub(super) fn check_health(view: &ClusterView) -> Result<(), Failure> {
+    match fail_for_worst_problem(view) {
+        Err(Failure::Check(problem)) => {
+            let lines: Vec<String> = once(problem).chain(advice_to_keep_voters(view)).collect();
+            Err(Failure::Check(lines.join("\n")))
+        }
+        other => other,
+    }
+}
+
+fn fail_for_worst_problem(view: &ClusterView) -> Result<(), Failure> {
+    check_replicas_agree(view)?;
+
     // An awaited voter and hanging disks cost the quorum too, and the advice for a lost quorum
     // would then mislead.
-    check_no_voter_is_awaited(&view)?;
-    sales::fail_for(&view, &[Cause::DiskStalled])?;
-    check_quorum(&view)?;
-    primary::check_not_waiting(&view)?;
-    sales::fail_for(&view, &[Cause::OtherDc, Cause::NoCommit])
+    check_no_voter_is_awaited(view)?;
+    sales::fail_for(view, &[Cause::DiskStalled])?;
+
+    check_quorum(view)?;
+    primary::check_not_waiting(view)?;
+    sales::fail_for(view, &[Cause::OtherDc, Cause::NoCommit])
+}
+
+/// One line for each faulted or stalled voter that may have the only copy of some orders. An
+/// awaited voter and a diverged one have their own advice.
+fn advice_to_keep_voters(view: &ClusterView) -> impl Iterator<Item = String> {
+    let needs_advice = |node: &&NodeView| {
+        view.may_have_only_copy(node)
+            && view.awaited_voter != Some(node.id)
+            && node.diverged.is_none()
+    };
+
+    view.nodes.iter().filter(needs_advice).map(|node| {
+        let id = node.id;
+        let fault = if node.state == "faulted" { "is faulted" } else { "has a stalled disk" };
+        if view.nodes.len() == 1 {
+            return format!(
+                "Node {id} {fault}, and no other node has its orders. Keep its data, and repair its disk"
+            );
+        }
+
+        format!(
+            "Keep node {id} running: it {fault}, and may have the only copy of some orders. \
+             Before you stop, restart or replace it, ask another node with `qiang status --server ADDRESS` whether the election waits for it. \
+             See \"A faulted or stalled voter without a quorum\" in docs/operations/damaged-disk.md"
+        )
+    })
 }
 
 /// Formats the table of nodes.
@@ -153,6 +205,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         if node.memory_full == Some(true) {
             // A node with a stalled disk applies no purge of orders.
             let remedy = match node.disk_stalled {
+                Some(true) if view.may_have_only_copy(node) => "repair its stalled disk",
                 Some(true) => "repair its stalled disk, or stop the node",
                 _ => "give it more memory, or lower order_retention_ms",
             };
@@ -234,10 +287,13 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     }
 
     let responds = |node: &NodeView| node.version.is_some() && !node.is_absent();
+    let responds_or_is_kept = |node: &NodeView| responds(node) || view.may_have_only_copy(node);
     let remedy = if view.awaits_recovery() || view.nodes.iter().any(is_in_recovery) {
         "A recovery has not finished: if none is running now, run `qiang raft recover` again"
     } else if view.nodes.iter().all(responds) {
         "All nodes respond, so check the speed of their disks and the network between them"
+    } else if view.nodes.iter().all(responds_or_is_kept) {
+        "All nodes respond, but not all can write to their disks"
     } else {
         "Restore the unreachable nodes; if a data centre is permanently lost, see `qiang raft recover --help`"
     };

@@ -6,7 +6,7 @@ use qiang_programs::client::cluster_view::check_replicas_agree;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;
-use super::{RaftCommand, leaders, listed, nodes, recovery, redundancy, status, upgrade};
+use super::{RaftCommand, leaders, listed, nodes, recovery, redundancy, sales, status, upgrade};
 use crate::cli::progress::{Progress, Stage};
 use crate::cli::{Cli, TopLevelCommand};
 
@@ -197,6 +197,107 @@ fn status_says_to_keep_the_voter_that_the_election_waits_for() {
     assert!(advice.contains("Keep node 2 and its data"), "{advice}");
     assert!(advice.contains("stop all other nodes first"), "{advice}");
     assert!(advice.contains("a majority together with node 2"), "{advice}");
+}
+
+/// The cluster without a quorum for its sales, after `field` of node 2 has changed to `value`.
+fn without_quorum(field: &str, value: Value) -> Value {
+    let mut cluster = cluster();
+    set_for_shards(&mut cluster, "has_quorum", &json!(false));
+    cluster["nodes"][1][field] = value;
+    cluster
+}
+
+/// The warnings and the error of `qiang status` that can have advice for a node.
+fn advice(cluster: &Value) -> String {
+    let view = view(cluster);
+    let error = status::check_health(&view).err().map(|failure| failure.to_string());
+    let lines = status::node_problems(&view)
+        .into_iter()
+        .chain(sales::lines(&view))
+        .chain([warnings(cluster)])
+        .chain(error);
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn without_a_quorum_status_says_to_keep_a_faulted_or_stalled_voter_running() {
+    let faulted = without_quorum("state", json!("faulted"));
+    let mut stalled = without_quorum("disk_stalled", json!(true));
+    stalled["nodes"][1]["memory_full"] = json!(true);
+    let mut blocked = stalled.clone();
+    blocked["not_selling"] = json!({"cause": "disk_stalled", "detail": "syncs hang on node 2"});
+
+    for mut cluster in [faulted, stalled, blocked] {
+        for responding_node in [1, 2] {
+            cluster["told_by"] = json!(responding_node);
+            let failure = status::check_health(&view(&cluster)).unwrap_err();
+            assert_eq!(failure.exit_code(), 6);
+            for part in ["Keep node 2 running", "restart or replace it, ask another node"] {
+                assert!(failure.to_string().contains(part), "{failure}");
+            }
+
+            let advice = advice(&cluster);
+            for harmful in ["restore", "repair or replace", "stop the node"] {
+                assert!(!advice.to_lowercase().contains(harmful), "{advice}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_faulted_voter_is_kept_even_if_no_running_node_lists_it_as_a_voter() {
+    let mut cluster = without_quorum("state", json!("faulted"));
+    cluster["nodes"][1]["voter"] = json!(false);
+    assert!(advice(&cluster).contains("Keep node 2 running"));
+
+    // A learner cannot be elected, so no election waits for it.
+    cluster["meta"]["planned_voters"] = json!([1, 3, 4]);
+    assert!(!advice(&cluster).contains("Keep node 2"));
+}
+
+#[test]
+fn an_unreachable_voter_is_still_restored_beside_a_voter_that_is_kept() {
+    let mut cluster = without_quorum("state", json!("faulted"));
+    cluster["nodes"][2]["state"] = json!("unreachable");
+
+    let advice = advice(&cluster);
+    for part in ["voter 3 is unreachable: restore", "Restore the unreachable", "Keep node 2"] {
+        assert!(advice.contains(part), "{advice}");
+    }
+}
+
+#[test]
+fn a_stalled_voter_may_be_replaced_while_the_sales_have_a_quorum() {
+    let mut cluster = cluster();
+    cluster["nodes"][1]["disk_stalled"] = json!(true);
+    cluster["meta"]["has_quorum"] = json!(false);
+
+    let advice = advice(&cluster);
+    assert!(advice.contains("repair or replace it") && !advice.contains("Keep"), "{advice}");
+}
+
+#[test]
+fn an_awaited_or_diverged_voter_gets_only_its_own_advice() {
+    let mut awaited = without_quorum("state", json!("faulted"));
+    awaited["awaited_voter"] = json!(2);
+    let mut diverged = without_quorum("state", json!("faulted"));
+    diverged["nodes"][1]["diverged"] = json!("replace node 2");
+    diverged["meta"]["replicas"][1]["stopped"] = json!("diverged: replace node 2");
+
+    for (cluster, own) in [(awaited, "Keep node 2 and its data"), (diverged, "replace node 2")] {
+        let advice = advice(&cluster);
+        assert!(advice.contains(own) && !advice.contains("ask another node"), "{advice}");
+    }
+}
+
+#[test]
+fn the_status_of_a_single_faulted_node_does_not_refer_to_other_nodes() {
+    let mut cluster = without_quorum("state", json!("faulted"));
+    cluster["nodes"] = json!([cluster["nodes"][1]]);
+
+    let advice = advice(&cluster);
+    assert!(advice.ends_with("Keep its data, and repair its disk"), "{advice}");
+    assert!(!advice.contains("replace") && !advice.contains("unreachable"), "{advice}");
 }
 
 #[test]

@@ -8,6 +8,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Ten of the longest election timeouts, with the default setting.
+const BLOCK_REPORTED_AFTER: Duration = Duration::from_secs(3);
 
 /// The witness is the slowest to start an election.
 fn three_zones() -> Cluster {
@@ -109,9 +113,20 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
     limit_file_size(cluster.node(2), "unlimited");
 
     roll_back(&mut cluster, snapshots);
+    let restarted_at = Instant::now();
     for id in [1, 3] {
         cluster.node_mut(id).launch(false);
     }
+
+    // An ordinary crash also blocks the election briefly, so the status is as patient as the log.
+    wait_until(FAILS_OVER_WITHIN, "node 1 reports the awaited voter", || {
+        let view = cluster.node(1).try_get("/v1/cluster?local=true");
+        let view = view.map_err(|error| error.to_string())?;
+        let is_reported = view.text.contains(r#""awaited_voter":2"#);
+        is_reported.then_some(()).ok_or(view.text)
+    });
+    assert!(restarted_at.elapsed() >= BLOCK_REPORTED_AFTER, "{:?}", restarted_at.elapsed());
+
     wait_until(FAILS_OVER_WITHIN, "node 1 warns", || {
         let log = cluster.node(1).log();
         log.contains("Keep node 2 running").then_some(()).ok_or(log)
@@ -121,6 +136,15 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
         ["Keep node 2 and its data", "stop all other nodes first", "majority together with node 2"];
     status.fails_naming(6, &advice);
     assert!(!status.stderr.contains("restore or replace"), "{status}");
+
+    // Node 2 does not know that the others wait for it. Its local view does not show the quorum.
+    let forms: [(&[&str], _); 3] =
+        [(&["status"], 6), (&["status", "-o", "json"], 6), (&["status", "--stale"], 0)];
+    for (arguments, exit_code) in forms {
+        let status = qiang(&cluster, 2, arguments);
+        status.fails_naming(exit_code, &["Keep node 2 running", "ask another node"]);
+        assert!(!status.stderr.to_lowercase().contains("restore"), "{status}");
+    }
 
     for id in [1, 3, 2] {
         cluster.node_mut(id).kill();

@@ -98,6 +98,33 @@ fn a_node_that_knows_no_voters_reports_the_lost_quorum_without_advice() {
 }
 
 #[test]
+fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    page.open(&node, "cluster").sees("all nodes are reachable");
+
+    // The page gets a changed copy, in which a second voter is faulted.
+    page.until(
+        "const real = fetch;
+        window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (new URL(response.url).pathname !== '/v1/cluster') return response;
+            const cluster = await response.json();
+            cluster.nodes.push({ ...cluster.nodes[0], id: 2, state: 'faulted' });
+            for (const shard of cluster.shards) shard.has_quorum = false;
+            return Response.json(cluster, { headers: response.headers });
+        };
+        return true;",
+    );
+
+    let advice = "Node 2 may have the only copy of some orders. Keep it running";
+    page.sees(advice).does_not_see("Restore node 2");
+    page.press("Promotions").sees(advice).does_not_see("Restore the missing nodes");
+}
+
+#[test]
 fn an_operator_holds_expiry_and_ends_the_hold() {
     let Some(page) = Browser::with_language("en") else {
         return;

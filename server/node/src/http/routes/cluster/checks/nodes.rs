@@ -20,6 +20,9 @@ const FREE_BYTES_MIN: u64 = 5 << 30;
 
 const SEE_STATUS: &str = "Run `qiang status` for the cause";
 
+/// The remedy for a node that [may have the only copy](ClusterView::may_have_only_copy) of orders.
+const KEEP_NODE: &str = "Keep that node running, and run `qiang status` for the next steps";
+
 /// The nodes that belong to the cluster and have responded.
 fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
     view.nodes.iter().filter(|node| !node.is_absent())
@@ -86,7 +89,11 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
 fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
     let id = node.id;
     if node.disk_stalled == Some(true) {
-        let remedy = "Repair or replace that disk, and restart no other node meanwhile";
+        let remedy = if view.may_have_only_copy(node) {
+            KEEP_NODE
+        } else {
+            "Repair or replace that disk, and restart no other node meanwhile"
+        };
         return found.fail(format!("the disk of node {id} is stalled"), remedy);
     }
 
@@ -100,7 +107,9 @@ fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
     // `switches` reports a drained node.
     if node.state != "ready" && !node.is_only_drained() {
         let detail = format!("node {id} ({}) is {}", node.http_address, node.state);
-        let remedy = if node.problem.is_some() {
+        let remedy = if view.may_have_only_copy(node) {
+            KEEP_NODE
+        } else if node.problem.is_some() {
             SEE_STATUS
         } else if view.awaits_recovery() {
             "A recovery has not finished on the responding node. Check again in a few seconds"
@@ -218,6 +227,7 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
             bytes.map(|(needed, budget)| needed.saturating_mul(100).div_ceil(budget.max(1)));
 
         let remedy = match node.disk_stalled {
+            Some(true) if view.may_have_only_copy(node) => KEEP_NODE,
             Some(true) => "Repair its stalled disk, or stop the node",
             _ => "Give it more memory, or lower order_retention_ms",
         };

@@ -259,6 +259,28 @@ fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
 }
 
 #[test]
+fn without_a_quorum_a_stalled_or_faulted_voter_must_keep_running() {
+    let keep = "Keep that node running, and run `qiang status` for the next steps";
+    let view_with = |has_quorum: bool, field: &str, value: Value| -> ClusterView {
+        let mut cluster = healthy();
+        cluster["shards"][0]["has_quorum"] = has_quorum.into();
+        cluster["nodes"][0]["memory_full"] = true.into();
+        cluster["nodes"][0][field] = value;
+        serde_json::from_value(cluster).unwrap()
+    };
+
+    let stalled = view_with(false, "disk_stalled", true.into());
+    assert_eq!(nodes::health(&stalled).remedy.unwrap(), keep);
+    assert_eq!(nodes::memory(&stalled).remedy.unwrap(), keep);
+
+    let faulted = view_with(false, "state", "faulted".into());
+    assert_eq!(nodes::health(&faulted).remedy.unwrap(), keep);
+
+    let selling = view_with(true, "disk_stalled", true.into());
+    assert!(nodes::health(&selling).remedy.unwrap().starts_with("Repair or replace that disk"));
+}
+
+#[test]
 fn a_setting_that_differs_is_named_with_each_node_s_value() {
     let settings = |text: &str| -> BTreeMap<String, String> {
         toml::from_str::<NodeConfig>(text).unwrap().shared_settings()
