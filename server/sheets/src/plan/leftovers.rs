@@ -201,7 +201,6 @@ impl Sheet {
 
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
-        let new_sales = NewSales::of(&self.rows, self.is_identified_by_sku_and_start);
 
         let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
         let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
@@ -211,6 +210,9 @@ impl Sheet {
 
         // A pool has no pools itself, so it follows its members.
         rest.sort_by_key(|sale| sale.pools.is_empty());
+
+        let leftovers = rest.iter().copied().filter(|sale| sale.is_open());
+        let new_sales = NewSales::of(&self.rows, leftovers, self.is_identified_by_sku_and_start);
 
         let mut used_pools = HashSet::new();
         for sale in rest {

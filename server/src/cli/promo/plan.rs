@@ -180,7 +180,8 @@ fn warn_of_double_stock(leftover: &Leftover) {
     print_stderr(printable(&format!(
         "warning: {new_sale} may be {id} with a corrected SKU. If so, the stock would double, also \
          with --prune: run qiang promo update {id} --skus NEW_SKU, and {next_step}. If this import \
-         creates the new sale, first run qiang promo stop {new_id}{after_creation}"
+         creates the new sale, first run qiang promo stop {new_id}{after_creation}. The next \
+         import then needs --keep"
     )));
 }
 

@@ -337,5 +337,45 @@ fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
 
     assert_eq!(warnings("X,5,8\n"), [""; 0]);
     assert_eq!(warnings("X,6,9\n"), ["warning: the new sale X may be B"]);
-    assert_eq!(warnings("X,6,9\nY,6,9\n"), ["warning: a new sale may be B"]);
+    assert_eq!(warnings("X,6,9\nY,6,9\n"), [""; 0]);
+}
+
+#[test]
+fn without_a_start_several_alike_leftovers_suggest_no_corrected_sku() {
+    let node = Node::start();
+    let sheet = |skus: &[&str]| format!("SKU,qty,price\n{},5,9\n", skus.join(",5,9\n"));
+    import(&node, &sheet(&["A", "B", "C"]), "--plan weekly").ok();
+    let warnings = |skus: &[&str]| {
+        let run = import(&node, &sheet(skus), "--plan weekly --keep --dry-run");
+        run.ok();
+        run.stderr.matches("with a corrected SKU").count()
+    };
+
+    assert_eq!(warnings(&["X", "Y", "Z"]), 0);
+    assert_eq!(warnings(&["A", "X"]), 0);
+
+    // Sales that still have their rows do not count.
+    assert_eq!(warnings(&["A", "B", "X"]), 1);
+}
+
+#[test]
+fn with_a_start_several_alike_rows_still_suggest_a_corrected_sku() {
+    let node = Node::start();
+    import(&node, RUNNING, PLAN).ok();
+
+    let sheet = format!("{CORRECTED}T,5,9,2020/11/11 10:00,2127/11/11 10:00\n");
+    import(&node, &sheet, PLAN).fails_naming(1, &["a new sale may be L1-20201111-1000"]);
+}
+
+#[test]
+fn the_advice_says_that_the_import_after_stopping_the_second_sale_needs_keep() {
+    let node = Node::start();
+    import(&node, RUNNING, "--plan weekly").ok();
+    let advice = ["first run qiang promo stop L01", "The next import then needs --keep"];
+    import(&node, CORRECTED, "--plan weekly --prune").fails_naming(0, &advice);
+
+    node.cli(&["promo", "stop", "L01", "--yes"]).ok();
+    node.cli(&["promo", "update", "L1", "--skus", "L01"]).ok();
+    import(&node, RUNNING, "--plan weekly").fails_naming(1, &["no longer in the sheet: L01"]);
+    import(&node, RUNNING, "--plan weekly --keep").fails_naming(0, &["0 created, 0 updated"]);
 }
