@@ -5,11 +5,15 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.InstantSource;
 import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
+import java.util.regex.Pattern;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 import qiang.client.ApiException;
@@ -53,8 +57,38 @@ public final class FlashSale {
     /** This must exceed the provider's shortest deadline, which is one minute at WeChat Pay. */
     private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(2);
 
+    /** The longest delay from a payment to its notice, with the provider's retries. */
+    private static final Duration NOTICE_DELAY_MAX = Duration.ofHours(1);
+
+    /** How often product pages may read a sale's stock. */
+    private static final Duration STOCK_READ_INTERVAL = Duration.ofSeconds(1);
+
+    /** How often product pages may report that a sale's stock is missing. */
+    private static final Duration STOCK_ERROR_INTERVAL = Duration.ofMinutes(1);
+
+    /** qiang's ids have no control characters, line breaks or outer whitespace, and are not `.` or `..`. */
+    private static final Pattern ID =
+            Pattern.compile("(?!\\p{Z}|\\.\\.?$)[^\\p{Cc}\\p{Cs}\\p{Zl}\\p{Zp}]+(?<!\\p{Z})");
+
+    /** qiang's limit on the length of an id, in UTF-8. */
+    private static final int ID_BYTES_MAX = 128;
+
+    /** qiang's limit on a total. */
+    private static final long CENTS_MAX = (1L << 53) - 1;
+
     /** The fields of the button's form. The buyer can forge them, so qiang checks them. */
     public record Form(String saleId, String sku, int quantity, long unitCents) {
+        /** A form beyond qiang's limits would get status 400, so anyone could fill the log with errors. */
+        boolean isValid() {
+            return isId(saleId) && isId(sku) && quantity >= 1 && unitCents >= 0 && unitCents <= CENTS_MAX / quantity;
+        }
+
+        private static boolean isId(String text) {
+            return text != null
+                    && text.getBytes(StandardCharsets.UTF_8).length <= ID_BYTES_MAX
+                    && ID.matcher(text).matches();
+        }
+
         long cents() {
             return Math.multiplyExact(unitCents, quantity);
         }
@@ -63,10 +97,17 @@ public final class FlashSale {
     /** The result of "Buy now" and of "Pay". */
     public sealed interface Outcome {}
 
-    /** The values for the provider's page. If it outlives the hold, warn of a possible refund. */
-    public record PaymentPage(String orderId, long cents, Instant deadline, boolean outlivesHold) implements Outcome {}
+    /**
+     * Open the provider's page under {@code pageId}, and put {@code orderId} into its metadata. If
+     * the page outlives the hold, warn of a possible refund.
+     */
+    public record PaymentPage(String orderId, long cents, Instant deadline, boolean outlivesHold, String pageId)
+            implements Outcome {}
 
-    /** Show a message for the code. For `unpaid_order`, show the order with Pay and Cancel. */
+    /**
+     * Show a message for the code, and a link to her orders. For `unpaid_order`, show that order
+     * with Pay and Cancel.
+     */
     public record Refused(String code, Long remaining, String orderId) implements Outcome {
         Refused(String code) {
             this(code, null, null);
@@ -97,14 +138,21 @@ public final class FlashSale {
     private final SalesView view;
     private final Database db;
     private final SecretKeySpec secret;
+    private final InstantSource clock;
+    private final Map<List<String>, Boolean> stockCache = new ConcurrentHashMap<>();
+    private final Map<List<String>, Long> dueAtNanos = new ConcurrentHashMap<>();
 
-    /** The {@code secret} is the same in all processes, for ever. */
-    public FlashSale(QiangClient qiang, Database db, byte[] secret) {
+    /**
+     * The {@code secret} is the same in all processes, for ever. Outside tests, the {@code clock} is
+     * {@link InstantSource#system}.
+     */
+    public FlashSale(QiangClient qiang, Database db, byte[] secret, InstantSource clock) {
         this.qiang = qiang;
         this.quick = qiang.withTimeout(TIMEOUT);
         this.view = qiang.salesView(CHANNEL);
         this.db = db;
         this.secret = new SecretKeySpec(secret, "HmacSHA256");
+        this.clock = clock;
     }
 
     // What a buyer does.
@@ -115,17 +163,54 @@ public final class FlashSale {
         for (Details.Availability sale : view.sales(sku)) {
             boolean isRunning = sale.buyable() || Codes.SOLD_OUT.equals(sale.reason());
             boolean hasPrice = sale.price() != null && CURRENCY.equals(sale.currency());
-            if (isRunning && hasPrice && unitsSetAside(sale.promotionId(), sku) > 0) {
+            if (isRunning && hasPrice && hasUnits(sale.promotionId(), sku, sale.buyable())) {
                 prices.put(sale.promotionId(), sale.price().promotionCents());
             }
         }
         return prices;
     }
 
+    /** One page view in each second reads the sale's stock. The others do not wait for it. */
+    private boolean hasUnits(String saleId, String sku, boolean isBuyable) throws SQLException {
+        List<String> key = List.of(saleId, sku);
+        if (isDue(STOCK_READ_INTERVAL, "read", saleId, sku)) {
+            long units = unitsSetAside(saleId, sku);
+            stockCache.put(key, units > 0);
+            if (isBuyable && units == 0 && isDue(STOCK_ERROR_INTERVAL, "error", saleId, sku)) {
+                String message = "cannot offer the sale %s: it is on sale, but no units of %s are set aside";
+                LOG.log(Level.ERROR, message.formatted(saleId, sku));
+            }
+        }
+
+        // Until the first read ends, show the button. `buy` checks the stock itself.
+        return stockCache.getOrDefault(key, true);
+    }
+
+    /** Returns true once in each interval, to only one thread. */
+    private boolean isDue(Duration interval, String... task) {
+        List<String> key = List.of(task);
+        long now = System.nanoTime();
+        long dueAt = dueAtNanos.computeIfAbsent(key, absent -> now);
+        return now - dueAt >= 0 && dueAtNanos.replace(key, dueAt, now + interval.toNanos());
+    }
+
     /** The buttons "Buy now" and "Try again". */
     public Outcome buy(String pin, String ip, Form form) throws SQLException {
-        if (form.quantity() < 1 || form.unitCents() < 0) {
+        if (!form.isValid()) {
             return new Refused(Codes.INVALID_REQUEST);
+        }
+
+        // Ask qiang before any query. If it does not know her first number, she has had no order in this sale.
+        String firstId = orderNumber(pin, form.saleId(), 0);
+        Outcome first = reserve(Grab.order(firstId).pin(pin).ip(ip).revision(1), firstId, form);
+        if (first instanceof Refused refused && refused.orderId() == null) {
+            return refused;
+        }
+
+        if (usedNumbers(pin, form.saleId()) > 0) {
+            cancelStrayHold(firstId, first);
+        } else if (storeFirstOrder(firstId, pin, form, first)) {
+            return first;
         }
 
         for (int attempt = 0; attempt < NUMBERS_MAX; attempt++) {
@@ -137,16 +222,45 @@ public final class FlashSale {
         return new Refused("try_again");
     }
 
+    /** Returns false if she cannot pay this order, or another click has stored it. */
+    private boolean storeFirstOrder(String orderId, String pin, Form form, Outcome outcome) throws SQLException {
+        // She may have an open order under another number, from a waiting list.
+        if (outcome instanceof PaymentPage && checkStock(form) == null && openOrders(pin, form.saleId()).isEmpty()) {
+            return store(orderId, pin, form, 0, "unpaid");
+        }
+
+        // `tryNextNumber` cancels it. If it expired instead, it would count against her `unpaid_per_pin`.
+        store(orderId, pin, form, 0, "abandoned");
+        return false;
+    }
+
+    /** qiang grants a used number again once it has purged that order. Such a hold would block her next one. */
+    private void cancelStrayHold(String firstId, Outcome outcome) throws SQLException {
+        if (outcome instanceof Refused refused
+                && List.of(Codes.ORDER_RETURNED, Codes.ORDER_CONFIRMED).contains(refused.code())) {
+            return;
+        }
+
+        String inUse = "SELECT * FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')";
+        if (db.query(inUse, ShopOrder::of, firstId).isEmpty()) {
+            quick.cancel(firstId, Cancel.because(Cancel.Reason.DOWNSTREAM));
+        }
+    }
+
     /** Returns null if another click or a lost attempt has used the number. */
     private Outcome tryNextNumber(String pin, String ip, Form form) throws SQLException {
         // Read the counter first. A click that sees it raised also sees the order that raised it.
         int used = usedNumbers(pin, form.saleId());
-        String open = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?";
-        for (ShopOrder earlier : db.query(open, ShopOrder::of, form.saleId(), pin)) {
+        for (ShopOrder earlier : openOrders(pin, form.saleId())) {
             if (earlier.state().equals("unpaid")) {
                 return new Refused("unpaid_order", null, earlier.id());
             }
             release(earlier.id(), Cancel.Reason.DOWNSTREAM);
+        }
+
+        Refused shortage = checkStock(form);
+        if (shortage != null) {
+            return shortage;
         }
 
         String orderId = orderNumber(pin, form.saleId(), used);
@@ -170,7 +284,9 @@ public final class FlashSale {
         if (order == null) {
             return new Refused("not_unpaid");
         }
-        return reserve(Grab.order(orderId).pin(pin).ip(ip), orderId, order.form());
+
+        Refused shortage = checkStock(order.form());
+        return shortage != null ? shortage : reserve(Grab.order(orderId).pin(pin).ip(ip), orderId, order.form());
     }
 
     /** The button "Cancel", also for staff. Returns false if the order is no longer unpaid. */
@@ -178,9 +294,40 @@ public final class FlashSale {
         return unpaidOrder(pin, orderId) != null && release(orderId, Cancel.Reason.USER);
     }
 
+    /** Your timer repeats this for an `unpaid` order that locks a coupon or ordinary goods. */
+    public boolean cancelIfExpired(String pin, String orderId) throws SQLException {
+        // The order's age says nothing, because Pay and a hold of expiry both move its deadline.
+        try {
+            Order order = qiang.getOrder(orderId);
+            boolean isReturned = order.state().equals("returned");
+            if (!isReturned || clock.instant().isBefore(order.closedAt().plus(NOTICE_DELAY_MAX))) {
+                return false;
+            }
+        } catch (ApiException error) {
+            if (!error.code().equals(Codes.ORDER_NOT_FOUND)) {
+                throw error;
+            }
+        }
+
+        return unpaidOrder(pin, orderId) != null && release(orderId, Cancel.Reason.DOWNSTREAM);
+    }
+
     private ShopOrder unpaidOrder(String pin, String orderId) throws SQLException {
         String unpaid = "SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'";
         return db.query(unpaid, ShopOrder::of, orderId, pin).stream().findFirst().orElse(null);
+    }
+
+    /** The `abandoned` ones come first, so they are cancelled even if she has an `unpaid` one. */
+    private List<ShopOrder> openOrders(String pin, String saleId) throws SQLException {
+        String open = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?"
+                + " ORDER BY state";
+        return db.query(open, ShopOrder::of, saleId, pin);
+    }
+
+    /** Returns null if the sale's stock has her units. */
+    private Refused checkStock(Form form) throws SQLException {
+        long units = unitsSetAside(form.saleId(), form.sku());
+        return units < form.quantity() ? new Refused(Codes.SOLD_OUT, units, null) : null;
     }
 
     private long unitsSetAside(String saleId, String sku) throws SQLException {
@@ -206,12 +353,7 @@ public final class FlashSale {
     }
 
     /** A refusal has the order's id if qiang already knows this number. */
-    private Outcome reserve(Grab grab, String orderId, Form form) throws SQLException {
-        long units = unitsSetAside(form.saleId(), form.sku());
-        if (units < form.quantity()) {
-            return new Refused(Codes.SOLD_OUT, units, null);
-        }
-
+    private Outcome reserve(Grab grab, String orderId, Form form) {
         Line line = new Line(form.saleId(), form.quantity(), form.cents(), CURRENCY);
         Detailed<GrabResult> reply = quick.reserveWithDetails(grab.channel(CHANNEL).line(line, List.of(form.sku())));
         if (reply.result() instanceof Grant grant) {
@@ -223,11 +365,13 @@ public final class FlashSale {
         return new Refused(code, problem.remaining(), problem.order() == null ? null : orderId);
     }
 
-    private static PaymentPage paymentPage(Grant grant, long cents) {
+    private PaymentPage paymentPage(Grant grant, long cents) {
         Instant safe = grant.payBy().minus(SETTLE_MARGIN);
-        Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
+        Instant earliest = clock.instant().plus(TIME_TO_PAY_MIN);
         boolean outlivesHold = safe.isBefore(earliest);
-        return new PaymentPage(grant.orderId(), cents, outlivesHold ? earliest : safe, outlivesHold);
+
+        String pageId = UUID.randomUUID().toString().replace("-", "");
+        return new PaymentPage(grant.orderId(), cents, outlivesHold ? earliest : safe, outlivesHold, pageId);
     }
 
     /** Uses up the order's number. Returns false if another request has done so first. */
@@ -256,13 +400,22 @@ public final class FlashSale {
 
     // Payments and refunds.
 
-    /** The provider's webhook. Only the first notice of a payment counts. */
+    /** The provider's webhook, for a sale's orders alone. Only the first notice of a payment counts. */
     public void recordPayment(String orderId, String paymentId, long cents) throws SQLException {
         String pay = "UPDATE orders SET state = 'paid', payment_id = ?"
                 + " WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ?";
         db.unlessDuplicate(tx -> {
             tx.update("INSERT INTO payments VALUES (?)", paymentId);
-            if (!tx.update(pay, paymentId, orderId, cents)) {
+            if (tx.update(pay, paymentId, orderId, cents)) {
+                return true;
+            }
+
+            if (tx.query("SELECT * FROM orders WHERE order_id = ?", ShopOrder::of, orderId).isEmpty()) {
+                // Another site may share the provider's account, or a restore may have lost the order.
+                // Log before the commit, because a repeated notice does not get this far after it.
+                String message = "payment %s is for the unknown order %s, and needs a person";
+                LOG.log(Level.ERROR, message.formatted(paymentId, orderId));
+            } else {
                 queueRefund(tx, new Refund(paymentId, paymentId, cents), "unexpected_payment");
             }
             return true;
@@ -303,8 +456,8 @@ public final class FlashSale {
                 return false;
             }
 
-            String take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND units >= ?";
-            long kept = tx.update(take, sold, form.saleId(), sold) ? sold : 0;
+            String take = "UPDATE sales SET units = units - ? WHERE sale_id = ? AND sku = ? AND units >= ?";
+            long kept = tx.update(take, sold, form.saleId(), form.sku(), sold) ? sold : 0;
             tx.update("UPDATE orders SET kept = ? WHERE order_id = ?", kept, order.id());
 
             long cents = (form.quantity() - kept) * form.unitCents();

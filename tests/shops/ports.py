@@ -8,8 +8,10 @@ $SHOP_QIANG_NODES, where a scenario can break the network. $ADMIN_TOKEN is the s
 
 import asyncio
 import contextlib
+import hmac
 import itertools
 import os
+import re
 import signal
 import sys
 import time
@@ -18,6 +20,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import aiohttp
 import qiang
@@ -33,6 +36,10 @@ WITHIN_S = 60
 RACE_ROUNDS = 4
 # Racing calls pause before each statement, so that their statements alternate.
 RACE_PAUSE_MS = 10
+# The shops' longest delay from a payment to its notice.
+NOTICE_DELAY_MAX_S = 3600
+# How many product pages are rendered at the same time.
+VIEWS = 4
 
 Json = Any
 Call = tuple[object, ...]
@@ -40,6 +47,14 @@ Call = tuple[object, ...]
 
 def check(found: object, *expected: object) -> None:
     assert found in expected, f"expected {' or '.join(map(repr, expected))}, but found {found!r}"
+
+
+def queries(outputs: list[Json]) -> int:
+    return sum(len(output["statements"]) for output in outputs)
+
+
+def logged_lines(outputs: list[Json], text: str) -> list[str]:
+    return [line for output in outputs for line in output["logged"] if text in line]
 
 
 async def until(what: str, condition: Callable[[], Awaitable[object]]) -> None:
@@ -65,21 +80,35 @@ class Shop:
     staff: qiang.AsyncClient
     network: Network
 
-    async def attempt(self, function: object, *arguments: object, crash_at: int = 0, pause_ms: int = 0) -> Json:
-        """The output has `result` and `logged`, or qiang's `error`, or `crashed`."""
-        body = {"function": function, "crash_at": crash_at, "pause_ms": pause_ms, "arguments": arguments}
+    async def attempt(
+        self, function: object, *arguments: object, crash_at: int = 0, pause_ms: int = 0, later_s: int = 0
+    ) -> Json:
+        """The output has qiang's `error`, or `crashed`, or the `result` with its `statements` and `connections`.
+
+        Unless it is an error, it also has what the shop has `logged`. `later_s` sets the shop's clock ahead.
+        """
+        options = {"crash_at": crash_at, "pause_ms": pause_ms, "later_s": later_s}
+        body = {"function": function, **options, "arguments": arguments}
         async with self.session.post(self.url, json=body) as response:
             text = await response.text()
             assert text.startswith("{"), f"{function}{arguments} has failed: {text}"
             return await response.json(content_type=None)
 
-    async def call(self, function: object, *arguments: object, pause_ms: int = 0) -> Json:
+    async def output(self, function: object, *arguments: object, **options: int) -> Json:
         """The shop waits only briefly for qiang, so a busy machine may need several attempts."""
         deadline = time.monotonic() + WITHIN_S
-        while "error" in (output := await self.attempt(function, *arguments, pause_ms=pause_ms)):
+        while "error" in (output := await self.attempt(function, *arguments, **options)):
             assert time.monotonic() < deadline, output
             await asyncio.sleep(0.05)
-        return output["result"]
+        return output
+
+    async def call(self, function: object, *arguments: object, **options: int) -> Json:
+        return (await self.output(function, *arguments, **options))["result"]
+
+    async def refuses_without_a_query(self, click: Call, code: str) -> None:
+        output = await self.output(*click)
+        found = (output["result"].get("code"), output["connections"], output["statements"], output["logged"])
+        check((click, *found), (click, code, 0, [], []))
 
     async def race(self, *calls: Call) -> list[Json]:
         return await asyncio.gather(*(self.call(*call, pause_ms=RACE_PAUSE_MS) for call in calls))
@@ -146,6 +175,33 @@ class Sale:
                 return result
         raise AssertionError(f"{pin} is asked to try again for ever")
 
+    def order_number(self, used: int) -> str:
+        """Ann's number. A shop that changed this formula would lose the holds that it has not stored yet."""
+        attempt = f"ann\n{self.id}\n{used}".encode()
+        return hmac.new(os.environ["SHOP_SECRET"].encode(), attempt, "sha256").hexdigest()[:32]
+
+    async def store(self, order_id: str, state: str, pin: str = "ann") -> None:
+        """Stores an order for one unit, without a request to qiang."""
+        row = f"'{order_id}', '{pin}', '{self.id}', '{self.id}', 1, {PRICE}, '{state}', NULL, 0"
+        await self.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
+
+    async def purge_first_order(self) -> None:
+        """Leaves what remains of Ann's cancelled first order after qiang has purged it."""
+        await self.shop.call("execute", f"INSERT INTO order_counters VALUES ('ann', '{self.id}', 1)")
+        await self.store(self.order_number(0), "cancelled")
+
+    async def view_until_read(self, reads: int) -> list[Json]:
+        """Views the product page until the shop has read the stock so often. Returns the outputs of all views."""
+        outputs: list[Json] = []
+
+        async def has_read() -> bool:
+            views = (self.shop.output("buttons", self.id, pause_ms=RACE_PAUSE_MS) for _ in range(VIEWS))
+            outputs.extend(await asyncio.gather(*views))
+            return queries(outputs) >= reads
+
+        await until("product pages read the stock", has_read)
+        return outputs
+
     async def lose_answer(self, quantity: int) -> None:
         with self.shop.fault("loses_responses"):
 
@@ -198,13 +254,23 @@ async def a_purchase_takes_the_units_that_are_set_aside(sale: Sale) -> None:
     check((again["code"], again["order_id"]), ("unpaid_order", page["order_id"]))
     check((await sale.shop.call("pay", "bob", IP, page["order_id"]))["code"], "not_unpaid")
     check(await sale.shop.call("cancel", "bob", page["order_id"]), False)
-    check(await sale.shop.call("pay", "ann", IP, page["order_id"]), page)
+    second_page = await sale.shop.call("pay", "ann", IP, page["order_id"])
+    check(second_page | {"page_id": page["page_id"]}, page)
 
     await sale.pay(page)
     check(await sale.shop.call("cancel", "ann", page["order_id"]), False)
     await sale.ends_with(Books(kept=2))
     check(await sale.stock("sales"), 8)
     check((await sale.buy())["code"], "pin_limit")
+
+
+async def each_payment_page_has_an_id_of_its_own(sale: Sale) -> None:
+    await sale.open()
+    pages = [await sale.buy() for _ in range(3)]
+    check({page["order_id"] for page in pages}, {sale.order_number(0)})
+
+    page_ids = {page["page_id"] for page in pages} - {sale.order_number(0)}
+    check([bool(re.fullmatch("[0-9a-f]{32}", page_id)) for page_id in page_ids], [True] * 3)
 
 
 async def a_refusal_writes_nothing(sale: Sale) -> None:
@@ -217,17 +283,132 @@ async def a_refusal_writes_nothing(sale: Sale) -> None:
     check((await sale.buy(quantity=3))["code"], "pin_limit")
     check((await sale.buy(quantity=1, unit_cents=1))["code"], "price_changed")
     check((await sale.buy(quantity=0))["code"], "invalid_request")
-    check((await sale.shop.call("buy", "ann", IP, sale.id, "gold", 1, PRICE))["code"], "sold_out")
+    check((await sale.shop.call("buy", "ann", IP, sale.id, "gold", 1, PRICE))["code"], "sku_mismatch")
     await sale.change(sku_ids=["cable"])
     check((await sale.buy(quantity=1))["code"], "sku_mismatch")
     check([await sale.shop.number(f"SELECT count(*) FROM {table}") for table in TABLES], rows)
+
+
+async def a_refused_first_click_runs_no_query(sale: Sale) -> None:
+    await sale.open(units=3, limits=qiang.Limits(per_order=3, per_pin=2))
+    await sale.buy("bob")
+    await sale.shop.refuses_without_a_query(sale.click(quantity=4), "order_limit")
+    await sale.shop.refuses_without_a_query(sale.click(quantity=3), "pin_limit")
+    await sale.shop.refuses_without_a_query(sale.click(quantity=2), "sold_out")
+
+    await sale.buy("cai", quantity=1)
+    await sale.shop.refuses_without_a_query(sale.click(quantity=1), "sold_out")
+
+    await sale.change(limits={"per_ip": 3})
+    await sale.shop.refuses_without_a_query(sale.click(quantity=1), "ip_limit")
+
+    await sale.end()
+    await sale.shop.refuses_without_a_query(sale.click(quantity=1), "ended")
+
+
+async def a_click_before_the_start_runs_no_query(sale: Sale) -> None:
+    await sale.open(starts_at=datetime(2099, 1, 1, tzinfo=UTC))
+    await sale.shop.refuses_without_a_query(sale.click(), "not_started")
+
+
+async def a_rate_limited_click_runs_no_query(sale: Sale) -> None:
+    await sale.open(rate=qiang.Rate(window_ms=3_600_000, attempts=1))
+    await sale.buy("bob")
+    await sale.shop.refuses_without_a_query(sale.click(), "rate_limited")
 
 
 async def a_rate_limit_after_the_sell_out_reads_as_sold_out(sale: Sale) -> None:
     await sale.open(units=2, rate=qiang.Rate(window_ms=3_600_000, attempts=1))
     await sale.buy("bob")
     for _ in range(3):
-        check((await sale.buy())["code"], "sold_out")
+        await sale.shop.refuses_without_a_query(sale.click(), "sold_out")
+
+
+async def a_forged_form_runs_no_query_and_logs_no_error(sale: Sale) -> None:
+    async def is_refused(code: str, sale_id: str | bytes, sku: str | bytes, quantity: int, unit_cents: int) -> None:
+        click = ("buy_encoded", "ann", IP, quote(sale_id), quote(sku), quantity, unit_cents)
+        await sale.shop.refuses_without_a_query(click, code)
+
+    await sale.open()
+
+    too_long = ["x" * 129, "表" * 43]
+    padded = [" x", "x ", "\u00a0x", "x\u3000"]
+    controls = ["x\n", "x\0y", "x\x7fy", "x\x85y", "x\u2028y", "x\u2029y"]
+    not_utf8 = [b"x\xff", b"\xed\xa0\x80"]
+    invalid_ids: list[str | bytes] = ["", ".", "..", *too_long, *padded, *controls, *not_utf8]
+    for invalid_id in invalid_ids:
+        await is_refused("invalid_request", invalid_id, sale.id, 1, PRICE)
+        await is_refused("invalid_request", sale.id, invalid_id, 1, PRICE)
+
+    # These are valid, so they reach qiang.
+    for unknown_id in "x" * 128, "表" * 42, "...", 'a "b"/\\?', "\U0001f381":
+        await is_refused("promotion_not_found", unknown_id, sale.id, 1, PRICE)
+        await is_refused("sku_mismatch", sale.id, unknown_id, 1, PRICE)
+
+    for quantity in 0, -1, 2**31, 2**31 + 1:
+        await is_refused("invalid_request", sale.id, sale.id, quantity, PRICE)
+    await is_refused("pin_limit", sale.id, sale.id, 2**31 - 1, PRICE)
+
+    # The last two totals overflow 64 bits.
+    for quantity, unit_cents in (1, -1), (1, 2**53), (2, 2**52), (4, 2**62), (2, 2**63 - 1):
+        await is_refused("invalid_request", sale.id, sale.id, quantity, unit_cents)
+    for unit_cents in 0, 2**53 - 1:
+        await is_refused("price_changed", sale.id, sale.id, 1, unit_cents)
+
+
+async def a_repeated_click_writes_nothing(sale: Sale) -> None:
+    await sale.open()
+
+    # She holds her first number, and then her second.
+    for _ in range(2):
+        order_id = (await sale.buy())["order_id"]
+        promotion = await sale.shop.staff.get_promotion(sale.id)
+
+        for quantity in 2, 1:
+            output = await sale.shop.output(*sale.click(quantity=quantity))
+            check((output["result"]["code"], output["result"]["order_id"]), ("unpaid_order", order_id))
+            check({statement.split()[0] for statement in output["statements"]}, {"SELECT"})
+
+        check((await sale.shop.staff.get_promotion(sale.id)).granted, promotion.granted)
+        check(await sale.held(), 2)
+        await sale.shop.call("cancel", "ann", order_id)
+
+
+async def a_purged_first_number_does_not_block_her(sale: Sale) -> None:
+    await sale.open(units=2)
+    await sale.purge_first_order()
+    page = await sale.shop.call(*sale.click())
+    check(page["order_id"], sale.order_number(1))
+    await sale.pay(page)
+    await sale.ends_with(Books(kept=2))
+
+
+async def an_unpaid_order_from_a_waiting_list_leaves_no_stray_hold(sale: Sale) -> None:
+    await sale.open(units=1, waiting_list=qiang.WaitingList(max=1))
+    await sale.buy("bob", quantity=1)
+    served = f"{sale.id}-served"
+    await sale.shop.staff.grab_or_wait(order_id=served, pin="ann", ip=IP, channel="web", items={sale.id: 1})
+    await sale.change(add_quantity=2)
+    await sale.store(served, "unpaid")
+
+    # The first click gets a second hold, which the shop must give up.
+    for _ in range(2):
+        result = await sale.shop.call(*sale.click(quantity=1))
+        check((result["code"], result["order_id"]), ("unpaid_order", served))
+        check(await sale.states(), ["cancelled", "unpaid", "unpaid"])
+        check(await sale.held(), 2)
+
+
+async def a_first_hold_without_stock_is_cancelled_and_not_counted_as_unpaid(sale: Sale) -> None:
+    await sale.open(units=1, limits=qiang.Limits(unpaid_per_pin=1, unpaid_counts_cancels=True))
+    await sale.change(add_quantity=1)
+
+    refusal = await sale.buy()
+    check((refusal["code"], refusal["remaining"]), ("sold_out", 1))
+    check((await sale.states(), await sale.held()), (["cancelled"], 0))
+
+    await sale.pay(await sale.buy(quantity=1))
+    await sale.ends_with(Books(kept=1))
 
 
 async def only_a_running_sale_with_a_price_and_units_gets_a_button(sale: Sale) -> None:
@@ -268,9 +449,15 @@ async def a_cancel_frees_her_limit_and_a_deleted_order_keeps_its_number(sale: Sa
         numbers.add(page["order_id"])
         await sale.shop.call("cancel", "ann", page["order_id"])
         await sale.shop.call("execute", f"DELETE FROM orders WHERE sale_id = '{sale.id}'")
-    check(len(numbers), 3)
+    check(numbers, {sale.order_number(used) for used in range(3)})
+    await sale.ends_with(Books())
 
-    await sale.pay(page)
+
+async def a_payment_for_a_cancelled_order_is_refunded(sale: Sale) -> None:
+    await sale.open()
+    page = await sale.buy()
+    await sale.shop.call("cancel", "ann", page["order_id"])
+    check((await sale.shop.output(*sale.notice(page)))["logged"], [])
     await sale.ends_with(Books(refunded_cents=200))
 
 
@@ -363,6 +550,18 @@ async def giving_up_a_lost_attempt_survives_a_crash(sale: Sale) -> None:
     await crash_everywhere(sale, prepare, Books(kept=2))
 
 
+async def a_crash_before_the_cancel_of_a_purged_number_does_not_block_another_quantity(sale: Sale) -> None:
+    await sale.open()
+    await sale.purge_first_order()
+    assert "crashed" in await sale.shop.output(*sale.click(quantity=1), crash_at=1)
+    check(await sale.held(), 1)
+
+    page = await sale.shop.call(*sale.click(quantity=2))
+    check(page["order_id"], sale.order_number(1))
+    await sale.pay(page)
+    await sale.ends_with(Books(kept=2))
+
+
 async def a_notice_survives_a_crash(sale: Sale) -> None:
     async def prepare(own: Sale) -> Call:
         page = await own.buy()
@@ -390,9 +589,8 @@ async def a_close_survives_a_crash(sale: Sale) -> None:
 
 async def an_order_that_qiang_has_lost_needs_a_person_or_can_be_cancelled(sale: Sale) -> None:
     await sale.open()
-    for order_id, pin in ("lost-paid", "bob"), ("lost-unpaid", "cai"):
-        row = f"'{order_id}', '{pin}', '{sale.id}', '{sale.id}', 1, {PRICE}, 'unpaid', NULL, 0"
-        await sale.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
+    await sale.store("lost-paid", "unpaid", "bob")
+    await sale.store("lost-unpaid", "unpaid", "cai")
     check(await sale.shop.call("cancel", "cai", "lost-unpaid"), True)
     await sale.pay({"order_id": "lost-paid", "cents": PRICE})
     await sale.pay(await sale.buy())
@@ -458,15 +656,31 @@ async def a_wrong_amount_is_refunded(sale: Sale) -> None:
     await sale.ends_with(Books(refunded_cents=199, held=2))
 
 
-async def a_refunded_payment_pays_no_order_after_a_restore(sale: Sale) -> None:
+async def a_payment_for_an_unknown_order_moves_no_money_and_needs_a_person(sale: Sale) -> None:
+    notice = sale.notice({"order_id": "unknown", "cents": 70})
+    outputs = [await sale.shop.output(*notice, crash_at=1)]
+    while "crashed" in outputs[-1]:
+        outputs.append(await sale.shop.output(*notice, crash_at=len(outputs) + 1))
+
+    # The last crash came just before the commit.
+    for output in outputs[-2:]:
+        (line,) = logged_lines([output], "needs a person")
+        assert f"payment {notice[2]} " in line and "order unknown" in line, line
+
+    check((await sale.shop.output(*notice))["logged"], [])
+    check(await sale.shop.number(f"SELECT count(*) FROM payments WHERE payment_id = '{notice[2]}'"), 1)
+    check(await sale.refunds("cents"), [])
+
+
+async def a_reported_payment_pays_no_order_after_a_restore(sale: Sale) -> None:
     await sale.open()
     page = await sale.buy()
     for table in ("orders", "order_counters"):
         await sale.shop.call("execute", f"DELETE FROM {table} WHERE sale_id = '{sale.id}'")
-    await sale.pay(page)
+    check(len(logged_lines([await sale.shop.output(*sale.notice(page))], "needs a person")), 1)
     check((await sale.buy())["order_id"], page["order_id"])
     await sale.pay(page)
-    await sale.ends_with(Books(refunded_cents=200, held=2))
+    await sale.ends_with(Books(held=2))
 
 
 async def a_sale_closes_only_when_nothing_is_held_or_settling(sale: Sale) -> None:
@@ -488,6 +702,92 @@ async def a_sale_closes_only_when_nothing_is_held_or_settling(sale: Sale) -> Non
     await sale.pay(too_late)
     await sale.ends_with(Books(kept=2, refunded_cents=200))
     check(await sale.shop.call("close_sale", "never-created"), True)
+
+
+async def the_timer_cancels_an_order_that_qiang_does_not_know(sale: Sale) -> None:
+    await sale.open()
+    await sale.store("purged-unpaid", "unpaid")
+    check(await sale.shop.call("cancel_if_expired", "ann", "purged-unpaid"), True)
+    check(await sale.states(), ["cancelled"])
+
+
+# Scenarios that wait for a cache or for an expiry.
+
+
+async def product_pages_run_at_most_one_query_a_second(sale: Sale) -> None:
+    await sale.open()
+    start = time.monotonic()
+    outputs = await sale.view_until_read(2)
+    assert queries(outputs) <= 1 + time.monotonic() - start, outputs
+    check(sum(output["connections"] for output in outputs), queries(outputs))
+
+    # The next read sees that the stock is gone.
+    check([output["result"] for output in outputs if output["statements"]], [{sale.id: PRICE}] * queries(outputs))
+    await sale.shop.call("execute", f"DELETE FROM sales WHERE sale_id = '{sale.id}'")
+    outputs = await sale.view_until_read(1)
+    assert not any(output["result"] for output in outputs if output["statements"]), outputs
+
+
+async def a_sale_without_units_set_aside_logs_one_error(sale: Sale) -> None:
+    await sale.shop.staff.create_promotion(sale.id, quantity=5, sku_ids=[sale.id], price=qiang.Price(9, 9, "CNY"))
+    first_views = await sale.view_until_read(1)
+    later_views = await sale.view_until_read(1)
+
+    (line,) = logged_lines(first_views + later_views, "set aside")
+    assert sale.id in line, line
+    # Some of these views ran during the second read, and kept the value of the first.
+    assert not any(output["result"] for output in later_views), later_views
+
+
+async def a_sale_that_has_sold_its_stock_logs_no_error(sale: Sale) -> None:
+    await sale.open(units=2)
+    await sale.pay(await sale.buy())
+    await sale.settle()
+
+    # A shop's list of sales may be a second old. The new SKU enters it only after the sell-out.
+    late = Sale(sale.shop, f"{sale.id}-late")
+    await sale.change(sku_ids=[late.id])
+    check(logged_lines(await late.view_until_read(1), "set aside"), [])
+
+
+async def a_late_payment_takes_no_stock_of_the_next_sku_under_its_sale_id(sale: Sale) -> None:
+    await sale.open(payment_timeout_ms=1000)
+    page = await sale.buy()
+    await sale.expire()
+    await sale.end()
+    check(await sale.shop.call("close_sale", sale.id), True)
+
+    phone = Sale(sale.shop, f"{sale.id}-phone")
+    await sale.shop.call("execute", f"INSERT INTO products VALUES ('{phone.id}', {STOCK})")
+    await sale.shop.call("set_aside", sale.id, phone.id, 5)
+    await sale.change(ends_at=None, sku_ids=[phone.id])
+
+    await sale.pay(page)
+    await sale.ends_with(Books(refunded_cents=200))
+    check((await phone.stock("sales"), await sale.refunds("reason")), (5, ["out_of_stock"]))
+
+
+async def the_timer_cancels_only_an_order_that_expired_before_the_longest_delay_of_a_notice(sale: Sale) -> None:
+    async def timer(page: Json, pin: str, later_s: int) -> Json:
+        return await sale.shop.call("cancel_if_expired", pin, page["order_id"], later_s=later_s)
+
+    await sale.open(payment_timeout_ms=1000)
+    expired = await sale.buy("ann")
+    await sale.expire()
+    await sale.change(limits={"unpaid_per_pin": 1})
+    held = await sale.buy("bob")
+
+    check(await timer(held, "bob", 2 * NOTICE_DELAY_MAX_S), False)
+    check(await timer(expired, "ann", NOTICE_DELAY_MAX_S - 300), False)
+    check(await sale.states(), ["unpaid", "unpaid"])
+
+    # Only one call may give a coupon back.
+    check([await timer(expired, "ann", NOTICE_DELAY_MAX_S + 5) for _ in range(2)], [True, False])
+    check(await sale.states(), ["cancelled", "unpaid"])
+    check((await sale.buy("ann"))["code"], "unpaid_limit")
+
+    await sale.pay(expired)
+    await sale.ends_with(Books(refunded_cents=200, held=2))
 
 
 # Races.
@@ -566,7 +866,7 @@ async def two_returns_refund_once(sale: Sale) -> None:
 
 async def a_refund_is_sent_until_the_provider_accepts_it(sale: Sale) -> None:
     await sale.open()
-    notice = sale.notice({"order_id": "unknown", "cents": 70})
+    notice = sale.notice(await sale.buy() | {"cents": 70})
     await sale.shop.call(*notice)
     for is_up, is_sent in (0, False), (1, True), (1, False):
         check(f"{notice[2]} 70" in await sale.shop.call("send_refunds", is_up), is_sent)
@@ -590,7 +890,8 @@ async def a_chargeback_before_or_during_the_notice_stops_the_shipment(sale: Sale
 
 
 async def a_chargeback_stops_the_queued_refund_of_its_payment(sale: Sale) -> None:
-    notices = [sale.notice({"order_id": "unknown", "cents": 70}, payment) for payment in "ab"]
+    await sale.open()
+    notices = [sale.notice(await sale.buy() | {"cents": 70}, payment) for payment in "ab"]
     for notice in notices:
         await sale.shop.call(*notice)
     await sale.shop.call("record_chargeback", notices[0][2])
@@ -612,11 +913,21 @@ Scenario = Callable[[Sale], Awaitable[None]]
 
 SCENARIOS: list[Scenario] = [
     a_purchase_takes_the_units_that_are_set_aside,
+    each_payment_page_has_an_id_of_its_own,
     a_refusal_writes_nothing,
+    a_refused_first_click_runs_no_query,
+    a_click_before_the_start_runs_no_query,
+    a_rate_limited_click_runs_no_query,
     a_rate_limit_after_the_sell_out_reads_as_sold_out,
+    a_forged_form_runs_no_query_and_logs_no_error,
+    a_repeated_click_writes_nothing,
+    a_purged_first_number_does_not_block_her,
+    an_unpaid_order_from_a_waiting_list_leaves_no_stray_hold,
+    a_first_hold_without_stock_is_cancelled_and_not_counted_as_unpaid,
     only_a_running_sale_with_a_price_and_units_gets_a_button,
     a_page_that_outlives_the_hold_says_so,
     a_cancel_frees_her_limit_and_a_deleted_order_keeps_its_number,
+    a_payment_for_a_cancelled_order_is_refunded,
     units_that_staff_add_only_in_qiang_are_not_shipped,
     she_finds_the_last_units_again_after_a_lost_answer,
     a_lost_answer_does_not_block_another_quantity,
@@ -624,6 +935,7 @@ SCENARIOS: list[Scenario] = [
     an_outage_neither_cancels_nor_refunds,
     a_click_survives_a_crash,
     giving_up_a_lost_attempt_survives_a_crash,
+    a_crash_before_the_cancel_of_a_purged_number_does_not_block_another_quantity,
     a_notice_survives_a_crash,
     a_settle_survives_a_crash,
     a_close_survives_a_crash,
@@ -633,8 +945,18 @@ SCENARIOS: list[Scenario] = [
     a_late_payment_gets_only_the_units_that_a_punctual_buyer_leaves,
     pay_holds_an_expired_order_again,
     a_wrong_amount_is_refunded,
-    a_refunded_payment_pays_no_order_after_a_restore,
+    a_payment_for_an_unknown_order_moves_no_money_and_needs_a_person,
+    a_reported_payment_pays_no_order_after_a_restore,
     a_sale_closes_only_when_nothing_is_held_or_settling,
+    the_timer_cancels_an_order_that_qiang_does_not_know,
+]
+# These run at the same time, so none may break the network.
+WAITING: list[Scenario] = [
+    product_pages_run_at_most_one_query_a_second,
+    a_sale_without_units_set_aside_logs_one_error,
+    a_sale_that_has_sold_its_stock_logs_no_error,
+    a_late_payment_takes_no_stock_of_the_next_sku_under_its_sale_id,
+    the_timer_cancels_only_an_order_that_expired_before_the_longest_delay_of_a_notice,
 ]
 RACES: list[Scenario] = [
     three_clicks,
@@ -669,6 +991,9 @@ async def play(shop: Shop, scenarios: list[Scenario]) -> None:
     for number, scenario in enumerate(scenarios):
         print(scenario.__name__, flush=True)
         await scenario(Sale(shop, f"sale-{number}"))
+
+    print(*(scenario.__name__ for scenario in WAITING), sep="\n", flush=True)
+    await asyncio.gather(*(scenario(Sale(shop, f"waiting-{number}")) for number, scenario in enumerate(WAITING)))
 
 
 async def main(language: str, node: str, port: str, *command: str) -> None:

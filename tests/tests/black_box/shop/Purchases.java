@@ -5,11 +5,14 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
+import java.net.URLDecoder;
 import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -36,10 +39,12 @@ public final class Purchases {
         private static final long serialVersionUID = 1;
     }
 
-    /** A request. It has `function`, `crash_at`, `pause_ms` and `arguments`, in this order. */
+    /** A request. It has `function`, `crash_at`, `pause_ms`, `later_s` and `arguments`, in this order. */
     private static final class Call {
         private final List<String> values;
         private final List<String> logged = new ArrayList<>();
+        private final List<String> statements = new ArrayList<>();
+        private int connections;
         private int steps;
 
         Call(String json) {
@@ -51,11 +56,28 @@ public final class Purchases {
         }
 
         String text(int argument) {
-            return values.get(7 + argument);
+            return values.get(9 + argument);
         }
 
         int number(int argument) {
             return Integer.parseInt(text(argument));
+        }
+
+        /** With `later_s`, the call happens that many seconds in the future. */
+        Instant now() {
+            return Instant.now().plusSeconds(Long.parseLong(values.get(7)));
+        }
+
+        /**
+         * The ids are percent-encoded. Invalid UTF-8 becomes a lone surrogate, which is what a Java
+         * string can hold and qiang cannot. A quantity that exceeds an int overflows.
+         */
+        FlashSale.Form encodedForm() {
+            return new FlashSale.Form(decoded(2), decoded(3), (int) Long.parseLong(text(4)), Long.parseLong(text(5)));
+        }
+
+        private String decoded(int argument) {
+            return URLDecoder.decode(text(argument), StandardCharsets.UTF_8).replace('\ufffd', '\ud800');
         }
 
         /** Precedes each statement and commit. */
@@ -88,7 +110,8 @@ public final class Purchases {
                 .token(System.getenv(tokenVariable))
                 .timeout(Duration.ofSeconds(2))
                 .build();
-        return new FlashSale(client, db, System.getenv("SHOP_SECRET").getBytes(StandardCharsets.UTF_8));
+        InstantSource clock = () -> CALL.get().now();
+        return new FlashSale(client, db, System.getenv("SHOP_SECRET").getBytes(StandardCharsets.UTF_8), clock);
     }
 
     private static <T> T proxy(Class<T> type, InvocationHandler handler) {
@@ -97,6 +120,7 @@ public final class Purchases {
 
     /** A pooled connection. Closing it discards an open transaction, as a crash does. */
     private Connection connect() throws SQLException {
+        CALL.get().connections++;
         Connection pooled = idle.poll();
         Connection real = pooled == null ? DriverManager.getConnection(System.getenv("SHOP_DATABASE")) : pooled;
 
@@ -104,6 +128,9 @@ public final class Purchases {
             if (method.getName().equals("close")) {
                 real.rollback();
                 return idle.add(real);
+            }
+            if (method.getName().equals("prepareStatement")) {
+                CALL.get().statements.add((String) arguments[0]);
             }
             if (List.of("prepareStatement", "commit").contains(method.getName())) {
                 CALL.get().step();
@@ -122,11 +149,13 @@ public final class Purchases {
 
         String output;
         try {
-            output = "{\"result\":" + json(run(call)) + ",\"logged\":" + json(call.logged) + "}";
+            String result = json(run(call));
+            output = "{\"result\":%s,\"logged\":%s,\"connections\":%s,\"statements\":%s}"
+                    .formatted(result, json(call.logged), call.connections, json(call.statements));
         } catch (QiangException error) {
             output = json(Map.of("error", error.toString()));
         } catch (Crash crash) {
-            output = json(Map.of("crashed", true));
+            output = json(Map.of("crashed", true, "logged", call.logged));
         } catch (SQLException | RuntimeException error) {
             output = error.toString();
         }
@@ -147,8 +176,10 @@ public final class Purchases {
                     call.text(0),
                     call.text(1),
                     new FlashSale.Form(call.text(2), call.text(3), call.number(4), call.number(5)));
+            case "buy_encoded" -> shop.buy(call.text(0), call.text(1), call.encodedForm());
             case "pay" -> shop.pay(call.text(0), call.text(1), call.text(2));
             case "cancel" -> shop.cancel(call.text(0), call.text(1));
+            case "cancel_if_expired" -> shop.cancelIfExpired(call.text(0), call.text(1));
             case "take_back" -> shop.takeBack(call.text(0));
             case "close_sale" -> shop.closeSale(call.text(0));
             case "send_refunds" -> sendRefunds(call.number(0) == 1);
@@ -185,8 +216,8 @@ public final class Purchases {
     private static String json(Object value) {
         if (value instanceof FlashSale.PaymentPage page) {
             long deadline = page.deadline().getEpochSecond();
-            return "{\"order_id\":%s,\"cents\":%s,\"deadline\":%s,\"outlives_hold\":%s}"
-                    .formatted(json(page.orderId()), page.cents(), deadline, page.outlivesHold());
+            return "{\"order_id\":%s,\"cents\":%s,\"deadline\":%s,\"outlives_hold\":%s,\"page_id\":%s}"
+                    .formatted(json(page.orderId()), page.cents(), deadline, page.outlivesHold(), json(page.pageId()));
         }
         if (value instanceof FlashSale.Refused refused) {
             return "{\"code\":%s,\"remaining\":%s,\"order_id\":%s}"

@@ -20,6 +20,11 @@ function hrtime(bool $asNumber): int
     return \hrtime($asNumber) + ($GLOBALS['input']['later_s'] ?? 0) * 1_000_000_000;
 }
 
+function time(): int
+{
+    return \time() + ($GLOBALS['input']['later_s'] ?? 0);
+}
+
 /** A page's pause is the time in which another request finishes its `pending_list`. */
 function usleep(int $microseconds): void
 {
@@ -38,13 +43,23 @@ function error_log(string $message): void
     $GLOBALS['logged'][] = $message;
 }
 
-/** Waits `pause_ms` before each statement and commit, and crashes before number `crash_at`. */
+/**
+ * Records each connection and statement. Waits `pause_ms` before each statement and commit, and
+ * crashes before number `crash_at`.
+ */
 class PDO extends \PDO
 {
     private int $steps = 0;
 
+    public function __construct(string $dsn)
+    {
+        $GLOBALS['connections']++;
+        parent::__construct($dsn);
+    }
+
     public function prepare(string $query, array $options = []): PDOStatement|false
     {
+        $GLOBALS['statements'][] = $query;
         $this->step();
         return parent::prepare($query, $options);
     }
@@ -58,7 +73,7 @@ class PDO extends \PDO
     private function step(): void
     {
         if (++$this->steps === ($GLOBALS['input']['crash_at'] ?? 0)) {
-            exit('{"crashed":true}');
+            exit(json_encode(['crashed' => true, 'logged' => $GLOBALS['logged']]));
         }
         \usleep(1000 * ($GLOBALS['input']['pause_ms'] ?? 0));
     }
@@ -78,6 +93,12 @@ function set_aside(string $saleId, string $sku, int $units): void
 {
     sql('INSERT INTO sales VALUES (?, ?, ?)', $saleId, $sku, $units);
     sql('UPDATE products SET units = units - ? WHERE sku = ?', $units, $sku);
+}
+
+/** The ids are percent-encoded, so they can have any bytes. */
+function buy_encoded(string $pin, string $ip, string $saleId, string $sku, int $quantity, int $unitCents): array
+{
+    return buy($pin, $ip, rawurldecode($saleId), rawurldecode($sku), $quantity, $unitCents);
 }
 
 function buttons(string $sku): array
@@ -114,7 +135,11 @@ function restart(): bool
 
 set_error_handler(fn (int $level, string $message): never => throw new \ErrorException($message));
 $input = json_decode(PHP_SAPI === 'cli' ? $argv[1] : file_get_contents('php://input'), true);
-[$attempts, $rival_attempts, $logged] = [[], null, []];
+$attempts = [];
+$rival_attempts = null;
+$logged = [];
+$connections = 0;
+$statements = [];
 try {
     $output = ['result' => (__NAMESPACE__ . '\\' . $input['function'])(...$input['arguments'])];
 } catch (PDOException $error) {
@@ -122,4 +147,4 @@ try {
 } catch (RuntimeException $error) {
     $output = ['error' => $error->getMessage()];
 }
-echo json_encode($output + ['attempts' => $attempts, 'rival_attempts' => $rival_attempts, 'logged' => $logged]);
+echo json_encode($output + compact('attempts', 'rival_attempts', 'logged', 'connections', 'statements'));
