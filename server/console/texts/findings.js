@@ -21,8 +21,8 @@ const CHINESE = {
   "sales have stopped: {}": "售卖已停止：{0}",
   "the disk of node {} is stalled": "节点 {0} 的磁盘已卡住",
   "Repair or replace that disk, and restart no other node meanwhile": "修复或更换该磁盘，在此期间不要重启其他节点",
-  "Keep that node running, and run `qiang status` for the next steps":
-    "保持该节点运行，并运行 `qiang status` 查看后续步骤",
+  "Keep each faulted or stalled node running, and run `qiang status` for the next steps":
+    "保持存储故障或磁盘卡住的节点运行，并运行 `qiang status` 查看后续步骤",
   "the disk of node {} is too slow for a failover": "节点 {0} 的磁盘太慢，无法完成故障切换",
   "Use a faster disk, or raise peer.election_timeout_ms": "换用更快的磁盘，或调大 peer.election_timeout_ms",
   "node {} does not respond to node {}": "节点 {0} 不响应节点 {1}",
