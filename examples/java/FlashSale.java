@@ -208,7 +208,7 @@ public final class FlashSale {
         }
 
         if (usedNumbers(pin, form.saleId()) > 0) {
-            cancelStrayHold(firstId, first);
+            cancelStrayHold(firstId, form, first);
         } else if (storeFirstOrder(firstId, pin, form, first)) {
             return first;
         }
@@ -230,20 +230,27 @@ public final class FlashSale {
         }
 
         // `tryNextNumber` cancels it. If it expired instead, it would count against her `unpaid_per_pin`.
-        store(orderId, pin, form, 0, "abandoned");
+        giveUp(orderId, pin, form, 0, outcome);
         return false;
     }
 
     /** qiang grants a used number again once it has purged that order. Such a hold would block her next one. */
-    private void cancelStrayHold(String firstId, Outcome outcome) throws SQLException {
+    private void cancelStrayHold(String firstId, Form form, Outcome outcome) throws SQLException {
         if (outcome instanceof Refused refused
                 && List.of(Codes.ORDER_RETURNED, Codes.ORDER_CONFIRMED).contains(refused.code())) {
             return;
         }
 
         String inUse = "SELECT * FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')";
-        if (db.query(inUse, ShopOrder::of, firstId).isEmpty()) {
+        ShopOrder stored = db.query(inUse, ShopOrder::of, firstId).stream().findFirst().orElse(null);
+        if (stored == null) {
             quick.cancel(firstId, Cancel.because(Cancel.Reason.DOWNSTREAM));
+            return;
+        }
+
+        // She cannot pay an old order if its number now holds other items.
+        if (outcome instanceof PaymentPage && !stored.form().equals(form) && stored.state().equals("unpaid")) {
+            release(firstId, "unpaid", Cancel.Reason.DOWNSTREAM);
         }
     }
 
@@ -255,7 +262,7 @@ public final class FlashSale {
             if (earlier.state().equals("unpaid")) {
                 return new Refused("unpaid_order", null, earlier.id());
             }
-            release(earlier.id(), Cancel.Reason.DOWNSTREAM);
+            release(earlier.id(), "abandoned", Cancel.Reason.DOWNSTREAM);
         }
 
         Refused shortage = checkStock(form);
@@ -270,12 +277,19 @@ public final class FlashSale {
                 return refused;
             }
             // qiang has another order under this number. The next attempt cancels it.
-            store(orderId, pin, form, used, "abandoned");
+            giveUp(orderId, pin, form, used, outcome);
             return null;
         }
 
         // Only the request that stores the order may use its hold.
         return store(orderId, pin, form, used, "unpaid") ? outcome : null;
+    }
+
+    /** Uses up a number that she cannot pay. */
+    private void giveUp(String orderId, String pin, Form form, int used, Outcome outcome) throws SQLException {
+        // A sold order that the shop lacks was lost in a restore. It gets no row, or its notice would be refunded.
+        boolean isSold = outcome instanceof Refused refused && refused.code().equals(Codes.ORDER_CONFIRMED);
+        store(orderId, pin, form, used, isSold ? null : "abandoned");
     }
 
     /** The button "Pay". The library's rising revision holds an expired order again. */
@@ -289,9 +303,9 @@ public final class FlashSale {
         return shortage != null ? shortage : reserve(Grab.order(orderId).pin(pin).ip(ip), orderId, order.form());
     }
 
-    /** The button "Cancel", also for staff. Returns false if the order is no longer unpaid. */
-    public boolean cancel(String pin, String orderId) throws SQLException {
-        return unpaidOrder(pin, orderId) != null && release(orderId, Cancel.Reason.USER);
+    /** The button "Cancel" passes USER, and staff DOWNSTREAM. Returns false if the order is no longer unpaid. */
+    public boolean cancel(String pin, String orderId, Cancel.Reason reason) throws SQLException {
+        return unpaidOrder(pin, orderId) != null && release(orderId, "unpaid", reason);
     }
 
     /** Your timer repeats this for an `unpaid` order that locks a coupon or ordinary goods. */
@@ -309,7 +323,7 @@ public final class FlashSale {
             }
         }
 
-        return unpaidOrder(pin, orderId) != null && release(orderId, Cancel.Reason.DOWNSTREAM);
+        return cancel(pin, orderId, Cancel.Reason.DOWNSTREAM);
     }
 
     private ShopOrder unpaidOrder(String pin, String orderId) throws SQLException {
@@ -382,7 +396,7 @@ public final class FlashSale {
         return db.unlessDuplicate(tx -> {
             boolean isFirst =
                     used == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), used);
-            if (isFirst) {
+            if (isFirst && state != null) {
                 tx.update(insert, orderId, pin, form.saleId(), form.sku(), form.quantity(), form.unitCents(), state);
             }
             return isFirst;
@@ -390,12 +404,12 @@ public final class FlashSale {
     }
 
     /** qiang comes first, so after a failure her next click still finds the order. */
-    private boolean release(String orderId, Cancel.Reason reason) throws SQLException {
+    private boolean release(String orderId, String state, Cancel.Reason reason) throws SQLException {
         // After a refusal, the order is either paid or unknown to qiang, and has no hold.
         quick.cancel(orderId, Cancel.because(reason));
 
-        String open = "UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state IN ('unpaid', 'abandoned')";
-        return db.update(open, orderId);
+        // If this changes an `unpaid` order, give its coupon and ordinary goods back in the same transaction.
+        return db.update("UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state = ?", orderId, state);
     }
 
     // Payments and refunds.

@@ -11,6 +11,7 @@ import logging
 import re
 import secrets
 import sqlite3
+import threading
 import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
@@ -48,7 +49,6 @@ CREATE INDEX IF NOT EXISTS orders_by_state ON orders (state, sale_id, pin);
 CREATE TABLE IF NOT EXISTS payments (payment_id TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS refunds (refund_id TEXT PRIMARY KEY, payment_id TEXT, cents BIGINT, reason TEXT, sent INT)
 """
-IS_OPEN = "state IN ('unpaid', 'abandoned')"
 
 Row = dict[str, Any]
 # Runs a statement with the values of its `?`, and returns its rows.
@@ -87,6 +87,7 @@ class Shop:
         self.secret = secret
         self.stock_cache: dict[tuple[str, str], bool] = {}
         self.due_at: dict[tuple[str, ...], float] = {}
+        self.due_lock = threading.Lock()
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[Sql]:
@@ -122,12 +123,13 @@ class Shop:
         return self.stock_cache.get((sale_id, sku), True)
 
     def is_due(self, interval_s: int, *task: str) -> bool:
-        """Returns True once in each interval."""
-        now = time.monotonic()
-        if now < self.due_at.get(task, now):
-            return False
-        self.due_at[task] = now + interval_s
-        return True
+        """Returns True once in each interval, to only one thread."""
+        with self.due_lock:
+            now = time.monotonic()
+            if now < self.due_at.get(task, now):
+                return False
+            self.due_at[task] = now + interval_s
+            return True
 
     def buy(self, pin: str, ip: str, sale_id: str, sku: str, quantity: int, unit_cents: int) -> PaymentPage | Refused:
         """Steps 3 and 4. The buttons "Buy now" and "Try again". The last four arguments come from the form."""
@@ -158,7 +160,7 @@ class Shop:
             return result if self.store(order, 0, "unpaid") else None
 
         # `try_next_number` cancels it. If it expired instead, it would count against her `unpaid_per_pin`.
-        self.store(order, 0, "abandoned")
+        self.give_up(order, 0, result)
         return None
 
     def cancel_stray_hold(self, first_order: Row, result: PaymentPage | Refused) -> None:
@@ -167,8 +169,15 @@ class Shop:
             return
 
         order_id = first_order["order_id"]
-        if not self.sql("SELECT 1 FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')", order_id):
+        stored = self.sql("SELECT * FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')", order_id)
+        if not stored:
             self.qiang.cancel(order_id, reason="downstream")
+            return
+
+        # She cannot pay an old order if its number now holds other items.
+        has_other_items = any(stored[0][field] != first_order[field] for field in ("sku", "quantity", "unit_cents"))
+        if isinstance(result, PaymentPage) and has_other_items and stored[0]["state"] == "unpaid":
+            self.release(order_id, "unpaid", reason="downstream")
 
     def try_next_number(self, form: Row, ip: str) -> PaymentPage | Refused | None:
         """Returns None if another click or a lost attempt has used the number."""
@@ -177,7 +186,7 @@ class Shop:
         for earlier in self.open_orders(form):
             if earlier["state"] == "unpaid":
                 return Refused("unpaid_order", order_id=earlier["order_id"])
-            self.cancel(form["pin"], earlier["order_id"], reason="downstream")
+            self.release(earlier["order_id"], "abandoned", reason="downstream")
 
         order = self.numbered(form, used)
         result = self.check_stock(order) or self.reserve(order, ip, revision=1)
@@ -187,8 +196,14 @@ class Shop:
             return result
 
         # qiang has another order under this number. The next round cancels it.
-        self.store(order, used, "abandoned")
+        self.give_up(order, used, result)
         return None
+
+    def give_up(self, order: Row, used: int, result: PaymentPage | Refused) -> None:
+        """Uses up a number that she cannot pay."""
+        # A sold order that the shop lacks was lost in a restore. It gets no row, or step 7 would refund its notice.
+        is_sold = isinstance(result, Refused) and result.code == "order_confirmed"
+        self.store(order, used, None if is_sold else "abandoned")
 
     def numbered(self, form: Row, used: int) -> Row:
         """Every retry and device gets the same number, until an order is stored under it."""
@@ -202,25 +217,20 @@ class Shop:
 
     def open_orders(self, form: Row) -> list[Row]:
         """The `abandoned` ones come first, so they are cancelled even if she has an `unpaid` one."""
-        orders = f"SELECT * FROM orders WHERE {IS_OPEN} AND sale_id = ? AND pin = ? ORDER BY state"
+        orders = """SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?
+            ORDER BY state"""
         return self.sql(orders, form["sale_id"], form["pin"])
 
     def pay(self, pin: str, ip: str, order_id: str) -> PaymentPage | Refused:
         """Step 5. The button "Pay". The library's rising revision holds an expired order again."""
-        unpaid = self.sql("SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
-        if not unpaid:
+        order = self.unpaid_order(pin, order_id)
+        if not order:
             return Refused("not_unpaid")
-        return self.check_stock(unpaid[0]) or self.reserve(unpaid[0], ip, revision=None)
+        return self.check_stock(order) or self.reserve(order, ip, revision=None)
 
     def cancel(self, pin: str, order_id: str, reason: str = "user") -> bool:
-        """Step 5. The button "Cancel", also for staff. Returns False if the order is no longer open."""
-        if not self.sql(f"SELECT 1 FROM orders WHERE order_id = ? AND pin = ? AND {IS_OPEN}", order_id, pin):
-            return False
-
-        # qiang comes first, so after a failure her next click still finds the order.
-        self.qiang.cancel(order_id, reason=reason)
-        cancel = f"UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND {IS_OPEN} RETURNING state"
-        return bool(self.sql(cancel, order_id))
+        """Step 5. The button "Cancel". Staff pass "downstream". Returns False if the order is no longer unpaid."""
+        return bool(self.unpaid_order(pin, order_id)) and self.release(order_id, "unpaid", reason)
 
     def cancel_if_expired(self, pin: str, order_id: str) -> bool:
         """Step 5. Your timer repeats this for an `unpaid` order that locks a coupon or ordinary goods."""
@@ -235,6 +245,18 @@ class Shop:
                 raise
 
         return self.cancel(pin, order_id, reason="downstream")
+
+    def unpaid_order(self, pin: str, order_id: str) -> Row | None:
+        unpaid = self.sql("SELECT * FROM orders WHERE order_id = ? AND pin = ? AND state = 'unpaid'", order_id, pin)
+        return unpaid[0] if unpaid else None
+
+    def release(self, order_id: str, state: str, reason: str) -> bool:
+        """qiang comes first, so after a failure her next click still finds the order."""
+        self.qiang.cancel(order_id, reason=reason)
+
+        # If this changes an `unpaid` order, give its coupon and ordinary goods back in the same transaction.
+        cancel = "UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state = ? RETURNING state"
+        return bool(self.sql(cancel, order_id, state))
 
     def check_stock(self, order: Row) -> Refused | None:
         units = self.units_set_aside(order["sale_id"], order["sku"])
@@ -258,14 +280,15 @@ class Shop:
         page_id = secrets.token_hex(16)
         return PaymentPage(order_id, cents, max(safe, earliest), outlives_hold=safe < earliest, page_id=page_id)
 
-    def store(self, order: Row, used: int, state: str) -> bool:
+    def store(self, order: Row, used: int, state: str | None) -> bool:
         """Uses up the order's number. Only the request that gets True may use or cancel its hold."""
         count = """INSERT INTO order_counters VALUES (?, ?, 1) ON CONFLICT (pin, sale_id)
             DO UPDATE SET used = order_counters.used + 1 WHERE order_counters.used = ? RETURNING used"""
         with self.transaction() as sql:
             if not sql(count, order["pin"], order["sale_id"], used):
                 return False
-            sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)", *order.values(), state)
+            if state:
+                sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)", *order.values(), state)
         return True
 
     def record_payment(self, order_id: str, payment_id: str, cents: int) -> None:

@@ -337,6 +337,19 @@ async def a_purged_number_is_held_and_her_next_click_differs(s: MinimalStage) ->
 
 
 @quick
+async def a_purged_first_order_is_still_unpaid_at_an_old_price(s: MinimalStage) -> None:
+    await s.sale(1, limits=Limits(per_pin=1, unpaid_per_pin=1, unpaid_counts_cancels=True))
+    ann = s.buyer()
+    form = {"pin": ann.pin, "sale_id": s.sale_id, "sku": s.sku, "quantity": 1, "unit_cents": 1}
+    ann.page = await s.first.call("numbered", form, 0)
+    assert await s.first.call("store", ann.page, 0, "unpaid")
+
+    assert await s.buy(ann) is None
+    await s.pays(ann)
+    await s.gets(ann, 1)
+
+
+@quick
 async def a_click_leaves_the_hold_of_a_paid_first_order(s: MinimalStage) -> None:
     await s.sale(9, limits=ONE_EACH)
     await s.pays(ann := await s.holder())
@@ -617,6 +630,12 @@ async def a_restore_loses_an_order_that_qiang_has_sold(s: MinimalStage) -> int:
     await s.qiang.settle(lost := ann.order_id, {s.sale_id: 1})
     await s.comes_back(ann)
     assert ann.order_id != lost
+
+    # Its goods may have been shipped, so its notice must not be refunded.
+    await s.first.call("record_payment", lost, f"{ann.pin}/lost", PRICE)
+    assert f"payment {ann.pin}/lost is for the unknown order" in s.log()
+    assert await s.reasons(ann) == []
+
     await s.pays(ann)
     await s.gets(ann, 1)
     return 1

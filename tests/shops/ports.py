@@ -17,7 +17,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -158,6 +158,17 @@ class Sale:
 
         await until("the holds expire", has_expired)
         await self.change(payment_timeout_ms=600_000)
+
+    async def cut_short(self, page: Json) -> None:
+        """Lets an order expire soon. On a busy machine, the deadline can pass before the request arrives."""
+
+        async def is_moved() -> bool:
+            soon = datetime.now(UTC) + timedelta(seconds=0.5)
+            with contextlib.suppress(qiang.ApiError):
+                return bool(await self.shop.staff.change_order(page["order_id"], pay_by=soon))
+            return False
+
+        await until("the deadline is moved", is_moved)
 
     async def held(self) -> int:
         return (await self.shop.staff.get_promotion(self.id)).held
@@ -683,6 +694,38 @@ async def a_reported_payment_pays_no_order_after_a_restore(sale: Sale) -> None:
     await sale.ends_with(Books(held=2))
 
 
+async def a_sold_order_that_a_restore_has_lost_is_not_refunded_after_her_next_click(sale: Sale) -> None:
+    await sale.open(limits=qiang.Limits())
+    lost = await sale.buy()
+    await sale.shop.staff.settle(lost["order_id"], {sale.id: 2})
+    for table in ("orders", "order_counters"):
+        await sale.shop.call("execute", f"DELETE FROM {table} WHERE sale_id = '{sale.id}'")
+
+    assert (await sale.buy())["order_id"] != lost["order_id"]
+    check(len(logged_lines([await sale.shop.output(*sale.notice(lost))], "needs a person")), 1)
+    await sale.ends_with(Books(held=2))
+
+
+async def an_unpaid_first_order_that_differs_from_its_hold_does_not_block_her(sale: Sale) -> None:
+    await sale.open(units=2, limits=qiang.Limits(unpaid_per_pin=1, unpaid_counts_cancels=True))
+    old = await sale.buy()
+    check((await sale.shop.call(*sale.click()))["code"], "unpaid_order")
+
+    # So it looks when qiang has purged her order, and has granted its number again at today's price.
+    await sale.shop.call("execute", f"UPDATE orders SET unit_cents = 1 WHERE sale_id = '{sale.id}'")
+    page = await sale.shop.call(*sale.click())
+    assert page["order_id"] != old["order_id"], page
+    await sale.pay(page)
+    await sale.ends_with(Books(kept=2))
+
+
+async def a_click_leaves_the_hold_of_a_paid_first_order(sale: Sale) -> None:
+    await sale.open()
+    await sale.pay(await sale.buy())
+    check([(await sale.buy(quantity=quantity))["code"] for quantity in (2, 1)], ["pin_limit"] * 2)
+    await sale.ends_with(Books(kept=2))
+
+
 async def a_sale_closes_only_when_nothing_is_held_or_settling(sale: Sale) -> None:
     await sale.open(payment_timeout_ms=1000)
     settling, too_late = await sale.buy("ann"), await sale.buy("bob")
@@ -771,8 +814,9 @@ async def the_timer_cancels_only_an_order_that_expired_before_the_longest_delay_
     async def timer(page: Json, pin: str, later_s: int) -> Json:
         return await sale.shop.call("cancel_if_expired", pin, page["order_id"], later_s=later_s)
 
-    await sale.open(payment_timeout_ms=1000)
+    await sale.open()
     expired = await sale.buy("ann")
+    await sale.cut_short(expired)
     await sale.expire()
     await sale.change(limits={"unpaid_per_pin": 1})
     held = await sale.buy("bob")
@@ -947,6 +991,9 @@ SCENARIOS: list[Scenario] = [
     a_wrong_amount_is_refunded,
     a_payment_for_an_unknown_order_moves_no_money_and_needs_a_person,
     a_reported_payment_pays_no_order_after_a_restore,
+    a_sold_order_that_a_restore_has_lost_is_not_refunded_after_her_next_click,
+    an_unpaid_first_order_that_differs_from_its_hold_does_not_block_her,
+    a_click_leaves_the_hold_of_a_paid_first_order,
     a_sale_closes_only_when_nothing_is_held_or_settling,
     the_timer_cancels_an_order_that_qiang_does_not_know,
 ]

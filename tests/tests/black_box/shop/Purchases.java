@@ -23,6 +23,7 @@ import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import javax.sql.DataSource;
+import qiang.client.Cancel;
 import qiang.client.QiangClient;
 import qiang.client.QiangException;
 
@@ -178,7 +179,7 @@ public final class Purchases {
                     new FlashSale.Form(call.text(2), call.text(3), call.number(4), call.number(5)));
             case "buy_encoded" -> shop.buy(call.text(0), call.text(1), call.encodedForm());
             case "pay" -> shop.pay(call.text(0), call.text(1), call.text(2));
-            case "cancel" -> shop.cancel(call.text(0), call.text(1));
+            case "cancel" -> shop.cancel(call.text(0), call.text(1), Cancel.Reason.USER);
             case "cancel_if_expired" -> shop.cancelIfExpired(call.text(0), call.text(1));
             case "take_back" -> shop.takeBack(call.text(0));
             case "close_sale" -> shop.closeSale(call.text(0));
