@@ -165,9 +165,10 @@ impl LeftoverArgs {
 fn warn_of_double_stock(leftover: &Leftover) {
     let (next_step, after_creation) = match leftover.sku_correction {
         None => return,
-        Some(SkuCorrection::Update) => {
-            ("then import the sheet", ", and keep the old SKU in the sheet")
-        }
+        Some(SkuCorrection::Update) => (
+            "then import the sheet",
+            ", and keep the old SKU in the sheet. If the row has other slots, stop their new sales too",
+        ),
         Some(SkuCorrection::UpdateAndRestore) => {
             ("keep the old SKU in the sheet", ". If the row has other slots, do the same for each")
         }
