@@ -101,7 +101,14 @@ const noQuorum = ({ cluster }) => [
 /** @param {Cluster} cluster */
 function shortAdvice(cluster) {
   if (awaitsRecovery(cluster)) return t("quorum.recovering");
-  return adviceToKeepVoters(cluster).join(" ") || t("quorum.in_short");
+
+  const advice = adviceToKeepVoters(cluster);
+  if (advice.length === 0) return t("quorum.in_short");
+
+  // While the election waits for a voter, the other nodes must not simply be started.
+  const down = cluster.nodes.filter(({ voter, state }) => voter && state === "unreachable").map(({ id }) => id);
+  if (down.length > 0 && !cluster.awaited_voter) advice.push(t("quorum.bring_back", { nodes: down.join(", ") }));
+  return advice.join(" ");
 }
 
 /** @param {Known} known */

@@ -114,10 +114,14 @@ fn advice_to_keep_voters(view: &ClusterView) -> impl Iterator<Item = String> {
 
     view.nodes.iter().filter(needs_advice).map(|node| {
         let id = node.id;
-        let fault = if node.state == "faulted" { "is faulted" } else { "has a stalled disk" };
+        let is_faulted = node.state == "faulted";
+        let fault = if is_faulted { "is faulted" } else { "has a stalled disk" };
         if view.nodes.len() == 1 {
+            // After a failed repair of deleted log files, only the process has the newest writes.
+            let may_restart = node.fault.as_ref().is_some_and(|it| !it.contains("keep it running"));
+            let restart = if is_faulted && may_restart { ". Then restart it" } else { "" };
             return format!(
-                "Node {id} {fault}, and no other node has its orders. Keep its data, and repair its disk"
+                "Node {id} {fault}, and no other node has its orders. Keep its data, and repair its disk{restart}"
             );
         }
 

@@ -294,9 +294,10 @@ fn an_awaited_or_diverged_voter_gets_only_its_own_advice() {
 fn the_status_of_a_single_faulted_node_does_not_refer_to_other_nodes() {
     let mut cluster = without_quorum("state", json!("faulted"));
     cluster["nodes"] = json!([cluster["nodes"][1]]);
+    cluster["nodes"][0]["fault"] = json!("No space left on device");
 
     let advice = advice(&cluster);
-    assert!(advice.ends_with("Keep its data, and repair its disk"), "{advice}");
+    assert!(advice.ends_with("Keep its data, and repair its disk. Then restart it"), "{advice}");
     assert!(!advice.contains("replace") && !advice.contains("unreachable"), "{advice}");
 }
 

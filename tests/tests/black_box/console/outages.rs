@@ -105,7 +105,7 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
     let node = Node::start();
     page.open(&node, "cluster").sees("all nodes are reachable");
 
-    // The page gets a changed copy, in which a second voter is faulted.
+    // The page gets a changed copy, in which a second voter is faulted and a third is down.
     page.until(
         "const real = fetch;
         window.fetch = async (url, options) => {
@@ -113,6 +113,7 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
             if (new URL(response.url).pathname !== '/v1/cluster') return response;
             const cluster = await response.json();
             cluster.nodes.push({ ...cluster.nodes[0], id: 2, state: 'faulted' });
+            cluster.nodes.push({ ...cluster.nodes[0], id: 3, state: 'unreachable' });
             for (const shard of cluster.shards) shard.has_quorum = false;
             return Response.json(cluster, { headers: response.headers });
         };
@@ -122,6 +123,7 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
     let advice = "Node 2 may have the only copy of some orders. Keep it running";
     page.sees(advice).does_not_see("Restore node 2");
     page.press("Promotions").sees(advice).does_not_see("Restore the missing nodes");
+    page.sees("Restore node 3, or the network connection");
 }
 
 #[test]

@@ -69,7 +69,7 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         retention,
         self_checks::tokens(&reports),
         self_checks::reloads(&reports),
-        self_checks::storage(&reports),
+        self_checks::storage(&view, &reports),
         self_checks::settings(&cluster.settings()),
     ];
     Ok(Reply::json(200, &ChecksView { checks }))

@@ -21,7 +21,7 @@ const FREE_BYTES_MIN: u64 = 5 << 30;
 const SEE_STATUS: &str = "Run `qiang status` for the cause";
 
 /// The remedy for a node that [may have the only copy](ClusterView::may_have_only_copy) of orders.
-const KEEP_NODE: &str =
+pub(super) const KEEP_NODE: &str =
     "Keep each faulted or stalled node running, and run `qiang status` for the next steps";
 
 /// The nodes that belong to the cluster and have responded.

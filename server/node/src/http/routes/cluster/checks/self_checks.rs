@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::checks_view::CheckView;
+use qiang_api::reply::cluster_view::ClusterView;
 use qiang_raft::SelfCheck;
 
 use super::findings::Findings;
+use super::nodes::KEEP_NODE;
 use crate::settings::node_config::SHOULD_BE_EQUAL;
 
 /// The responding nodes, each with its self-check if it has sent one.
@@ -87,14 +89,16 @@ pub(super) fn reloads(reports: &Reports<'_>) -> CheckView {
     found.into_check("reloads", "none has failed")
 }
 
-pub(super) fn storage(reports: &Reports<'_>) -> CheckView {
+pub(super) fn storage(view: &ClusterView, reports: &Reports<'_>) -> CheckView {
     let mut found = Findings::default();
     for (id, check) in known(reports, &mut found) {
         if let Some(corruption) = &check.corruption {
-            found.fail(
-                format!("node {id} may not start again: {corruption}"),
-                "Take a backup, and replace that node's disk",
-            );
+            let remedy = if view.node(id).is_some_and(|node| view.may_have_only_copy(node)) {
+                KEEP_NODE
+            } else {
+                "Take a backup, and replace that node's disk"
+            };
+            found.fail(format!("node {id} may not start again: {corruption}"), remedy);
         }
     }
     found.into_check("storage", "no node has found damage")

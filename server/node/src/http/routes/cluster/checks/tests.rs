@@ -277,6 +277,10 @@ fn without_a_quorum_a_stalled_or_faulted_voter_must_keep_running() {
     let faulted = view_with(false, "state", "faulted".into());
     assert_eq!(nodes::health(&faulted).remedy.unwrap(), keep);
 
+    let damaged = SelfCheck { corruption: Some("entry 7".to_owned()), ..SelfCheck::default() };
+    let reports = [(faulted.nodes[0].id, Some(&damaged))];
+    assert_eq!(self_checks::storage(&faulted, &reports).remedy.unwrap(), keep);
+
     let selling = view_with(true, "disk_stalled", true.into());
     assert!(nodes::health(&selling).remedy.unwrap().starts_with("Repair or replace that disk"));
 }
@@ -322,7 +326,10 @@ fn an_older_node_is_unknown_and_hides_no_other_node_s_fault() {
     ill.files.tokens_fingerprint = 7;
     ill.files.failed.push("the tokens".to_owned());
     ill.corruption = Some("entry 7".to_owned());
-    for check in [self_checks::tokens, self_checks::reloads, self_checks::storage] {
+    let storage = |reports: &self_checks::Reports<'_>| {
+        self_checks::storage(&serde_json::from_value(healthy()).unwrap(), reports)
+    };
+    for check in [self_checks::tokens, self_checks::reloads, storage] {
         let reports = [(1, Some(&well)), (2, Some(&well)), (3, None), (4, Some(&ill))];
         let statuses = [2, 3, 4].map(|count| check(&reports[..count]).status);
         assert_eq!(statuses, [CheckStatus::Ok, CheckStatus::Warning, CheckStatus::Failed]);
