@@ -197,7 +197,7 @@ class Sale:
         await self.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
 
     async def purge_first_order(self) -> None:
-        """Leaves what remains of Ann's cancelled first order after qiang has purged it."""
+        """Stores the rows of Ann's cancelled first order, as after qiang has purged it."""
         await self.shop.call("execute", f"INSERT INTO order_counters VALUES ('ann', '{self.id}', 1)")
         await self.store(self.order_number(0), "cancelled")
 
