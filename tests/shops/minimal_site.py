@@ -14,6 +14,7 @@ import logging
 import os
 import random
 import signal
+import sqlite3
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,7 +25,7 @@ from unittest import mock
 import qiang
 from aiohttp import web
 
-from minimal_shop import NOTICE_DELAY_MAX, TIMEOUT_S, PaymentPage, Refused, Row, Shop, Sql
+from minimal_shop import NOTICE_DELAY_MAX, SCHEMA, TIMEOUT_S, PaymentPage, Refused, Row, Shop, Sql, rows
 from shop.provider import Provider
 
 THREADS = 32
@@ -101,6 +102,17 @@ class Site(Shop):
         """Runs the timer as if that much time had passed."""
         with mock.patch("minimal_shop.NOTICE_DELAY_MAX", NOTICE_DELAY_MAX - timedelta(minutes=minutes_ahead)):
             return self.cancel_if_expired(pin, order_id)
+
+    def buy_with_stale_reads(self, tables: dict[str, list[Row]], *form: Any) -> PaymentPage | Refused:
+        """The click reads only these rows, as on a lagging replica. It still writes to the real database."""
+        with contextlib.closing(sqlite3.connect(":memory:")) as replica:
+            replica.executescript(SCHEMA)
+            for table, table_rows in tables.items():
+                for row in table_rows:
+                    replica.execute(f"INSERT INTO {table} VALUES ({', '.join('?' * len(row))})", list(row.values()))
+
+            with mock.patch.object(self, "sql", lambda statement, *values: rows(replica.execute(statement, values))):
+                return self.buy(*form)
 
     def refund_at_provider(self) -> None:
         self.send_refunds(self._provider.refund)
