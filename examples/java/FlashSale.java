@@ -10,6 +10,7 @@ import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.TreeSet;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
@@ -48,8 +49,8 @@ public final class FlashSale {
     /** How long a buyer's request waits for qiang. */
     private static final Duration TIMEOUT = Duration.ofSeconds(2);
 
-    /** How many order numbers one click may try. */
-    private static final int NUMBERS_MAX = 3;
+    /** How often a click may reserve: under number 0, a lost attempt's number and a new one, and after a lost race. */
+    private static final int ROUNDS_MAX = 4;
 
     /** The longest delay from a payment to its settle. */
     private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
@@ -57,7 +58,7 @@ public final class FlashSale {
     /** This must exceed the provider's shortest deadline, which is one minute at WeChat Pay. */
     private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(2);
 
-    /** The longest delay from a payment to its notice, with the provider's retries. */
+    /** How long the timer waits for a late notice. This is the shop's choice: providers retry for one to three days. */
     private static final Duration NOTICE_DELAY_MAX = Duration.ofHours(1);
 
     /** How often product pages may read a sale's stock. */
@@ -98,8 +99,8 @@ public final class FlashSale {
     public sealed interface Outcome {}
 
     /**
-     * Open the provider's page under {@code pageId}, and put {@code orderId} into its metadata. If
-     * the page outlives the hold, warn of a possible refund.
+     * Store {@code pageId}, open the provider's page under it, and put {@code orderId} into its
+     * metadata. If the page outlives the hold, warn of a possible refund.
      */
     public record PaymentPage(String orderId, long cents, Instant deadline, boolean outlivesHold, String pageId)
             implements Outcome {}
@@ -117,13 +118,11 @@ public final class FlashSale {
     /** Send it to the provider with {@code refundId} as the idempotency key. */
     public record Refund(String refundId, String paymentId, long cents) {}
 
-    private record ShopOrder(String id, String pin, Form form, String state, String paymentId, int kept) {
+    private record ShopOrder(String id, Form form, String paymentId, int kept) {
         static ShopOrder of(ResultSet row) throws SQLException {
             Form form = new Form(
                     row.getString("sale_id"), row.getString("sku"), row.getInt("quantity"), row.getLong("unit_cents"));
-            return new ShopOrder(
-                    row.getString("order_id"), row.getString("pin"), form, row.getString("state"),
-                    row.getString("payment_id"), row.getInt("kept"));
+            return new ShopOrder(row.getString("order_id"), form, row.getString("payment_id"), row.getInt("kept"));
         }
     }
 
@@ -143,8 +142,8 @@ public final class FlashSale {
     private final Map<List<String>, Long> dueAtNanos = new ConcurrentHashMap<>();
 
     /**
-     * The {@code secret} is the same in all processes, for ever. Outside tests, the {@code clock} is
-     * {@link InstantSource#system}.
+     * The {@code db} is the primary, never a replica. The {@code secret} is the same in all processes,
+     * for ever. Outside tests, the {@code clock} is {@link InstantSource#system}.
      */
     public FlashSale(QiangClient qiang, Database db, byte[] secret, InstantSource clock) {
         this.qiang = qiang;
@@ -200,96 +199,58 @@ public final class FlashSale {
             return new Refused(Codes.INVALID_REQUEST);
         }
 
-        // Ask qiang before any query. If it does not know her first number, she has had no order in this sale.
-        String firstId = orderNumber(pin, form.saleId(), 0);
-        Outcome first = reserve(Grab.order(firstId).pin(pin).ip(ip).revision(1), firstId, form);
-        if (first instanceof Refused refused && refused.orderId() == null) {
-            return refused;
-        }
-
-        if (usedNumbers(pin, form.saleId()) > 0) {
-            cancelStrayHold(firstId, form, first);
-        } else if (storeFirstOrder(firstId, pin, form, first)) {
-            return first;
-        }
-
-        for (int attempt = 0; attempt < NUMBERS_MAX; attempt++) {
-            Outcome outcome = tryNextNumber(pin, ip, form);
-            if (outcome != null) {
-                return outcome;
+        // Number 0 needs no query, so a buyer who has had no order in this sale is refused without one.
+        int number = 0;
+        for (int round = 0; round < ROUNDS_MAX; round++) {
+            // Point 1. A refusal with an order does not end the click, because her next number may succeed.
+            String orderId = orderNumber(pin, form.saleId(), number);
+            Outcome outcome = reserve(Grab.order(orderId).pin(pin).ip(ip).revision(1), orderId, form);
+            if (outcome instanceof Refused refused && refused.orderId() == null) {
+                return refused;
             }
+
+            // Point 2. qiang has an order under this number, so use the number up. Store the order only if she may pay.
+            int counter = usedNumbers(pin, form.saleId());
+            if (counter == number) {
+                boolean mayPay = outcome instanceof PaymentPage && findObstacle(pin, form) == null;
+                boolean isFirst = useUp(orderId, pin, form, number, mayPay);
+                if (isFirst && mayPay) {
+                    return outcome;
+                }
+                // Never assume `number + 1`. Only a read that shows the new counter also shows another click's order.
+                counter = usedNumbers(pin, form.saleId());
+            }
+
+            // Point 3. Only a number below the counter is used up. Another click may still store an order under others.
+            for (int candidate : new TreeSet<>(List.of(number, counter - 1))) {
+                if (candidate >= 0 && candidate < counter) {
+                    cancelStrayHold(orderNumber(pin, form.saleId(), candidate));
+                }
+            }
+
+            // Point 4.
+            Refused obstacle = findObstacle(pin, form);
+            if (obstacle != null) {
+                return obstacle;
+            }
+            number = counter;
         }
         return new Refused("try_again");
     }
 
-    /** Returns false if she cannot pay this order, or another click has stored it. */
-    private boolean storeFirstOrder(String orderId, String pin, Form form, Outcome outcome) throws SQLException {
-        // She may have an open order under another number, from a waiting list.
-        if (outcome instanceof PaymentPage && checkStock(form) == null && openOrders(pin, form.saleId()).isEmpty()) {
-            return store(orderId, pin, form, 0, "unpaid");
-        }
-
-        // `tryNextNumber` cancels it. If it expired instead, it would count against her `unpaid_per_pin`.
-        giveUp(orderId, pin, form, 0, outcome);
-        return false;
+    /** Call it after reading her counter. In the opposite order, a double click could store two orders. */
+    private Refused findObstacle(String pin, Form form) throws SQLException {
+        String unpaid = "SELECT order_id FROM orders WHERE state = 'unpaid' AND sale_id = ? AND pin = ?";
+        List<String> orderIds = db.query(unpaid, row -> row.getString("order_id"), form.saleId(), pin);
+        return orderIds.isEmpty() ? checkStock(form) : new Refused("unpaid_order", null, orderIds.get(0));
     }
 
-    /** qiang grants a used number again once it has purged that order. Such a hold would block her next one. */
-    private void cancelStrayHold(String firstId, Form form, Outcome outcome) throws SQLException {
-        if (outcome instanceof Refused refused
-                && List.of(Codes.ORDER_RETURNED, Codes.ORDER_CONFIRMED).contains(refused.code())) {
-            return;
-        }
-
+    /** The order's number is used up, so it never gets an order later. qiang refuses to cancel a sold order. */
+    private void cancelStrayHold(String orderId) throws SQLException {
         String inUse = "SELECT * FROM orders WHERE order_id = ? AND state IN ('unpaid', 'paid')";
-        ShopOrder stored = db.query(inUse, ShopOrder::of, firstId).stream().findFirst().orElse(null);
-        if (stored == null) {
-            quick.cancel(firstId, Cancel.because(Cancel.Reason.DOWNSTREAM));
-            return;
+        if (db.query(inUse, ShopOrder::of, orderId).isEmpty()) {
+            quick.cancel(orderId, Cancel.because(Cancel.Reason.DOWNSTREAM));
         }
-
-        // She cannot pay an old order if its number now holds other items.
-        if (outcome instanceof PaymentPage && !stored.form().equals(form) && stored.state().equals("unpaid")) {
-            release(firstId, "unpaid", Cancel.Reason.DOWNSTREAM);
-        }
-    }
-
-    /** Returns null if another click or a lost attempt has used the number. */
-    private Outcome tryNextNumber(String pin, String ip, Form form) throws SQLException {
-        // Read the counter first. A click that sees it raised also sees the order that raised it.
-        int used = usedNumbers(pin, form.saleId());
-        for (ShopOrder earlier : openOrders(pin, form.saleId())) {
-            if (earlier.state().equals("unpaid")) {
-                return new Refused("unpaid_order", null, earlier.id());
-            }
-            release(earlier.id(), "abandoned", Cancel.Reason.DOWNSTREAM);
-        }
-
-        Refused shortage = checkStock(form);
-        if (shortage != null) {
-            return shortage;
-        }
-
-        String orderId = orderNumber(pin, form.saleId(), used);
-        Outcome outcome = reserve(Grab.order(orderId).pin(pin).ip(ip).revision(1), orderId, form);
-        if (outcome instanceof Refused refused) {
-            if (refused.orderId() == null) {
-                return refused;
-            }
-            // qiang has another order under this number. The next attempt cancels it.
-            giveUp(orderId, pin, form, used, outcome);
-            return null;
-        }
-
-        // Only the request that stores the order may use its hold.
-        return store(orderId, pin, form, used, "unpaid") ? outcome : null;
-    }
-
-    /** Uses up a number that she cannot pay. */
-    private void giveUp(String orderId, String pin, Form form, int used, Outcome outcome) throws SQLException {
-        // A sold order that the shop lacks was lost in a restore. It gets no row, or its notice would be refunded.
-        boolean isSold = outcome instanceof Refused refused && refused.code().equals(Codes.ORDER_CONFIRMED);
-        store(orderId, pin, form, used, isSold ? null : "abandoned");
     }
 
     /** The button "Pay". The library's rising revision holds an expired order again. */
@@ -305,10 +266,22 @@ public final class FlashSale {
 
     /** The button "Cancel" passes USER, and staff DOWNSTREAM. Returns false if the order is no longer unpaid. */
     public boolean cancel(String pin, String orderId, Cancel.Reason reason) throws SQLException {
-        return unpaidOrder(pin, orderId) != null && release(orderId, "unpaid", reason);
+        if (unpaidOrder(pin, orderId) == null) {
+            return false;
+        }
+
+        // qiang comes first, so after a failure her next click still finds the order.
+        // After a refusal, the order is either paid or unknown to qiang, and has no hold.
+        quick.cancel(orderId, Cancel.because(reason));
+
+        // If this changes the order, give its coupon and ordinary goods back in the same transaction.
+        return db.update("UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state = 'unpaid'", orderId);
     }
 
-    /** Your timer repeats this for an `unpaid` order that locks a coupon or ordinary goods. */
+    /**
+     * For an order that locks a coupon or ordinary goods. Your timer repeats this until the order is
+     * no longer `unpaid`. Pause the timer while your webhook is down.
+     */
     public boolean cancelIfExpired(String pin, String orderId) throws SQLException {
         // The order's age says nothing, because Pay and a hold of expiry both move its deadline.
         try {
@@ -331,13 +304,6 @@ public final class FlashSale {
         return db.query(unpaid, ShopOrder::of, orderId, pin).stream().findFirst().orElse(null);
     }
 
-    /** The `abandoned` ones come first, so they are cancelled even if she has an `unpaid` one. */
-    private List<ShopOrder> openOrders(String pin, String saleId) throws SQLException {
-        String open = "SELECT * FROM orders WHERE state IN ('unpaid', 'abandoned') AND sale_id = ? AND pin = ?"
-                + " ORDER BY state";
-        return db.query(open, ShopOrder::of, saleId, pin);
-    }
-
     /** Returns null if the sale's stock has her units. */
     private Refused checkStock(Form form) throws SQLException {
         long units = unitsSetAside(form.saleId(), form.sku());
@@ -354,9 +320,9 @@ public final class FlashSale {
         return db.query(counter, row -> row.getInt("used"), pin, saleId).stream().findFirst().orElse(0);
     }
 
-    /** Every retry and device gets the same number, until an order is stored under it. */
-    private String orderNumber(String pin, String saleId, int used) {
-        byte[] attempt = (pin + "\n" + saleId + "\n" + used).getBytes(StandardCharsets.UTF_8);
+    /** Every retry and device gets the same order id, until its number is used up. */
+    private String orderNumber(String pin, String saleId, int number) {
+        byte[] attempt = (pin + "\n" + saleId + "\n" + number).getBytes(StandardCharsets.UTF_8);
         try {
             Mac hmac = Mac.getInstance(secret.getAlgorithm());
             hmac.init(secret);
@@ -388,33 +354,30 @@ public final class FlashSale {
         return new PaymentPage(grant.orderId(), cents, outlivesHold ? earliest : safe, outlivesHold, pageId);
     }
 
-    /** Uses up the order's number. Returns false if another request has done so first. */
-    private boolean store(String orderId, String pin, Form form, int used, String state) throws SQLException {
+    /** Raises her counter. Returns false if another click was first. */
+    private boolean useUp(String orderId, String pin, Form form, int number, boolean storesOrder) throws SQLException {
         String start = "INSERT INTO order_counters VALUES (?, ?, 1)";
         String raise = "UPDATE order_counters SET used = used + 1 WHERE pin = ? AND sale_id = ? AND used = ?";
-        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0)";
+        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0)";
         return db.unlessDuplicate(tx -> {
             boolean isFirst =
-                    used == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), used);
-            if (isFirst && state != null) {
-                tx.update(insert, orderId, pin, form.saleId(), form.sku(), form.quantity(), form.unitCents(), state);
+                    number == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), number);
+            if (isFirst && storesOrder) {
+                tx.update(insert, orderId, pin, form.saleId(), form.sku(), form.quantity(), form.unitCents());
             }
             return isFirst;
         });
     }
 
-    /** qiang comes first, so after a failure her next click still finds the order. */
-    private boolean release(String orderId, String state, Cancel.Reason reason) throws SQLException {
-        // After a refusal, the order is either paid or unknown to qiang, and has no hold.
-        quick.cancel(orderId, Cancel.because(reason));
-
-        // If this changes an `unpaid` order, give its coupon and ordinary goods back in the same transaction.
-        return db.update("UPDATE orders SET state = 'cancelled' WHERE order_id = ? AND state = ?", orderId, state);
-    }
-
     // Payments and refunds.
 
-    /** The provider's webhook, for a sale's orders alone. Only the first notice of a payment counts. */
+    /**
+     * The provider's webhook, for a sale's orders alone. Only the first notice of a payment counts.
+     *
+     * <p>A notice may never arrive, so ask the provider about each page that has ended. If the page
+     * was paid, call this with the {@code paymentId} that its notice carries. With another id, a late
+     * notice would be refunded.
+     */
     public void recordPayment(String orderId, String paymentId, long cents) throws SQLException {
         String pay = "UPDATE orders SET state = 'paid', payment_id = ?"
                 + " WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ?";
@@ -489,7 +452,10 @@ public final class FlashSale {
         }
     }
 
-    /** Call it from a second worker, so that refunds never wait for qiang. */
+    /**
+     * Call it from a second worker, so that refunds never wait for qiang. A provider may forget an
+     * idempotency key after 24 hours, so a refund that is unsent by then needs a person.
+     */
     public void sendRefunds(Consumer<Refund> provider) throws SQLException {
         List<Refund> queued = db.query(
                 "SELECT * FROM refunds WHERE sent = 0",

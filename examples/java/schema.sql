@@ -23,7 +23,7 @@ CREATE TABLE order_counters (
 );
 
 -- An order is `unpaid`, `paid`, and then `settled`. Only in that state, ship its `kept` units.
--- The other states are `abandoned`, `cancelled`, `returned` and `charged_back`.
+-- The other states are `cancelled`, `returned` and `charged_back`.
 CREATE TABLE orders (
     order_id VARCHAR(32) PRIMARY KEY,
     pin VARCHAR(128) NOT NULL,

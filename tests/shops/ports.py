@@ -36,7 +36,7 @@ WITHIN_S = 60
 RACE_ROUNDS = 4
 # Racing calls pause before each statement, so that their statements alternate.
 RACE_PAUSE_MS = 10
-# The shops' longest delay from a payment to its notice.
+# How long the shops' timer waits for a late notice.
 NOTICE_DELAY_MAX_S = 3600
 # How many product pages are rendered at the same time.
 VIEWS = 4
@@ -81,13 +81,20 @@ class Shop:
     network: Network
 
     async def attempt(
-        self, function: object, *arguments: object, crash_at: int = 0, pause_ms: int = 0, later_s: int = 0
+        self,
+        function: object,
+        *arguments: object,
+        crash_at: int = 0,
+        pause_ms: int = 0,
+        later_s: int = 0,
+        reads_copies: int = 0,
     ) -> Json:
         """The output has qiang's `error`, or `crashed`, or the `result` with its `statements` and `connections`.
 
         Unless it is an error, it also has what the shop has `logged`. `later_s` sets the shop's clock ahead.
+        If `reads_copies` is 1, its queries see the tables as `copy_tables` has left them.
         """
-        options = {"crash_at": crash_at, "pause_ms": pause_ms, "later_s": later_s}
+        options = {"crash_at": crash_at, "pause_ms": pause_ms, "later_s": later_s, "reads_copies": reads_copies}
         body = {"function": function, **options, "arguments": arguments}
         async with self.session.post(self.url, json=body) as response:
             text = await response.text()
@@ -118,6 +125,12 @@ class Shop:
 
     async def number(self, query: str) -> int:
         return sum(map(int, await self.column(query)))
+
+    async def copy_tables(self) -> None:
+        """The copies stand for a replica that lags, or for the snapshot of a long transaction."""
+        for table in ("sales", "order_counters", "orders"):
+            await self.call("execute", f"DROP TABLE IF EXISTS copy_of_{table}")
+            await self.call("execute", f"CREATE TABLE copy_of_{table} AS SELECT * FROM {table}")
 
     @contextlib.contextmanager
     def fault(self, name: str) -> Iterator[None]:
@@ -196,10 +209,24 @@ class Sale:
         row = f"'{order_id}', '{pin}', '{self.id}', '{self.id}', 1, {PRICE}, '{state}', NULL, 0"
         await self.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
 
+    async def set_counter(self, used: int) -> None:
+        await self.shop.call("execute", f"DELETE FROM order_counters WHERE pin = 'ann' AND sale_id = '{self.id}'")
+        await self.shop.call("execute", f"INSERT INTO order_counters VALUES ('ann', '{self.id}', {used})")
+
     async def purge_first_order(self) -> None:
         """Stores the rows of Ann's cancelled first order, as after qiang has purged it."""
-        await self.shop.call("execute", f"INSERT INTO order_counters VALUES ('ann', '{self.id}', 1)")
+        await self.set_counter(1)
         await self.store(self.order_number(0), "cancelled")
+
+    async def hold_without_rows(self, number: int, quantity: int) -> None:
+        """Reserves under one of Ann's numbers, as a click does whose response is lost."""
+        order_id = self.order_number(number)
+        line = qiang.Line(self.id, quantity, quantity * PRICE, "CNY", sku_ids=[self.id])
+        staff = self.shop.staff
+        assert await staff.reserve(order_id=order_id, pin="ann", ip=IP, channel="web", items=[line], revision=1)
+
+    async def state_in_qiang(self, number: int) -> str:
+        return (await self.shop.staff.get_order(self.order_number(number))).state
 
     async def view_until_read(self, reads: int) -> list[Json]:
         """Views the product page until the shop has read the stock so often. Returns the outputs of all views."""
@@ -394,6 +421,15 @@ async def a_purged_first_number_does_not_block_her(sale: Sale) -> None:
     await sale.ends_with(Books(kept=2))
 
 
+async def a_purged_first_number_far_below_her_counter_does_not_block_her(sale: Sale) -> None:
+    await sale.open(units=2)
+    await sale.set_counter(3)
+    page = await sale.shop.call(*sale.click())
+    check(page.get("order_id"), sale.order_number(3))
+    await sale.pay(page)
+    await sale.ends_with(Books(kept=2))
+
+
 async def an_unpaid_order_from_a_waiting_list_leaves_no_stray_hold(sale: Sale) -> None:
     await sale.open(units=1, waiting_list=qiang.WaitingList(max=1))
     await sale.buy("bob", quantity=1)
@@ -406,7 +442,7 @@ async def an_unpaid_order_from_a_waiting_list_leaves_no_stray_hold(sale: Sale) -
     for _ in range(2):
         result = await sale.shop.call(*sale.click(quantity=1))
         check((result["code"], result["order_id"]), ("unpaid_order", served))
-        check(await sale.states(), ["cancelled", "unpaid", "unpaid"])
+        check((await sale.states(), await sale.state_in_qiang(0)), (["unpaid", "unpaid"], "returned"))
         check(await sale.held(), 2)
 
 
@@ -416,7 +452,7 @@ async def a_first_hold_without_stock_is_cancelled_and_not_counted_as_unpaid(sale
 
     refusal = await sale.buy()
     check((refusal["code"], refusal["remaining"]), ("sold_out", 1))
-    check((await sale.states(), await sale.held()), (["cancelled"], 0))
+    check((await sale.states(), await sale.state_in_qiang(0), await sale.held()), ([], "returned", 0))
 
     await sale.pay(await sale.buy(quantity=1))
     await sale.ends_with(Books(kept=1))
@@ -534,7 +570,9 @@ async def crash_everywhere(sale: Sale, prepare: Callable[[Sale], Awaitable[Call]
         has_crashed = "crashed" in await own.shop.attempt(*call, crash_at=step)
 
         if call[0] == "buy":
-            await own.pay(await own.buy())
+            page = await own.buy()
+            check((step, page.get("code")), (step, None))
+            await own.pay(page)
         else:
             await own.shop.call(*call)
         await own.ends_with(expected)
@@ -559,6 +597,32 @@ async def giving_up_a_lost_attempt_survives_a_crash(sale: Sale) -> None:
         return own.click()
 
     await crash_everywhere(sale, prepare, Books(kept=2))
+
+
+async def giving_up_a_later_number_survives_a_crash(sale: Sale) -> None:
+    async def prepare(own: Sale) -> Call:
+        await own.shop.call("cancel", "ann", (await own.buy())["order_id"])
+        await own.hold_without_rows(number=1, quantity=1)
+        return own.click()
+
+    await crash_everywhere(sale, prepare, Books(kept=2))
+
+
+async def an_abandoned_order_of_an_earlier_release_does_not_block_her(sale: Sale) -> None:
+    await sale.open(units=2)
+
+    # The program of 0.8.2 stored this state, and could crash before it cancelled the hold.
+    for number in 0, 2:
+        await sale.hold_without_rows(number, quantity=2)
+        await sale.store(sale.order_number(number), "abandoned")
+        await sale.set_counter(number + 1)
+
+        page = await sale.shop.call(*sale.click())
+        check((page.get("order_id"), await sale.state_in_qiang(number)), (sale.order_number(number + 1), "returned"))
+        await sale.shop.call("cancel", "ann", page["order_id"])
+
+    await sale.pay(await sale.buy())
+    await sale.ends_with(Books(kept=2))
 
 
 async def a_crash_before_the_cancel_of_a_purged_number_does_not_block_another_quantity(sale: Sale) -> None:
@@ -706,17 +770,45 @@ async def a_sold_order_that_a_restore_has_lost_is_not_refunded_after_her_next_cl
     await sale.ends_with(Books(held=2))
 
 
-async def an_unpaid_first_order_that_differs_from_its_hold_does_not_block_her(sale: Sale) -> None:
-    await sale.open(units=2, limits=qiang.Limits(unpaid_per_pin=1, unpaid_counts_cancels=True))
+async def an_unpaid_first_order_that_differs_from_its_hold_is_shown_until_she_cancels_it(sale: Sale) -> None:
+    await sale.open(units=2, limits=qiang.Limits(unpaid_per_pin=1))
     old = await sale.buy()
     check((await sale.shop.call(*sale.click()))["code"], "unpaid_order")
 
     # So it looks when qiang has purged her order, and has granted its number again at today's price.
     await sale.shop.call("execute", f"UPDATE orders SET unit_cents = 1 WHERE sale_id = '{sale.id}'")
+    result = await sale.shop.call(*sale.click())
+    check((result.get("code"), result["order_id"]), ("unpaid_order", old["order_id"]))
+
+    check(await sale.shop.call("cancel", "ann", old["order_id"]), True)
     page = await sale.shop.call(*sale.click())
     assert page["order_id"] != old["order_id"], page
     await sale.pay(page)
     await sale.ends_with(Books(kept=2))
+
+
+async def a_click_with_a_second_sku_leaves_the_order_that_she_is_paying(sale: Sale) -> None:
+    await sale.open()
+    await sale.change(sku_ids=[sale.id, "gold"])
+    page = await sale.buy()
+
+    result = await sale.shop.call("buy", "ann", IP, sale.id, "gold", 2, PRICE)
+    await sale.pay(page)
+    await sale.ends_with(Books(kept=2))
+    check((result["code"], result["order_id"]), ("unpaid_order", page["order_id"]))
+
+
+async def a_double_click_with_stale_reads_leaves_the_order_that_she_is_paying(sale: Sale) -> None:
+    await sale.open()
+
+    # The second click fails to insert her counter, and for her second order it fails to raise it.
+    for orders in 1, 2:
+        await sale.shop.copy_tables()
+        page = await sale.buy(quantity=1)
+        result = await sale.shop.call(*sale.click(quantity=1), reads_copies=1)
+        await sale.pay(page)
+        await sale.ends_with(Books(kept=orders))
+        check(result.get("code"), "try_again")
 
 
 async def a_click_leaves_the_hold_of_a_paid_first_order(sale: Sale) -> None:
@@ -810,7 +902,7 @@ async def a_late_payment_takes_no_stock_of_the_next_sku_under_its_sale_id(sale: 
     check((await phone.stock("sales"), await sale.refunds("reason")), (5, ["out_of_stock"]))
 
 
-async def the_timer_cancels_only_an_order_that_expired_before_the_longest_delay_of_a_notice(sale: Sale) -> None:
+async def the_timer_cancels_only_an_order_that_expired_over_an_hour_ago(sale: Sale) -> None:
     async def timer(page: Json, pin: str, later_s: int) -> Json:
         return await sale.shop.call("cancel_if_expired", pin, page["order_id"], later_s=later_s)
 
@@ -966,6 +1058,7 @@ SCENARIOS: list[Scenario] = [
     a_forged_form_runs_no_query_and_logs_no_error,
     a_repeated_click_writes_nothing,
     a_purged_first_number_does_not_block_her,
+    a_purged_first_number_far_below_her_counter_does_not_block_her,
     an_unpaid_order_from_a_waiting_list_leaves_no_stray_hold,
     a_first_hold_without_stock_is_cancelled_and_not_counted_as_unpaid,
     only_a_running_sale_with_a_price_and_units_gets_a_button,
@@ -979,6 +1072,8 @@ SCENARIOS: list[Scenario] = [
     an_outage_neither_cancels_nor_refunds,
     a_click_survives_a_crash,
     giving_up_a_lost_attempt_survives_a_crash,
+    giving_up_a_later_number_survives_a_crash,
+    an_abandoned_order_of_an_earlier_release_does_not_block_her,
     a_crash_before_the_cancel_of_a_purged_number_does_not_block_another_quantity,
     a_notice_survives_a_crash,
     a_settle_survives_a_crash,
@@ -992,7 +1087,9 @@ SCENARIOS: list[Scenario] = [
     a_payment_for_an_unknown_order_moves_no_money_and_needs_a_person,
     a_reported_payment_pays_no_order_after_a_restore,
     a_sold_order_that_a_restore_has_lost_is_not_refunded_after_her_next_click,
-    an_unpaid_first_order_that_differs_from_its_hold_does_not_block_her,
+    an_unpaid_first_order_that_differs_from_its_hold_is_shown_until_she_cancels_it,
+    a_click_with_a_second_sku_leaves_the_order_that_she_is_paying,
+    a_double_click_with_stale_reads_leaves_the_order_that_she_is_paying,
     a_click_leaves_the_hold_of_a_paid_first_order,
     a_sale_closes_only_when_nothing_is_held_or_settling,
     the_timer_cancels_an_order_that_qiang_does_not_know,
@@ -1003,7 +1100,7 @@ WAITING: list[Scenario] = [
     a_sale_without_units_set_aside_logs_one_error,
     a_sale_that_has_sold_its_stock_logs_no_error,
     a_late_payment_takes_no_stock_of_the_next_sku_under_its_sale_id,
-    the_timer_cancels_only_an_order_that_expired_before_the_longest_delay_of_a_notice,
+    the_timer_cancels_only_an_order_that_expired_over_an_hour_ago,
 ]
 RACES: list[Scenario] = [
     three_clicks,

@@ -19,6 +19,7 @@ import java.util.Map;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -40,7 +41,7 @@ public final class Purchases {
         private static final long serialVersionUID = 1;
     }
 
-    /** A request. It has `function`, `crash_at`, `pause_ms`, `later_s` and `arguments`, in this order. */
+    /** A request. It has `function`, `crash_at`, `pause_ms`, `later_s`, `reads_copies` and `arguments`, in order. */
     private static final class Call {
         private final List<String> values;
         private final List<String> logged = new ArrayList<>();
@@ -57,7 +58,7 @@ public final class Purchases {
         }
 
         String text(int argument) {
-            return values.get(9 + argument);
+            return values.get(11 + argument);
         }
 
         int number(int argument) {
@@ -81,7 +82,13 @@ public final class Purchases {
             return URLDecoder.decode(text(argument), StandardCharsets.UTF_8).replace('\ufffd', '\ud800');
         }
 
-        /** Precedes each statement and commit. */
+        /** With `reads_copies`, a query reads the table `copy_of_…`. */
+        String routed(String statement) {
+            boolean readsCopies = values.get(9).equals("1");
+            return readsCopies ? statement.replaceFirst("^SELECT .*? FROM ", "$0copy_of_") : statement;
+        }
+
+        /** Precedes each statement, and each commit of a write. */
         void step() throws InterruptedException {
             if (++steps == Integer.parseInt(values.get(3))) {
                 throw new Crash();
@@ -124,18 +131,26 @@ public final class Purchases {
         CALL.get().connections++;
         Connection pooled = idle.poll();
         Connection real = pooled == null ? DriverManager.getConnection(System.getenv("SHOP_DATABASE")) : pooled;
+        AtomicBoolean hasWritten = new AtomicBoolean();
 
         return proxy(Connection.class, (connection, method, arguments) -> {
             if (method.getName().equals("close")) {
                 real.rollback();
                 return idle.add(real);
             }
+
             if (method.getName().equals("prepareStatement")) {
-                CALL.get().statements.add((String) arguments[0]);
+                String statement = (String) arguments[0];
+                CALL.get().statements.add(statement);
+                CALL.get().step();
+                hasWritten.compareAndSet(false, !statement.startsWith("SELECT"));
+                arguments[0] = CALL.get().routed(statement);
             }
-            if (List.of("prepareStatement", "commit").contains(method.getName())) {
+            // A crash before the commit of a query would only repeat the crash before that query.
+            if (method.getName().equals("commit") && hasWritten.get()) {
                 CALL.get().step();
             }
+
             try {
                 return method.invoke(real, arguments);
             } catch (InvocationTargetException error) {

@@ -45,7 +45,7 @@ function error_log(string $message): void
 
 /**
  * Records each connection and statement. Waits `pause_ms` before each statement and commit, and
- * crashes before number `crash_at`.
+ * crashes before number `crash_at`. With `reads_copies`, a query reads the table `copy_of_…`.
  */
 class PDO extends \PDO
 {
@@ -61,6 +61,10 @@ class PDO extends \PDO
     {
         $GLOBALS['statements'][] = $query;
         $this->step();
+
+        if ($GLOBALS['input']['reads_copies'] ?? false) {
+            $query = preg_replace('/^SELECT .*? FROM /', '$0copy_of_', $query);
+        }
         return parent::prepare($query, $options);
     }
 
