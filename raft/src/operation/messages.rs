@@ -200,7 +200,7 @@ pub struct SelfCheck {
     pub files: ReloadStatus,
     /// The first damage that the node has found in its log.
     pub corruption: Option<String>,
-    /// When each archiver last reported that its base backup is gone.
+    /// When each archiver last reported that its base backup or other files are gone.
     pub archives_without_base: BTreeMap<String, UnixMs>,
 }
 

@@ -1,12 +1,10 @@
-//! `qiang archive`: copies the log into segments and, concurrently, takes base backups and prunes.
+//! The archiver: copies the log into segments and, concurrently, takes base backups and prunes.
 //!
 //! Invariants:
 //! - A segment is stored only if it starts exactly where the series ends.
 //! - An idle mark is stored only if a node has confirmed that the leaders' logs end where the
 //!   series ends. The archiver's own clock never advances it.
 //! - A series' later base backups are stored only once the segments have reached their position.
-//! - Only a usage error, a rejected token or a cluster that is too new for this binary stops the
-//!   archiver. It retries everything else.
 //!
 //! An idle cluster produces no segments. Instead, the archiver writes an empty file, an *idle
 //! mark*, once in ten intervals (`--interval`). Its name holds the time up to which the archive is
@@ -21,33 +19,30 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use qiang_api::request::route::SINK_NAME_CHARS_MAX;
 use qiang_engine::UnixMs;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_raft::backup::{BaseSummary, LogPosition};
-use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::catalog::{SeriesDir, is_history, list_series};
-use super::directory::{ArchiveDir, publish};
+use super::catalog::{ArchiveSeries, BaseFile, SegmentFile, SeriesDir, is_history, list_series};
+use super::directory::ArchiveDir;
 use super::metrics::ArchiveMetrics;
-use super::now;
 use super::prune::prune;
 use super::resume::Tail;
+use super::retry::{RETRY_AFTER, Retries};
 use super::verdicts::record_verdicts;
+use super::verify::verify_end;
+use super::{blocking, now};
 use crate::client::Client;
 use crate::client::backup::{fetch_segment, rejected, save_backup};
 use crate::program::terminal::{print_stderr, print_warning};
-use crate::program::{AtomicFile, Failure, StopSignals, serve_metrics};
+use crate::program::{AtomicFile, Failure};
 
-/// The delay after a failure. For base backups, it doubles with each failure, because they are
-/// expensive for the node.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The delay after a failed base backup doubles up to this, because they are expensive for a node.
 const BASE_RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
 
 /// The delay after the archiver fails to read the archive or to store a series' first base backup.
@@ -62,9 +57,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// until they are pruned, because a copy tool fails if a file that it has listed disappears.
 const INTERVALS_PER_IDLE_MARK: u32 = 10;
 
-/// How often the archiver reports its progress to a node.
-const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-
 /// Options of the archiver. `qiang archive --help` describes each.
 #[derive(Debug)]
 pub struct ArchiveOptions {
@@ -76,48 +68,15 @@ pub struct ArchiveOptions {
     pub metrics: Option<SocketAddr>,
 }
 
-/// Writes the archive until the process receives a stop signal.
-pub async fn run(options: ArchiveOptions, client: &Client) -> Result<(), Failure> {
-    let mut stop = StopSignals::listen()?;
-    let archiver = Archiver {
-        dir: Arc::new(ArchiveDir::lock(&options.dir)?),
-        client: client.clone(),
-        metrics: Arc::new(ArchiveMetrics::new(options.base_interval)),
-        base_wanted: Notify::new(),
-        last_failure: Mutex::default(),
-        options,
-    };
-
-    if let Some(address) = archiver.options.metrics {
-        let metrics = archiver.metrics.clone();
-        serve_metrics(address, move || metrics.page()).await?;
-    }
-
-    let archive = async {
-        loop {
-            let Err(failure) = archiver.resume_and_archive().await;
-            if let Err(fatal) = archiver.tolerate(failure, RESUME_AFTER).await {
-                return fatal;
-            }
-        }
-    };
-
-    tokio::select! {
-        fatal = archive => Err(fatal),
-        never = archiver.report_progress() => match never {},
-        () = stop.received() => Ok(()),
-    }
-}
-
-struct Archiver {
-    options: ArchiveOptions,
+/// Writes to the archive that was locked as `dir`.
+pub(super) struct Archiver<'a> {
     dir: Arc<ArchiveDir>,
-    client: Client,
-    metrics: Arc<ArchiveMetrics>,
+    options: &'a ArchiveOptions,
+    client: &'a Client,
+    metrics: &'a ArchiveMetrics,
+    retries: &'a Retries<'a>,
     /// Requests a base backup before it is due.
     base_wanted: Notify,
-    /// The last reported failure. It is kept so that a repeated failure is reported only once.
-    last_failure: Mutex<Option<String>>,
 }
 
 /// A verified base backup that is not part of the archive yet.
@@ -130,26 +89,22 @@ struct NewBase {
 /// Why a series cannot be continued.
 struct SeriesEnd(String);
 
-impl Archiver {
-    /// Periodically reports the archive's lag to a node, so that the cluster can show a stalled
-    /// backup. An archive without a base backup reports no progress, because it protects nothing.
-    async fn report_progress(&self) -> Infallible {
-        let dir = std::path::absolute(self.dir.path()).unwrap_or_default();
-        let name: String = dir.to_string_lossy().chars().take(SINK_NAME_CHARS_MAX).collect();
+impl<'a> Archiver<'a> {
+    pub(super) fn new(
+        dir: Arc<ArchiveDir>,
+        options: &'a ArchiveOptions,
+        client: &'a Client,
+        metrics: &'a ArchiveMetrics,
+        retries: &'a Retries<'a>,
+    ) -> Self {
+        Archiver { dir, options, client, metrics, retries, base_wanted: Notify::new() }
+    }
 
+    /// Archives until a failure that a retry cannot help.
+    pub(super) async fn run(self) -> Result<Infallible, Failure> {
         loop {
-            let report = if self.metrics.is_base_missing() {
-                Some(json!({"name": name, "base_missing": true}))
-            } else {
-                self.metrics.lag_ms().map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
-            };
-
-            if let Some(report) = report {
-                // An older node lacks this route, and the archiver logs all other failures.
-                drop(self.client.post("/v1/cluster/archivers", Some(&report)).await);
-            }
-
-            sleep(REPORT_INTERVAL).await;
+            let Err(failure) = self.resume_and_archive().await;
+            self.retries.tolerate(failure, RESUME_AFTER).await?;
         }
     }
 
@@ -163,13 +118,13 @@ impl Archiver {
             self.metrics.on_gap(first.at);
         }
         if all_series.last().is_some_and(|series| series.bases.is_empty()) {
-            self.metrics.on_base_missing();
+            self.metrics.on_loss();
         }
 
         // Continue the newest series, unless it is damaged.
         let mut number = all_series.last().map_or(0, |series| series.dir.number);
         if let Some(series) = all_series.into_iter().next_back() {
-            match blocking(move || Tail::of(&series)).await {
+            match self.resume(series).await {
                 Ok(tail) => {
                     if self.options.base_now {
                         self.base_wanted.notify_one();
@@ -187,6 +142,23 @@ impl Archiver {
             let tail = self.start_series(number).await?;
             self.extend(tail).await?;
         }
+    }
+
+    async fn resume(&self, series: ArchiveSeries) -> Result<Tail, Failure> {
+        let dir = self.dir.clone();
+        let has_loss = self.metrics.has_loss();
+
+        blocking(move || {
+            // A loss may have taken older files too, and a restore could not pass their gap.
+            if has_loss {
+                verify_end(&series)?;
+            }
+
+            let tail = Tail::of(&series)?;
+            dir.resume(&series);
+            Ok(tail)
+        })
+        .await
     }
 
     async fn start_series(&self, number: u64) -> Result<Tail, Failure> {
@@ -221,7 +193,6 @@ impl Archiver {
         let end = tokio::select! {
             end = self.copy_log(tail, &archived) => end?,
             end = self.renew_bases(&series, base_age, position) => end?,
-            end = self.watch_base(&series) => end?,
         };
 
         report_end(series.number, &end);
@@ -250,13 +221,13 @@ impl Archiver {
             self.metrics.on_log_index(tail.position.index);
             let started = Instant::now();
             let started_at = now();
-            let fetched = fetch_segment(&self.client, &tail.series.history, tail.position).await;
+            let fetched = fetch_segment(self.client, &tail.series.history, tail.position).await;
             let (segment, bytes) = match fetched {
                 Ok(fetched) => fetched,
                 // The history has changed, or retention has deleted the next entries.
                 Err(Failure::Refused(reason)) => return Ok(SeriesEnd(reason)),
                 Err(failure) => {
-                    self.tolerate(failure, RETRY_AFTER).await?;
+                    self.retries.tolerate(failure, RETRY_AFTER).await?;
                     may_have_verdict = true;
                     continue;
                 }
@@ -270,10 +241,9 @@ impl Archiver {
             // Store the new changes. Without any, store an idle mark from time to time.
             let has_changes = segment.end() != tail.position;
             if has_changes {
-                let path = tail.series.segment_path(segment.end());
-                if let Some(end) = self.store(&tail.series, path, bytes).await? {
-                    return Ok(end);
-                }
+                let end = segment.end();
+                let file = SegmentFile { end, path: tail.series.segment_path(end) };
+                self.store(move |dir| dir.store_segment(file.clone(), &bytes)).await?;
 
                 tail.position = segment.end();
                 tail.last_change_set = last_change_set;
@@ -284,9 +254,7 @@ impl Archiver {
             {
                 let until = proven_until(current_at, started_at);
                 let path = tail.series.idle_mark_path(tail.position, until);
-                if let Some(end) = self.store(&tail.series, path, Bytes::new()).await? {
-                    return Ok(end);
-                }
+                self.store(move |dir| dir.write(&path, &[])).await?;
                 stored_at = started;
             }
 
@@ -294,8 +262,8 @@ impl Archiver {
             // fetch the next one at once.
             if segment.current_at.is_some() {
                 stalled_since = None;
-                self.metrics.on_complete_until(started_at);
-                self.report_recovery();
+                self.metrics.on_caught_up(started_at);
+                self.retries.report_recovery();
             } else if has_changes {
                 stalled_since = None;
                 continue;
@@ -324,44 +292,17 @@ impl Archiver {
         }
     }
 
-    /// Completes when the series has lost its base backups, even if nothing is written to it.
-    async fn watch_base(&self, series: &SeriesDir) -> Result<SeriesEnd, Failure> {
-        loop {
-            sleep(REPORT_INTERVAL).await;
-            if let Some(end) = self.check_base(series).await? {
-                return Ok(end);
-            }
-        }
-    }
-
-    async fn check_base(&self, series: &SeriesDir) -> Result<Option<SeriesEnd>, Failure> {
-        let series = series.clone();
-        if !blocking(move || Ok(series.lacks_base())).await? {
-            return Ok(None);
-        }
-
-        self.metrics.on_base_missing();
-        Ok(Some(SeriesEnd("its base backup has been deleted".to_owned())))
-    }
-
-    /// Writes a file, with retries. Returns a `SeriesEnd` if the series' files were deleted.
+    /// Writes a file, with retries.
     async fn store(
         &self,
-        series: &SeriesDir,
-        path: PathBuf,
-        bytes: Bytes,
-    ) -> Result<Option<SeriesEnd>, Failure> {
+        write: impl Fn(&ArchiveDir) -> Result<(), Failure> + Clone + Send + 'static,
+    ) -> Result<(), Failure> {
         loop {
-            if let Some(end) = self.check_base(series).await? {
-                return Ok(Some(end));
-            }
-
             let dir = self.dir.clone();
-            let path = path.clone();
-            let bytes = bytes.clone();
-            match blocking(move || dir.write(&path, &bytes)).await {
-                Ok(()) => return Ok(None),
-                Err(failure) => self.tolerate(failure, RETRY_AFTER).await?,
+            let write = write.clone();
+            match blocking(move || write(&dir)).await {
+                Ok(()) => return Ok(()),
+                Err(failure) => self.retries.tolerate(failure, RETRY_AFTER).await?,
             }
         }
     }
@@ -398,7 +339,7 @@ impl Archiver {
 
             due_in = self.options.base_interval;
             if let Err(failure) = self.store_base(series, base).await {
-                self.tolerate(failure, Duration::ZERO).await?;
+                self.retries.tolerate(failure, Duration::ZERO).await?;
                 due_in = due_in.min(BASE_RETRY_AFTER_MAX);
             }
         }
@@ -410,7 +351,7 @@ impl Archiver {
         loop {
             match self.download_base().await {
                 Ok(base) => return Ok(base),
-                Err(failure) => self.tolerate(failure, delay).await?,
+                Err(failure) => self.retries.tolerate(failure, delay).await?,
             }
 
             delay = BASE_RETRY_AFTER_MAX.min(2 * delay);
@@ -421,7 +362,7 @@ impl Archiver {
         let dir = self.dir.clone();
         let file = blocking(move || dir.create()).await?;
         let target = file.file().try_clone()?;
-        let saved = save_backup(&self.client, target, file.path(), |_, _| {}).await?;
+        let saved = save_backup(self.client, target, file.path(), |_, _| {}).await?;
 
         let server = self.client.server();
         let history = saved.history.filter(|history| is_history(history)).ok_or_else(|| {
@@ -438,9 +379,13 @@ impl Archiver {
 
     async fn store_base(&self, series: &SeriesDir, base: NewBase) -> Result<(), Failure> {
         let at = base.summary.header.at;
-        let path = series.base_path(base.summary.position, at);
-        let target = path.clone();
-        blocking(move || publish(base.file, &target)).await?;
+        let position = base.summary.position;
+        let path = series.base_path(position, at);
+
+        let dir = self.dir.clone();
+        let series = series.clone();
+        let target = BaseFile { position, at, path: path.clone() };
+        blocking(move || dir.store_base(&series, base.file, target)).await?;
 
         self.metrics.on_base(at);
         print_stderr(format_args!("wrote the base backup {}", path.display()));
@@ -450,7 +395,7 @@ impl Archiver {
     async fn prune(&self) {
         let dir = self.dir.clone();
         let keep = self.options.keep;
-        match blocking(move || prune(dir.path(), keep)).await {
+        match blocking(move || dir.check_no_loss().and_then(|()| prune(dir.path(), keep))).await {
             Ok(0) => {}
             Ok(files) => print_stderr(format_args!("deleted {files} files older than --keep")),
             Err(failure) => {
@@ -460,33 +405,6 @@ impl Archiver {
                 ));
             }
         }
-    }
-
-    /// Logs a failure and waits for `delay`. If a retry cannot help, returns the failure instead.
-    async fn tolerate(&self, failure: Failure, delay: Duration) -> Result<(), Failure> {
-        if matches!(failure, Failure::Usage(_) | Failure::Unauthorised(_) | Failure::Outdated(_)) {
-            return Err(failure);
-        }
-
-        self.metrics.on_failure();
-        let message = failure.to_string();
-        if self.replace_last_failure(Some(message.clone())).as_ref() != Some(&message) {
-            print_warning(format_args!("{message}; retrying"));
-        }
-
-        sleep(delay).await;
-        Ok(())
-    }
-
-    fn report_recovery(&self) {
-        if self.replace_last_failure(None).is_some() {
-            print_stderr("the archived log is up to date");
-        }
-    }
-
-    fn replace_last_failure(&self, message: Option<String>) -> Option<String> {
-        let mut last = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut *last, message)
     }
 }
 
@@ -506,15 +424,6 @@ fn report_end(number: u64, SeriesEnd(reason): &SeriesEnd) {
         "cannot continue series {number} of the archive: {reason}. A new series starts with a new \
          base backup. Points in time between the two series cannot be restored"
     ));
-}
-
-/// Runs file operations on another thread, so that the metrics are served while the disk stalls.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
 }
 
 #[cfg(test)]

@@ -121,11 +121,6 @@ impl SeriesDir {
             .max())
     }
 
-    /// Whether all base backups are known to be gone.
-    pub(super) fn lacks_base(&self) -> bool {
-        list(&self.path.join(BASES), BaseFile::parse).is_ok_and(|bases| bases.is_empty())
-    }
-
     /// Removes the series' directories if they are empty.
     pub(super) fn remove_if_empty(&self) {
         let bases = self.path.join(BASES);
@@ -297,7 +292,7 @@ fn list<T>(dir: &Path, parse: fn(&str, PathBuf) -> Option<T>) -> Result<Vec<T>, 
     Ok(items)
 }
 
-fn is_absent(error: &io::Error) -> bool {
+pub(super) fn is_absent(error: &io::Error) -> bool {
     use io::ErrorKind::{NotADirectory, NotFound};
     matches!(error.kind(), NotFound | NotADirectory)
 }

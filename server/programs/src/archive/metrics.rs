@@ -18,7 +18,7 @@ pub(super) struct ArchiveMetrics {
     complete_until: AtomicU64,
     log_index: AtomicU64,
     base_at: AtomicU64,
-    is_base_missing: AtomicBool,
+    has_loss: AtomicBool,
     gap_at: AtomicU64,
     failures: AtomicU64,
     base_interval: Duration,
@@ -31,7 +31,7 @@ impl ArchiveMetrics {
             complete_until: AtomicU64::new(0),
             log_index: AtomicU64::new(0),
             base_at: AtomicU64::new(0),
-            is_base_missing: AtomicBool::new(false),
+            has_loss: AtomicBool::new(false),
             gap_at: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             base_interval,
@@ -56,17 +56,24 @@ impl ArchiveMetrics {
 
     pub(super) fn on_base(&self, at: UnixMs) {
         self.base_at.store(at.0, Ordering::Relaxed);
-        self.is_base_missing.store(false, Ordering::Relaxed);
     }
 
-    /// The newest series has lost its base backups.
-    pub(super) fn on_base_missing(&self) {
+    /// The archive has lost files. Its base backups and its series are unknown for now.
+    pub(super) fn on_loss(&self) {
         self.base_at.store(0, Ordering::Relaxed);
-        self.is_base_missing.store(true, Ordering::Relaxed);
+        self.gap_at.store(0, Ordering::Relaxed);
+        self.has_loss.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn is_base_missing(&self) -> bool {
-        self.is_base_missing.load(Ordering::Relaxed)
+    /// The archive has the cluster's whole log, as it was at `at`.
+    pub(super) fn on_caught_up(&self, at: UnixMs) {
+        self.on_complete_until(at);
+        self.has_loss.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the archive has lost files, and has not caught up since.
+    pub(super) fn has_loss(&self) -> bool {
+        self.has_loss.load(Ordering::Relaxed)
     }
 
     /// Records that a new series started at `at`, so the archive has a gap before that time.

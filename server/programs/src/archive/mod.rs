@@ -1,6 +1,7 @@
 //! The continuous archive: base backups and the log segments after them, in one directory.
 //!
-//! `archiver` writes the archive and `prune` deletes its oldest files. `verify` checks it, and
+//! `archiver` writes the archive and `prune` deletes its oldest files. `run` starts the archiver,
+//! and starts over when `loss` finds that files are gone. `verify` checks the archive, and
 //! `restore` builds a node from it. `catalog` defines the file names, which are the only index.
 //! `lineage` tells whether a series continues an earlier one, and `call_off` finds a call-off.
 //! `verdicts` marks the series of a generation that has lost to another.
@@ -15,10 +16,13 @@ mod call_off;
 mod catalog;
 mod directory;
 mod lineage;
+mod loss;
 mod metrics;
 mod prune;
 mod restore;
 mod resume;
+mod retry;
+mod run;
 mod verdicts;
 mod verify;
 
@@ -26,10 +30,21 @@ use jiff::Timestamp;
 use qiang_api::reply::cursor::Cursor;
 use qiang_engine::UnixMs;
 
-pub use self::archiver::{ArchiveOptions, run};
+pub use self::archiver::ArchiveOptions;
 pub use self::call_off::{ArchiveEnd, ArchivedCallOff, find_call_off};
 pub use self::restore::restore;
+pub use self::run::run;
 pub use self::verify::{SeriesReport, verify};
+use crate::program::Failure;
+
+/// Runs file operations on another thread, so that the metrics are served while the disk stalls.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
+}
 
 /// This machine's time.
 fn now() -> UnixMs {

@@ -69,6 +69,22 @@ pub fn verify(
     Ok(reports)
 }
 
+/// Checks the files that a restore of the whole series reads: its newest base backup, and the
+/// segments after it. Returns the first problem.
+pub(super) fn verify_end(series: &ArchiveSeries) -> Result<(), Failure> {
+    let base = series.bases.last().ok_or_else(|| series.no_base())?;
+    let mut check = SeriesCheck {
+        series,
+        problems: Vec::new(),
+        unlinked: vec![(base, base.verify()?)],
+        last_change_set: None,
+        complete_until: None,
+    };
+
+    check.check_log(base, &mut || {});
+    check.problems.into_iter().next().map_or(Ok(()), Err)
+}
+
 fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesReport {
     let mut check = SeriesCheck {
         series,
@@ -86,6 +102,7 @@ fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesRepo
         on_file();
     }
 
+    // The segments before the oldest base backup are about to be pruned.
     let oldest = series.bases.first();
     match oldest {
         Some(oldest) => check.check_log(oldest, on_file),
@@ -119,12 +136,12 @@ struct SeriesCheck<'a> {
 }
 
 impl SeriesCheck<'_> {
-    /// Checks the segments after the oldest base backup. Earlier ones are about to be pruned.
-    fn check_log(&mut self, oldest: &BaseFile, on_file: &mut dyn FnMut()) {
+    /// Checks the segments after the base backup `start`.
+    fn check_log(&mut self, start: &BaseFile, on_file: &mut dyn FnMut()) {
         let series = self.series;
-        let mut previous = (oldest.path.as_path(), oldest.position);
+        let mut previous = (start.path.as_path(), start.position);
 
-        for file in series.segments_after(oldest.position) {
+        for file in series.segments_after(start.position) {
             let checked = series.read(file).and_then(|segment| {
                 check_no_gap(previous, (&file.path, segment.after))?;
                 self.check_segment(&segment, previous.1.index, &file.path)

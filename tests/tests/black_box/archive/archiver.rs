@@ -250,29 +250,3 @@ fn the_cluster_knows_its_archiver_and_warns_of_one_that_has_stalled() {
     assert_eq!(warnings.matches("has stalled").count(), 1, "{warnings}");
     assert!(warnings.contains("the archiver of /stuck has stalled"));
 }
-
-#[test]
-fn a_deleted_base_backup_fails_the_check_until_the_archiver_has_replaced_it() {
-    let node = Node::start();
-    node.promotion("A").quantity(100).create();
-    let archive = Archive::of(&node, &[]);
-    sell(&node, "before");
-    archive.wait_for(&node);
-    let check_says = |part: &str| {
-        wait_until(WITHIN, part, || {
-            let lines = node.cli(&["check"]).stdout;
-            lines.contains(part).then_some(()).ok_or(lines)
-        });
-    };
-    check_says("ok       backup");
-    let bases = archive.files_ending_in("backup");
-    // Without this folder, the archiver cannot write a new base backup.
-    let (incomplete, away) = (archive.dir().join("incomplete"), node.scratch("away"));
-    std::fs::rename(&incomplete, &away).expect("the folder");
-    std::fs::remove_file(&bases[0]).expect("the base backup");
-    check_says("has lost its base backup");
-    archive.wait_for_metric("qiang_archive_base_timestamp_seconds", |at| at < 1.0);
-    std::fs::rename(&away, &incomplete).expect("the folder");
-    check_says("ok       backup");
-    assert!(has_order(&archive.restored("new", &["--copy"]), "before"));
-}

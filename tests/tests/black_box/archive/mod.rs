@@ -4,6 +4,7 @@ mod archiver;
 mod damage;
 mod generations;
 mod idle;
+mod loss;
 mod random_sale;
 mod restore;
 

@@ -43,8 +43,8 @@ fn named<'a>(
     readers
 }
 
-/// Whether the archive's base backup was reported missing after its last progress.
-fn lacks_base(archive: &ReaderView, reports: &Reports<'_>) -> bool {
+/// Whether the archiver has reported a loss of files after its last progress.
+fn has_lost_files(archive: &ReaderView, reports: &Reports<'_>) -> bool {
     reports
         .iter()
         .filter_map(|(_, check)| *check)
@@ -75,10 +75,10 @@ pub(super) fn backup(
     };
     for archive in archives {
         let remedy = "Start its archiver, or read its log";
-        if lacks_base(archive, reports) {
+        if has_lost_files(archive, reports) {
             found.fail(
-                format!("the archive {} has lost its base backup", archive.name),
-                "Its archiver takes a new one. If this persists, read its log",
+                format!("the archive {} has lost its base backup or other files", archive.name),
+                "Its archiver starts over. If this persists, mount its volume, or read its log",
             );
         } else if archive.is_stalled(now) {
             found.fail(describe(archive), remedy);

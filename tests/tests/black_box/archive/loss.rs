@@ -1,0 +1,187 @@
+//! The archiver starts over when its files are deleted, or when a volume is mounted over them.
+
+use super::{Archive, WITHIN, has_order, name_of, sell};
+use qiang_tests::{Node, run, wait_until};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const STARTS_OVER: &str = "The archiver starts over";
+
+fn node_with_sale() -> Node {
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    node
+}
+
+/// Sells each order into a segment of its own.
+fn archive_orders(archive: &Archive, node: &Node, orders: &[&str]) {
+    for order in orders {
+        sell(node, order);
+        archive.wait_for(node);
+    }
+}
+
+/// Stops the archiver, gives its only series this number, and takes the directory away.
+fn unmount(archive: &mut Archive, number: u32) -> PathBuf {
+    archive.kill();
+    let base = archive.files_ending_in("backup").remove(0);
+    let series = base.ancestors().nth(2).expect("the series");
+    let name = format!("{number:04}{}", &name_of(series)[4..]);
+    fs::rename(series, archive.dir().join(name)).expect("the series");
+
+    let volume = archive.home.path().join("volume");
+    fs::rename(archive.dir(), &volume).expect("the archive");
+    volume
+}
+
+/// Imitates a mount, which hides the directory's files.
+fn mount(archive: &Archive, volume: &Path) {
+    fs::rename(archive.dir(), archive.home.path().join("hidden")).expect("the mount point");
+    fs::rename(volume, archive.dir()).expect("the volume");
+}
+
+#[track_caller]
+fn wait_for_log(archive: &Archive, part: &str) {
+    wait_until(WITHIN, part, || {
+        let log = archive.log();
+        log.contains(part).then_some(()).ok_or(log)
+    });
+}
+
+#[track_caller]
+fn wait_for_check(node: &Node, part: &str) {
+    wait_until(WITHIN, part, || {
+        let lines = node.cli(&["check"]).stdout;
+        lines.contains(part).then_some(()).ok_or(lines)
+    });
+}
+
+#[track_caller]
+fn assert_restores(archive: &Archive, orders: &[&str]) {
+    let restored = archive.restored("new", &["--copy"]);
+    for order in orders {
+        assert!(has_order(&restored, order), "{order} is missing\n{}", archive.log());
+    }
+}
+
+#[test]
+fn a_volume_that_is_mounted_late_gets_every_order_and_the_lock() {
+    for number in [1, 3] {
+        let node = node_with_sale();
+        let mut archive = Archive::of(&node, &[]);
+        archive_orders(&archive, &node, &["on-volume"]);
+        let volume = unmount(&mut archive, number);
+        archive.start(&node.http_address(), &[]);
+        archive_orders(&archive, &node, &["hidden-1", "hidden-2"]);
+
+        mount(&archive, &volume);
+        archive_orders(&archive, &node, &["after"]);
+
+        let series = archive.series();
+        assert_eq!((series.len(), &series[0]["number"]), (1, &number.into()), "{series:?}");
+        assert_restores(&archive, &["on-volume", "hidden-1", "hidden-2", "after"]);
+        assert!(archive.log().contains(STARTS_OVER), "{}", archive.log());
+        let mut second = archive.command(&["archive"]);
+        run(second.args(["--server", &node.http_address()])).fails_naming(2, &["another"]);
+    }
+}
+
+#[test]
+fn a_volume_that_is_mounted_before_the_first_base_backup_is_resumed() {
+    let mut node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    let volume = unmount(&mut archive, 3);
+    node.kill();
+    archive.start(&node.http_address(), &[]);
+    archive.wait_for_metric("qiang_archive_failures_total", |count| count > 0.0);
+
+    mount(&archive, &volume);
+    node.restart();
+    archive_orders(&archive, &node, &["after"]);
+
+    assert_eq!(archive.series().len(), 1);
+    assert_restores(&archive, &["after"]);
+}
+
+#[test]
+fn an_empty_mount_point_stays_empty_and_fails_the_check_until_the_volume_returns() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    wait_for_check(&node, "ok       backup");
+    let volume = archive.home.path().join("volume");
+    fs::rename(archive.dir(), &volume).expect("the archive");
+    fs::create_dir(archive.dir()).expect("the mount point");
+
+    sell(&node, "meanwhile");
+    wait_for_log(&archive, "is missing, so nothing is archived");
+    wait_for_check(&node, "has lost its base backup");
+    assert_eq!(fs::read_dir(archive.dir()).expect("the mount point").count(), 0);
+
+    mount(&archive, &volume);
+    wait_for_check(&node, "ok       backup");
+    assert_eq!(archive.series().len(), 1);
+    assert_restores(&archive, &["meanwhile"]);
+}
+
+#[test]
+fn a_deleted_newest_segment_is_fetched_again() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["o-1", "o-2"]);
+    let newest = archive.files_ending_in("segment").pop().expect("a segment");
+
+    fs::remove_file(&newest).expect("a segment");
+    wait_for_log(&archive, &format!("{} is gone. {STARTS_OVER}", name_of(&newest)));
+    archive.wait_for(&node);
+
+    assert_eq!(archive.series().len(), 1);
+    assert_restores(&archive, &["o-1", "o-2"]);
+}
+
+#[test]
+fn a_series_with_a_gap_is_not_resumed_after_a_loss() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["o-1", "o-2", "o-3"]);
+    let segments = archive.files_ending_in("segment");
+
+    fs::remove_file(&segments[0]).expect("a segment");
+    fs::remove_file(&segments[segments.len() - 1]).expect("a segment");
+    archive.wait_for_bases(|bases| bases.len() == 2);
+
+    assert_restores(&archive, &["o-1", "o-2", "o-3"]);
+}
+
+#[test]
+fn pruning_the_newest_segment_is_no_loss() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &["--base-interval", "50ms", "--keep", "1ms"]);
+
+    for order in ["o-1", "o-2"] {
+        archive_orders(&archive, &node, &[order]);
+        archive.wait_for_bases(|_| archive.files_ending_in("segment").is_empty());
+    }
+
+    archive.wait_for_metric("qiang_archive_failures_total", |count| count < 1.0);
+    assert!(!archive.log().contains(STARTS_OVER), "{}", archive.log());
+}
+
+#[test]
+fn a_deleted_base_backup_fails_the_check_until_the_archiver_has_replaced_it() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["before"]);
+    wait_for_check(&node, "ok       backup");
+    let bases = archive.files_ending_in("backup");
+
+    // Without this folder, the archiver cannot write a new base backup.
+    let (incomplete, away) = (archive.dir().join("incomplete"), node.scratch("away"));
+    fs::rename(&incomplete, &away).expect("the folder");
+    fs::remove_file(&bases[0]).expect("the base backup");
+    wait_for_check(&node, "has lost its base backup");
+    archive.wait_for_metric("qiang_archive_base_timestamp_seconds", |at| at < 1.0);
+
+    fs::rename(&away, &incomplete).expect("the folder");
+    wait_for_check(&node, "ok       backup");
+    assert_restores(&archive, &["before"]);
+}
