@@ -247,7 +247,7 @@ fn the_archiver_is_on_a_witness_only_on_request() {
 #[test]
 fn a_directory_of_an_earlier_release_is_refreshed() {
     for (release, has_script) in
-        [("0.3.0", false), ("0.4.0", false), ("0.5.0", true), ("0.6.0-0.8.1", true)]
+        [("0.3.0", false), ("0.4.0", false), ("0.5.0", true), ("0.6.0-0.8.2", true)]
     {
         let home = tempfile::tempdir().expect("a temporary directory");
         let dir = home.path().join("cluster");
