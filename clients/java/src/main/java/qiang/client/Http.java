@@ -33,7 +33,7 @@ import javax.net.ssl.SSLContext;
  * CPUs. HttpURLConnection needs a thread for each request in flight, and cannot send PATCH.
  */
 final class Http {
-    private static final String USER_AGENT = "qiang-java/0.8.2";
+    private static final String USER_AGENT = "qiang-java/0.8.3";
 
     /** Below the node's idle timeout of 10 s. */
     private static final long IDLE_NANOS = Duration.ofSeconds(5).toNanos();
