@@ -121,6 +121,20 @@ impl Cluster {
         self.placement.move_to(&next.placement)
     }
 
+    /// The node to which `change` would give the leadership, if the planned leader is unreachable
+    /// and the change has no other effect.
+    pub fn substitute_leader(&self, change: &ClusterChange, alive: &BTreeSet<u64>) -> Option<u64> {
+        let planned = self.placement.leader?;
+        if alive.contains(&planned) {
+            return None;
+        }
+
+        let mut next = self.decide(change, alive).ok()?;
+        let substitute = next.placement.leader.replace(planned)?;
+        next.revision = self.revision;
+        (next == *self && substitute != planned).then_some(substitute)
+    }
+
     fn add_founder(&mut self, node_id: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
         if !self.nodes.is_empty() {
             return Err(ClusterRefusal::Nothing("the cluster exists already".to_owned()));
@@ -246,9 +260,13 @@ impl Cluster {
         self.placement = plan(&self.nodes, &self.placement, &self.preferred_dc, self.primary_dc());
     }
 
-    /// If the plan moves the leadership from `before` to an unreachable node, chooses the best
-    /// reachable voter instead. For a `PreferDc` change, only voters of the preferred data centre
-    /// are considered.
+    /// If the planned leader is unreachable, chooses the best reachable voter instead. `before` is
+    /// the planned leader of the previous revision.
+    ///
+    /// Only a change that [places the leader](places_leader) replaces `before` itself, and only
+    /// with a voter of the preferred data centre. Otherwise another node already leads, and the
+    /// leadership returns to `before` once that node is back. A `PreferDc` change never chooses a
+    /// voter of another data centre.
     fn avoid_unreachable_leader(
         &mut self,
         change: &ClusterChange,
@@ -258,12 +276,17 @@ impl Cluster {
         let planned = self.placement.leader;
         // A node that is being added is not among the reachable members yet.
         let is_add = matches!(change, ClusterChange::Add { .. });
-        if is_add || planned == before || planned.is_some_and(|planned| alive.contains(&planned)) {
+        if is_add || planned.is_some_and(|planned| alive.contains(&planned)) {
+            return;
+        }
+
+        let is_unchanged = planned == before;
+        if is_unchanged && !places_leader(change) {
             return;
         }
 
         let is_away = |id: &u64| self.nodes[id].info.dc != self.preferred_dc;
-        let may_be_away = !matches!(change, ClusterChange::PreferDc { .. });
+        let may_be_away = !is_unchanged && !matches!(change, ClusterChange::PreferDc { .. });
         let reachable = self.voters().iter().copied().filter(|id| {
             alive.contains(id) && self.nodes[id].leads() && (may_be_away || !is_away(id))
         });
@@ -402,6 +425,19 @@ impl Cluster {
             _ => Err(ClusterRefusal::Irreplaceable(lost)),
         }
     }
+}
+
+/// Whether the operator asks for a leader in the preferred data centre. A drain or a removal only
+/// takes the leadership from one node, and must not move it between others: their replicas may
+/// differ, and be drained next.
+fn places_leader(change: &ClusterChange) -> bool {
+    matches!(
+        change,
+        ClusterChange::PreferDc { .. }
+            | ClusterChange::Rebalance
+            | ClusterChange::SetPrimary { .. }
+            | ClusterChange::ClearPrimary
+    )
 }
 
 #[cfg(test)]

@@ -275,6 +275,56 @@ fn a_primary_is_set_moved_and_cleared() {
     assert_eq!(recovered.voters(), [3, 4]);
 }
 
+fn prefer(dc: &str) -> ClusterChange {
+    ClusterChange::PreferDc { dc: dc.to_owned() }
+}
+
+#[test]
+fn a_change_that_places_the_leader_replaces_a_planned_leader_that_is_down() {
+    for (cluster, change) in [
+        (four(), prefer("a")),
+        (four(), ClusterChange::Rebalance),
+        (with_primary(), prefer("a")),
+        (with_primary(), set_primary("a", Some(3_000))),
+        (with_primary(), ClusterChange::ClearPrimary),
+    ] {
+        let next = cluster.decide(&change, &[2, 3, 4].into());
+        assert_eq!(next.map(|next| next.placement.leader), Ok(Some(2)), "{change:?}");
+    }
+}
+
+#[test]
+fn a_former_planned_leader_that_returns_does_not_take_the_leadership_back() {
+    let moved = four().decide(&prefer("a"), &[2, 3, 4].into()).expect("node 2 is there");
+    assert_eq!(moved.planned_move(&all(&moved)), None);
+}
+
+#[test]
+fn a_planned_leader_that_is_down_is_kept_if_its_data_centre_has_no_other_candidate() {
+    let drain = ClusterChange::Drain { node_id: 2, drain: true };
+    let drained = four().decide(&drain, &all(&four())).expect("a drain");
+
+    assert_eq!(drained.planned_move(&[2, 3, 4].into()), None);
+    assert_eq!(four().planned_move(&[3, 4].into()), None);
+}
+
+#[test]
+fn draining_another_node_keeps_a_planned_leader_that_is_down() {
+    let drain = ClusterChange::Drain { node_id: 4, drain: true };
+    let next = four().decide(&drain, &[2, 3, 4].into()).expect("a drain");
+    assert_eq!(next.placement.leader, Some(1));
+}
+
+#[test]
+fn a_transfer_can_stand_for_a_change_that_only_replaces_a_planned_leader_that_is_down() {
+    let alive = [2, 3, 4].into();
+    assert_eq!(four().substitute_leader(&prefer("a"), &alive), Some(2));
+    assert_eq!(four().substitute_leader(&ClusterChange::Rebalance, &alive), Some(2));
+
+    assert_eq!(four().substitute_leader(&prefer("b"), &alive), None);
+    assert_eq!(four().substitute_leader(&prefer("a"), &all(&four())), None);
+}
+
 #[test]
 fn the_voter_beside_a_primary_is_a_reachable_node() {
     let cluster = four().decide(&set_primary("a", None), &[1, 2, 4].into());
