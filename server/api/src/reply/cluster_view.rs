@@ -394,6 +394,14 @@ impl ClusterView {
         None
     }
 
+    /// The voters of data centre `dc` that are able to lead now, including drained ones.
+    pub fn available_voters(&self, dc: &str) -> impl Iterator<Item = &NodeView> {
+        let votes = |id: u64| self.shards.iter().all(|shard| shard.planned_voters.contains(&id));
+        self.nodes.iter().filter(move |node| {
+            node.dc == dc && votes(node.id) && self.absence_of_leader(node.id).is_none()
+        })
+    }
+
     pub fn groups_count(&self) -> usize {
         self.groups().count()
     }
@@ -426,9 +434,14 @@ impl CertificateView {
 }
 
 impl NodeView {
+    /// Whether an operator has forbidden the node to lead.
+    pub fn is_drained(&self) -> bool {
+        self.duty.as_deref() == Some("drained")
+    }
+
     /// Whether an operator has drained the node, and nothing is wrong with it.
     pub fn is_only_drained(&self) -> bool {
-        let is_drained = self.state == "draining" && self.duty.as_deref() == Some("drained");
+        let is_drained = self.state == "draining" && self.is_drained();
         is_drained && self.problem.is_none()
     }
 

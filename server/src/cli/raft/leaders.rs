@@ -3,6 +3,7 @@
 use clap::Args;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, MoveJson, MovesJson};
 use qiang_engine::routing::SHARDS;
+use qiang_programs::client::Client;
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
@@ -118,11 +119,16 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
     let before = client.cluster(false).await?;
     // An earlier run may already have changed the desired state. In that case, only wait for the
     // move to finish.
-    let revision = if is_move_planned(&before, dc) {
+    let planned_at = if is_move_planned(&before, dc) {
         before.revision
     } else {
         let response = client.post("/v1/cluster/preferred-dc", Some(&json!({"dc": dc}))).await?;
         revision(&response)?
+    };
+
+    let revision = match substitute_leader(&before, dc) {
+        Some(node) => plan_substitute(client, node).await?.unwrap_or(planned_at),
+        None => planned_at,
     };
 
     if args.waiting.no_wait {
@@ -139,6 +145,45 @@ pub(super) fn is_move_planned(view: &ClusterView, dc: &str) -> bool {
     let in_dc = |id: u64| view.node(id).is_some_and(|node| node.dc == dc);
     let planned = |group: &GroupView| group.planned_leader.is_some_and(in_dc);
     view.preferred_dc == dc && view.shards.iter().all(planned)
+}
+
+/// The voter that must be named as the leader in `dc`, because the plan may have one that cannot
+/// lead now. The plan ignores stalled and slow disks, and nodes of version 0.8.2 or older also keep
+/// a planned leader that is down.
+pub(super) fn substitute_leader(view: &ClusterView, dc: &str) -> Option<u64> {
+    let sales = view.shards.first()?;
+    let in_dc = |id: &u64| view.node(*id).is_some_and(|node| node.dc == dc);
+    let is_unavailable = |id: u64| view.absence_of_leader(id).is_some();
+
+    // A planned leader in `dc` stays. Otherwise the plan may choose any voter there.
+    let needs_substitute = match sales.planned_leader.filter(in_dc) {
+        Some(planned) => is_unavailable(planned),
+        None => sales.planned_voters.iter().copied().filter(in_dc).any(is_unavailable),
+    };
+    if !needs_substitute {
+        return None;
+    }
+
+    // Prefer the current leader, because a transfer pauses the sale.
+    view.available_voters(dc)
+        .filter(|node| !node.is_drained())
+        .map(|node| node.id)
+        .min_by_key(|id| (sales.leader != Some(*id), *id))
+}
+
+/// Makes `node` the planned leader, and returns the new revision. If the cluster cannot do that
+/// now, it only warns, because the move is planned and ends once the unavailable node is back.
+async fn plan_substitute(client: &Client, node: u64) -> Result<Option<u64>, Failure> {
+    match client.post("/v1/cluster/shards/0/leader", Some(&json!({"node_id": node}))).await {
+        Ok(response) => revision(&response).map(Some),
+        Err(failure) => {
+            print_stderr(format_args!(
+                "warning: cannot choose node {node} in place of an unavailable node: {failure}. \
+                 If the leader does not move, run this command again"
+            ));
+            Ok(None)
+        }
+    }
 }
 
 /// Whether the planned leader leads yet.

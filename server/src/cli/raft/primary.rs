@@ -2,7 +2,7 @@
 //! has what `status` and `recover` say about that layout.
 
 use clap::{ArgGroup, Args};
-use qiang_api::reply::cluster_view::{ClusterView, PrimaryState, PrimaryView};
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, PrimaryState, PrimaryView};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 use serde_json::json;
@@ -76,7 +76,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
 }
 
 /// Counts the groups that have their planned voters and leader, and the change of the site mode.
-fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
+pub(super) fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
     let primary = view.primary.as_ref();
     if primary.and_then(|primary| primary.dc.as_deref()) != dc {
         return Err(Failure::Refused(
@@ -90,11 +90,24 @@ fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
     };
 
     let absent = view.nodes.iter().find(|node| node.is_absent());
-    let steps_done = view.groups_as_planned() + usize::from(is_in_effect);
+    let is_placed = |group: &&GroupView| {
+        group.votes_as_planned() && (group.is_led_as_planned() || has_stand_in(view, group, dc))
+    };
+    let steps_done = view.groups().filter(is_placed).count() + usize::from(is_in_effect);
     Ok(Stage {
         blocked_by: absent.map(|node| format!("node {} is {}", node.id, printable(&node.state))),
         ..Stage::of(steps_done, view.groups_count() + 1)
     })
+}
+
+/// Whether the planned leader is down, and another node leads in its place. With a primary `dc`,
+/// that node must be in it.
+fn has_stand_in(view: &ClusterView, group: &GroupView, dc: Option<&str>) -> bool {
+    let planned = group.planned_leader.and_then(|id| view.node(id));
+    let leader = group.leader.and_then(|id| view.node(id));
+    planned
+        .zip(leader)
+        .is_some_and(|(planned, leader)| planned.is_absent() && dc.is_none_or(|dc| leader.dc == dc))
 }
 
 async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), Failure> {

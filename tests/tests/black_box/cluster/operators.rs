@@ -1,10 +1,10 @@
-//! Invalid and concurrent admin operations.
+//! Invalid and concurrent admin operations, and those that meet a dead node.
 //!
 //! Invariant: a rejected operation gives a reason, exits with code 1, and changes nothing.
 //! Concurrent operations each get a definite result, and the second is validated against the state
 //! after the first.
 
-use super::{FAILS_OVER_WITHIN, buyers, qiang};
+use super::{FAILS_OVER_WITHIN, buyers, qiang, wait_for_failover};
 use qiang_tests::{Cluster, Node, Random, Response, Run, free_port, wait_until};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -136,6 +136,45 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     cluster.node_mut(1).kill();
     cluster.wait_for_leaders();
     cluster.node(3).grab("o-1", "alice").of("A", 1).replayed();
+}
+
+/// A cluster in which node 1 is the planned leader and dead, and node 3 leads in its place.
+fn with_a_dead_planned_leader() -> Cluster {
+    let mut cluster = Cluster::of_four();
+    cluster.node_mut(1).kill();
+    wait_for_failover(&cluster, 1);
+
+    // Any node may have won the election.
+    qiang(&cluster, 2, &["raft", "transfer-leader", "3"]).ok();
+    qiang(&cluster, 2, &["raft", "transfer-leader", "1", "--no-wait"]).ok();
+    wait_until(FAILS_OVER_WITHIN, "node 2 shows node 1 as the planned leader", || {
+        let shown = cluster.node(2).get("/v1/cluster").expect(200);
+        let sales = &shown["shards"][0];
+        (sales["planned_leader"] == 1).then_some(()).ok_or_else(|| sales.to_string())
+    });
+    cluster
+}
+
+#[test]
+fn the_move_that_check_advises_succeeds_while_the_planned_leader_is_dead() {
+    let mut cluster = with_a_dead_planned_leader();
+    let check = qiang(&cluster, 2, &["check"]);
+    assert!(check.stdout.contains("Run `qiang raft move-leaders --dc a`"), "{check}");
+
+    qiang(&cluster, 2, &["raft", "move-leaders", "--dc", "a"]).ok();
+    assert_eq!(cluster.leader_of(0), 2);
+
+    // The return of node 1 causes no second transfer.
+    cluster.node_mut(1).restart();
+    cluster.settle();
+    assert_eq!(cluster.leader_of(0), 2);
+}
+
+#[test]
+fn a_rebalance_replaces_a_dead_planned_leader() {
+    let cluster = with_a_dead_planned_leader();
+    qiang(&cluster, 2, &["raft", "rebalance"]).ok();
+    assert_eq!(cluster.leader_of(0), 2);
 }
 
 /// Runs `qiang raft` commands concurrently, each against a different node.
