@@ -42,7 +42,10 @@ export function adviceToKeepVoters(cluster) {
   const { awaited_voter } = cluster;
   const others = votersToKeep(cluster).filter(({ id, diverged }) => id !== awaited_voter && !diverged);
   const advice = others.map(({ id }) => t("health.keep_voter", { id }));
-  return awaited_voter ? [t("health.awaited_voter", { id: awaited_voter }), ...advice] : advice;
+
+  // While the election waits for a voter, the other nodes must not simply be started.
+  if (awaited_voter) return [t("health.awaited_voter", { id: awaited_voter }), ...advice];
+  return advice.length > 0 && cluster.nodes.length > 1 ? [...advice, t("health.ask_voters")] : advice;
 }
 
 /**

@@ -59,6 +59,7 @@ function dataCentre(cluster, dc) {
   const isPreferred = dc === cluster.preferred_dc;
   const canChange = mayChange(cluster);
   const canLead = canChange && dc !== WITNESS_DC && !nodes.every(isAway);
+  const canMove = !isPreferred || canReplaceLeader(cluster, nodes);
   const roles = [dc === cluster.primary?.dc && t("cluster.primary"), isPreferred && t("cluster.preferred")];
 
   const columns = [
@@ -94,10 +95,22 @@ function dataCentre(cluster, dc) {
     { class: "centre" },
     subheading(
       [name, " ", roles.some(Boolean) && small(roles.filter(Boolean).join(" · "))],
-      canLead && [!isPreferred && button(t("move.button"), () => moveLeaders(dc)), primaryButtons(cluster, dc)],
+      canLead && [canMove && button(t("move.button"), () => moveLeaders(dc)), primaryButtons(cluster, dc)],
     ),
     table(name, columns, rows),
   );
+}
+
+/**
+ * Whether the planned leader is down, none of these nodes leads in its place, and one of them could.
+ * @param {Cluster} cluster
+ * @param {ClusterNode[]} nodes
+ */
+function canReplaceLeader(cluster, nodes) {
+  const [sales] = cluster.shards;
+  const isPlannedDown = cluster.nodes.some((node) => node.id === sales?.planned_leader && isAway(node));
+  const leadsHere = nodes.some(({ id }) => id === sales?.leader);
+  return isPlannedDown && !leadsHere && nodes.some((node) => node.voter && node.duty === "serves" && !isAway(node));
 }
 
 /**

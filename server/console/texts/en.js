@@ -771,6 +771,8 @@ export const en = {
     "The election waits for node {id}, which may have the only copy of some orders. Keep it and its data, and run `qiang status`.",
   "health.keep_voter":
     "Node {id} may have the only copy of some orders. Keep it running, and read `qiang status` before you stop, restart or replace it.",
+  "health.ask_voters":
+    "First start the voters that are down, wait ten seconds, and then ask each of the other voters with `qiang status --server ADDRESS` whether the election waits.",
   "health.memory_full": "Node {id} is out of memory. New orders are being declined.",
   "health.disk_stalled": "the disk is stalled",
   "health.disks_full": "Too few nodes have disk space. New orders are being declined.",

@@ -23,6 +23,9 @@ const CHINESE = {
   "Repair or replace that disk, and restart no other node meanwhile": "修复或更换该磁盘，在此期间不要重启其他节点",
   "Keep each faulted or stalled node running, and run `qiang status` for the next steps":
     "保持存储故障或磁盘卡住的节点运行，并运行 `qiang status` 查看后续步骤",
+  "Keep each faulted or stalled node running": "保持存储故障或磁盘卡住的节点运行",
+  "Start the voters that are down, wait ten seconds, and then ask each of the other voters with `qiang status --server ADDRESS`":
+    "启动已停止的投票节点，等待十秒，再用 `qiang status --server ADDRESS` 逐个查询其他投票节点",
   "the disk of node {} is too slow for a failover": "节点 {0} 的磁盘太慢，无法完成故障切换",
   "Use a faster disk, or raise peer.election_timeout_ms": "换用更快的磁盘，或调大 peer.election_timeout_ms",
   "node {} does not respond to node {}": "节点 {0} 不响应节点 {1}",
@@ -118,9 +121,9 @@ const CHINESE = {
   "no archiver has reported a backup": "没有归档程序上报过备份",
   "the archive {} was complete {} s ago": "归档 {0} 在 {1} 秒前是完整的",
   "Start its archiver, or read its log": "启动归档程序，或查看它的日志",
-  "the archive {} has lost its base backup": "归档 {0} 的基础备份已丢失",
-  "Its archiver takes a new one": "归档程序会重新备份",
-  "If this persists, read its log": "如果问题持续，请查看它的日志",
+  "the archive {} has lost its base backup or other files": "归档 {0} 的基础备份或其他文件已丢失",
+  "Its archiver starts over": "归档程序会重新开始",
+  "If this persists, mount its volume, or read its log": "如果问题持续，请挂载它的数据卷，或查看它的日志",
   "Name each sink that you run with `qiang check --sink NAME`": "用 `qiang check --sink NAME` 指定每个同步程序",
   "no sink has reported": "没有同步程序上报",
   "a sink may be missing: only {} reported": "可能缺少同步程序：只有 {0} 上报",

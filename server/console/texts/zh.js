@@ -743,6 +743,8 @@ export const zh = {
   "health.awaited_voter":
     "选举正在等待节点 {id}，部分订单可能只存在于该节点。请保留该节点及其数据，并运行 `qiang status`。",
   "health.keep_voter": "部分订单可能只存在于节点 {id}。请保持它运行；停止、重启或更换它之前，先查看 `qiang status`。",
+  "health.ask_voters":
+    "请先启动已停止的投票节点，等待十秒，再用 `qiang status --server ADDRESS` 逐个查询其他投票节点，确认选举是否在等待。",
   "health.memory_full": "节点 {id} 的内存已满，新的抢购会被拒绝。",
   "health.disk_stalled": "磁盘已卡住",
   "health.disks_full": "磁盘有余量的节点太少，新的抢购会被拒绝。",

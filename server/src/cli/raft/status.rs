@@ -125,9 +125,16 @@ fn advice_to_keep_voters(view: &ClusterView) -> impl Iterator<Item = String> {
             );
         }
 
+        // A voter reports a wait only after some seconds, and only if enough voters run. But while
+        // the election waits for a voter, the other nodes must not simply be started.
+        let preparation = match view.awaited_voter {
+            None => "start the voters that are down, wait ten seconds, and then ",
+            Some(_) => "",
+        };
         format!(
             "Keep node {id} running: it {fault}, and may have the only copy of some orders. \
-             Before you stop, restart or replace it, ask another node with `qiang status --server ADDRESS` whether the election waits for it. \
+             Before you stop, restart or replace it, {preparation}ask each of the other voters \
+             with `qiang status --server ADDRESS` whether the election waits for it. \
              See \"A faulted or stalled voter without a quorum\" in docs/operations/damaged-disk.md"
         )
     })

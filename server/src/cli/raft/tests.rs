@@ -6,7 +6,9 @@ use qiang_programs::client::cluster_view::check_replicas_agree;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;
-use super::{RaftCommand, leaders, listed, nodes, recovery, redundancy, sales, status, upgrade};
+use super::{
+    RaftCommand, leaders, listed, nodes, primary, recovery, redundancy, sales, status, upgrade,
+};
 use crate::cli::progress::{Progress, Stage};
 use crate::cli::{Cli, TopLevelCommand};
 
@@ -232,7 +234,9 @@ fn without_a_quorum_status_says_to_keep_a_faulted_or_stalled_voter_running() {
             cluster["told_by"] = json!(responding_node);
             let failure = status::check_health(&view(&cluster)).unwrap_err();
             assert_eq!(failure.exit_code(), 6);
-            for part in ["Keep node 2 running", "restart or replace it, ask another node"] {
+            let steps =
+                "replace it, start the voters that are down, wait ten seconds, and then ask each";
+            for part in ["Keep node 2 running", steps] {
                 assert!(failure.to_string().contains(part), "{failure}");
             }
 
@@ -286,8 +290,18 @@ fn an_awaited_or_diverged_voter_gets_only_its_own_advice() {
 
     for (cluster, own) in [(awaited, "Keep node 2 and its data"), (diverged, "replace node 2")] {
         let advice = advice(&cluster);
-        assert!(advice.contains(own) && !advice.contains("ask another node"), "{advice}");
+        assert!(advice.contains(own) && !advice.contains("ask each"), "{advice}");
     }
+}
+
+#[test]
+fn while_the_election_waits_status_does_not_say_to_start_every_voter() {
+    let mut cluster = without_quorum("state", json!("faulted"));
+    cluster["awaited_voter"] = json!(3);
+
+    let advice = advice(&cluster);
+    assert!(advice.contains("Keep node 2 running"), "{advice}");
+    assert!(!advice.contains("start the voters that are down"), "{advice}");
 }
 
 #[test]
@@ -515,6 +529,67 @@ fn leaders_have_moved_when_every_shard_is_led_as_planned() {
     cluster["shards"][0]["leader"] = json!(3);
     cluster["shards"][1]["leader"] = json!(4);
     assert!(leaders::moved(&view(&cluster)).is_over());
+}
+
+/// Node 3 leads in place of node 1, whose `field` has changed to `value`.
+fn with_stand_in(field: &str, value: Value) -> Value {
+    let mut cluster = cluster();
+    set_for_shards(&mut cluster, "planned_leader", &json!(1));
+    set_for_shards(&mut cluster, "leader", &json!(3));
+    cluster["nodes"][0]["disk_stalled"] = json!(false);
+    cluster["nodes"][0][field] = value;
+    cluster
+}
+
+#[test]
+fn a_move_names_another_voter_only_if_the_planned_leader_cannot_lead() {
+    for (field, value, substitute) in [
+        ("state", json!("unreachable"), Some(2)),
+        ("state", json!("faulted"), Some(2)),
+        ("disk_stalled", json!(true), Some(2)),
+        ("disk_slow", json!(true), Some(2)),
+        ("state", json!("ready"), None),
+    ] {
+        let view = view(&with_stand_in(field, value));
+        assert_eq!(leaders::substitute_leader(&view, "a"), substitute, "{field}");
+        assert_eq!(leaders::substitute_leader(&view, "b"), None, "{field}");
+    }
+}
+
+#[test]
+fn a_move_to_another_data_centre_avoids_a_stalled_voter_there() {
+    let mut cluster = cluster();
+    cluster["nodes"][2]["disk_stalled"] = json!(true);
+    assert_eq!(leaders::substitute_leader(&view(&cluster), "b"), Some(4));
+}
+
+#[test]
+fn a_move_keeps_a_stand_in_that_already_leads_in_the_data_centre() {
+    let mut cluster = with_stand_in("state", json!("unreachable"));
+    cluster["nodes"][2]["dc"] = json!("a");
+    assert_eq!(leaders::substitute_leader(&view(&cluster), "a"), Some(3));
+}
+
+#[test]
+fn a_move_names_no_drained_node_and_no_learner() {
+    let mut drained = with_stand_in("state", json!("unreachable"));
+    let mut learner = drained.clone();
+    drained["nodes"][1]["duty"] = json!("drained");
+    set_for_shards(&mut learner, "planned_voters", &json!([1, 3, 4]));
+
+    for cluster in [drained, learner] {
+        assert_eq!(leaders::substitute_leader(&view(&cluster), "a"), None);
+    }
+}
+
+#[test]
+fn a_change_of_the_primary_does_not_wait_for_a_planned_leader_that_is_down() {
+    let is_over = |state: &str| {
+        let view = view(&with_stand_in("state", json!(state)));
+        primary::changed(&view, None).unwrap().is_over()
+    };
+    assert!(is_over("unreachable"));
+    assert!(!is_over("ready"));
 }
 
 #[test]

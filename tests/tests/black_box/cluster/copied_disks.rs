@@ -142,7 +142,7 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
         [(&["status"], 6), (&["status", "-o", "json"], 6), (&["status", "--stale"], 0)];
     for (arguments, exit_code) in forms {
         let status = qiang(&cluster, 2, arguments);
-        status.fails_naming(exit_code, &["Keep node 2 running", "ask another node"]);
+        status.fails_naming(exit_code, &["Keep node 2 running", "wait ten seconds, and then ask"]);
         assert!(!status.stderr.to_lowercase().contains("restore"), "{status}");
     }
 

@@ -122,8 +122,34 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
 
     let advice = "Node 2 may have the only copy of some orders. Keep it running";
     page.sees(advice).does_not_see("Restore node 2");
+    page.sees("start the voters that are down, wait ten seconds, and then ask each");
     page.press("Promotions").sees(advice).does_not_see("Restore the missing nodes");
     page.sees("Restore node 3, or the network connection");
+}
+
+#[test]
+fn the_console_offers_a_move_to_the_preferred_data_centre_while_the_planned_leader_is_down() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    page.open(&node, "cluster").sees("all nodes are reachable");
+    page.does_not_see("Move the leader here");
+
+    // The page gets a changed copy, in which node 3 leads elsewhere in place of node 2.
+    page.until(
+        "const real = fetch;
+        window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (new URL(response.url).pathname !== '/v1/cluster') return response;
+            const cluster = await response.json();
+            cluster.nodes.push({ ...cluster.nodes[0], id: 2, state: 'unreachable' });
+            for (const shard of cluster.shards) Object.assign(shard, { leader: 3, planned_leader: 2 });
+            return Response.json(cluster, { headers: response.headers });
+        };
+        return true;",
+    );
+    page.sees("Move the leader here");
 }
 
 #[test]

@@ -21,8 +21,15 @@ const FREE_BYTES_MIN: u64 = 5 << 30;
 const SEE_STATUS: &str = "Run `qiang status` for the cause";
 
 /// The remedy for a node that [may have the only copy](ClusterView::may_have_only_copy) of orders.
-pub(super) const KEEP_NODE: &str =
-    "Keep each faulted or stalled node running, and run `qiang status` for the next steps";
+pub(super) fn keep_node(view: &ClusterView) -> &'static str {
+    // While the election waits for a voter, the other nodes must not simply be started.
+    if view.awaited_voter.is_some() || view.nodes.len() == 1 {
+        return "Keep each faulted or stalled node running, and run `qiang status` for the next steps";
+    }
+
+    "Keep each faulted or stalled node running. Start the voters that are down, wait ten seconds, \
+     and then ask each of the other voters with `qiang status --server ADDRESS`"
+}
 
 /// The nodes that belong to the cluster and have responded.
 fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
@@ -91,7 +98,7 @@ fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
     let id = node.id;
     if node.disk_stalled == Some(true) {
         let remedy = if view.may_have_only_copy(node) {
-            KEEP_NODE
+            keep_node(view)
         } else {
             "Repair or replace that disk, and restart no other node meanwhile"
         };
@@ -109,7 +116,7 @@ fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
     if node.state != "ready" && !node.is_only_drained() {
         let detail = format!("node {id} ({}) is {}", node.http_address, node.state);
         let remedy = if view.may_have_only_copy(node) {
-            KEEP_NODE
+            keep_node(view)
         } else if node.problem.is_some() {
             SEE_STATUS
         } else if view.awaits_recovery() {
@@ -183,17 +190,23 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
     };
 
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
-    let mut nodes = view.nodes.iter().filter(|node| node.dc == dc).peekable();
-    if nodes.peek().is_none() {
+    if !view.nodes.iter().any(|node| node.dc == dc) {
         let remedy = "Name a data centre that `qiang status` lists";
         found.fail(format!("no node is in data centre {dc}"), remedy);
-    } else if leader.dc != dc && nodes.all(|node| view.absence_of_leader(node.id).is_some()) {
-        found.fail(&detail, format!("First repair a node in data centre {dc}"));
     } else if leader.dc != dc {
-        found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));
+        found.fail(&detail, remedy_for_leader(view, dc));
     }
 
     found.into_check("leader", detail)
+}
+
+/// The next step towards a leader in `dc`. A move would wait in vain if no voter there can lead.
+fn remedy_for_leader(view: &ClusterView, dc: &str) -> String {
+    match view.available_voters(dc).min_by_key(|node| node.is_drained()) {
+        None => format!("First repair a node in data centre {dc}"),
+        Some(node) if node.is_drained() => format!("Run `qiang raft drain {} --undo`", node.id),
+        Some(_) => format!("Run `qiang raft move-leaders --dc {dc}`"),
+    }
 }
 
 pub(super) fn clocks(view: &ClusterView) -> CheckView {
@@ -228,7 +241,7 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
             bytes.map(|(needed, budget)| needed.saturating_mul(100).div_ceil(budget.max(1)));
 
         let remedy = match node.disk_stalled {
-            Some(true) if view.may_have_only_copy(node) => KEEP_NODE,
+            Some(true) if view.may_have_only_copy(node) => keep_node(view),
             Some(true) => "Repair its stalled disk, or stop the node",
             _ => "Give it more memory, or lower order_retention_ms",
         };
@@ -312,7 +325,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
     }
 
     for node in &view.nodes {
-        if node.duty.as_deref() == Some("drained") {
+        if node.is_drained() {
             let id = node.id;
             let remedy = format!("Run `qiang raft drain {id} --undo`");
             found.fail(format!("node {id} is drained"), remedy);

@@ -9,7 +9,7 @@ use qiang_api::reply::cluster_view::ClusterView;
 use qiang_raft::SelfCheck;
 
 use super::findings::Findings;
-use super::nodes::KEEP_NODE;
+use super::nodes::keep_node;
 use crate::settings::node_config::SHOULD_BE_EQUAL;
 
 /// The responding nodes, each with its self-check if it has sent one.
@@ -94,7 +94,7 @@ pub(super) fn storage(view: &ClusterView, reports: &Reports<'_>) -> CheckView {
     for (id, check) in known(reports, &mut found) {
         if let Some(corruption) = &check.corruption {
             let remedy = if view.node(id).is_some_and(|node| view.may_have_only_copy(node)) {
-                KEEP_NODE
+                keep_node(view)
             } else {
                 "Take a backup, and replace that node's disk"
             };

@@ -249,6 +249,24 @@ fn the_leader_is_not_sent_to_a_data_centre_whose_nodes_are_dead_or_stalled() {
 }
 
 #[test]
+fn the_leader_is_not_sent_to_a_drained_node_or_a_learner() {
+    let mut cluster = healthy();
+    let remedy = |cluster: &Value| {
+        let view: ClusterView = serde_json::from_value(cluster.clone()).unwrap();
+        nodes::leader(&view, "b").remedy.unwrap()
+    };
+    cluster["nodes"][3]["duty"] = "drained".into();
+    assert_eq!(remedy(&cluster), "Run `qiang raft move-leaders --dc b`");
+
+    cluster["nodes"][2]["state"] = "unreachable".into();
+    assert_eq!(remedy(&cluster), "Run `qiang raft drain 4 --undo`");
+
+    cluster["nodes"][3]["duty"] = "serves".into();
+    cluster["shards"][0]["planned_voters"] = json!([1, 2, 3]);
+    assert_eq!(remedy(&cluster), "First repair a node in data centre b");
+}
+
+#[test]
 fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
     let mut cluster = healthy();
     cluster["nodes"][0]["memory_full"] = true.into();
@@ -260,8 +278,8 @@ fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
 
 #[test]
 fn without_a_quorum_a_stalled_or_faulted_voter_must_keep_running() {
-    let keep =
-        "Keep each faulted or stalled node running, and run `qiang status` for the next steps";
+    let keep = "Keep each faulted or stalled node running. Start the voters that are down, wait ten \
+        seconds, and then ask each of the other voters with `qiang status --server ADDRESS`";
     let view_with = |has_quorum: bool, field: &str, value: Value| -> ClusterView {
         let mut cluster = healthy();
         cluster["shards"][0]["has_quorum"] = has_quorum.into();
@@ -280,6 +298,10 @@ fn without_a_quorum_a_stalled_or_faulted_voter_must_keep_running() {
     let damaged = SelfCheck { corruption: Some("entry 7".to_owned()), ..SelfCheck::default() };
     let reports = [(faulted.nodes[0].id, Some(&damaged))];
     assert_eq!(self_checks::storage(&faulted, &reports).remedy.unwrap(), keep);
+
+    let mut awaited = stalled;
+    awaited.awaited_voter = Some(1);
+    assert!(!nodes::memory(&awaited).remedy.unwrap().contains("Start"));
 
     let selling = view_with(true, "disk_stalled", true.into());
     assert!(nodes::health(&selling).remedy.unwrap().starts_with("Repair or replace that disk"));
