@@ -119,14 +119,18 @@ fn the_transaction_commands_reply_as_redis_does() {
         return skip_missing("redis-server");
     };
     let (_node, address) = serving(Node::builder());
-    let commands = "EXEC,DISCARD,MULTI,EXEC,MULTI,MULTI,PING,ECHO a,HGET k b,SELECT 99,EXEC,\
+    let commands = "EXEC,DISCARD,MULTI,EXEC,MULTI,PING,ECHO a,HGET k b,SELECT 99,EXEC,\
         MULTI,ECHO,PING,EXEC,MULTI,NOTHING,DISCARD,MULTI,EVALSHA 0 0,EXEC,PING";
     let commands: Vec<&str> = commands.split(',').collect();
-    // qiang adds advice to some errors, so only their first words are compared.
+    // The servers add different advice to some errors, so only the first words are compared.
     let replies = |address: &str| -> Vec<String> {
         let replies = RedisClient::connect(address).pipeline(&commands);
-        let start = |reply: &String| reply.split([':', '\'', ']']).next().map(str::to_owned);
+        let start = |reply: &String| reply.split([':', '\'', ']', '.']).next().map(str::to_owned);
         replies.iter().filter_map(start).collect()
     };
     assert_eq!(replies(&address), replies(real.address()));
+
+    // After a nested `MULTI`, qiang and Redis keep the transaction, but Valkey 9 aborts it.
+    let nested = RedisClient::connect(&address).pipeline(&["MULTI", "MULTI", "PING", "EXEC"]);
+    assert_eq!(nested, ["OK", "-ERR MULTI calls can not be nested", "QUEUED", "[PONG]"]);
 }
