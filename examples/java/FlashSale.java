@@ -453,8 +453,8 @@ public final class FlashSale {
     }
 
     /**
-     * Call it from a second worker, so that refunds never wait for qiang. A provider may forget an
-     * idempotency key after 24 hours, so a refund that is unsent by then needs a person.
+     * Call it from a second worker, so that refunds never wait for qiang. It retries for ever, so a
+     * person must take over before the provider forgets the idempotency key (24 hours).
      */
     public void sendRefunds(Consumer<Refund> provider) throws SQLException {
         List<Refund> queued = db.query(

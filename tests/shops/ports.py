@@ -397,7 +397,7 @@ async def a_forged_form_runs_no_query_and_logs_no_error(sale: Sale) -> None:
 async def a_repeated_click_writes_nothing(sale: Sale) -> None:
     await sale.open()
 
-    # She holds her first number, and then her second.
+    # She holds her number 0, and then her number 1.
     for _ in range(2):
         order_id = (await sale.buy())["order_id"]
         promotion = await sale.shop.staff.get_promotion(sale.id)
@@ -611,7 +611,7 @@ async def giving_up_a_later_number_survives_a_crash(sale: Sale) -> None:
 async def an_abandoned_order_of_an_earlier_release_does_not_block_her(sale: Sale) -> None:
     await sale.open(units=2)
 
-    # The program of 0.8.2 stored this state, and could crash before it cancelled the hold.
+    # A shop may still have rows in this state, whose holds were never cancelled.
     for number in 0, 2:
         await sale.hold_without_rows(number, quantity=2)
         await sale.store(sale.order_number(number), "abandoned")
