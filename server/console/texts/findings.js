@@ -24,8 +24,8 @@ const CHINESE = {
   "Keep each faulted or stalled node running, and run `qiang status` for the next steps":
     "保持存储故障或磁盘卡住的节点运行，并运行 `qiang status` 查看后续步骤",
   "Keep each faulted or stalled node running": "保持存储故障或磁盘卡住的节点运行",
-  "Start the voters that are down, wait ten seconds, and then ask each of the other voters with `qiang status --server ADDRESS`":
-    "启动已停止的投票节点，等待十秒，再用 `qiang status --server ADDRESS` 逐个查询其他投票节点",
+  "Start the voters that are down, wait ten seconds, and then ask each of the other voters with `qiang status --server ADDRESS` whether the election waits":
+    "启动已停止的投票节点，等待十秒，再用 `qiang status --server ADDRESS` 逐个查询其他投票节点，确认选举是否在等待",
   "the disk of node {} is too slow for a failover": "节点 {0} 的磁盘太慢，无法完成故障切换",
   "Use a faster disk, or raise peer.election_timeout_ms": "换用更快的磁盘，或调大 peer.election_timeout_ms",
   "node {} does not respond to node {}": "节点 {0} 不响应节点 {1}",

@@ -121,20 +121,6 @@ impl Cluster {
         self.placement.move_to(&next.placement)
     }
 
-    /// The node to which `change` would give the leadership, if the planned leader is unreachable
-    /// and the change has no other effect.
-    pub fn substitute_leader(&self, change: &ClusterChange, alive: &BTreeSet<u64>) -> Option<u64> {
-        let planned = self.placement.leader?;
-        if alive.contains(&planned) {
-            return None;
-        }
-
-        let mut next = self.decide(change, alive).ok()?;
-        let substitute = next.placement.leader.replace(planned)?;
-        next.revision = self.revision;
-        (next == *self && substitute != planned).then_some(substitute)
-    }
-
     fn add_founder(&mut self, node_id: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
         if !self.nodes.is_empty() {
             return Err(ClusterRefusal::Nothing("the cluster exists already".to_owned()));
@@ -263,10 +249,9 @@ impl Cluster {
     /// If the planned leader is unreachable, chooses the best reachable voter instead. `before` is
     /// the planned leader of the previous revision.
     ///
-    /// Only a change that [places the leader](places_leader) replaces `before` itself, and only
-    /// with a voter of the preferred data centre. Otherwise another node already leads, and the
-    /// leadership returns to `before` once that node is back. A `PreferDc` change never chooses a
-    /// voter of another data centre.
+    /// If `before` is down, an elected node leads in its place until `before` is back. So only a
+    /// change that [places the leader](places_leader) replaces `before` itself, and only with a
+    /// voter of the preferred data centre. A `PreferDc` change never chooses a voter elsewhere.
     fn avoid_unreachable_leader(
         &mut self,
         change: &ClusterChange,
@@ -427,9 +412,9 @@ impl Cluster {
     }
 }
 
-/// Whether the operator asks for a leader in the preferred data centre. A drain or a removal only
-/// takes the leadership from one node, and must not move it between others: their replicas may
-/// differ, and be drained next.
+/// Whether the operator asks for a leader in the preferred data centre. Draining or removing
+/// another node is no such request. An operator drains the nodes whose replicas differ, one by one,
+/// and the first drain must not give the leadership to the next of them.
 fn places_leader(change: &ClusterChange) -> bool {
     matches!(
         change,

@@ -81,23 +81,6 @@ impl Admin {
         self.meta.change_cluster(change).await
     }
 
-    /// Like [`Admin::change_cluster`], for a rebalance or a choice of the preferred data centre.
-    ///
-    /// A meta leader of version 0.8.2 or older keeps a planned leader that is down, and rejects
-    /// the request because nothing would change. It accepts a transfer with the same effect.
-    pub async fn place_leader(&self, change: ClusterChange) -> Result<u64, MetaResponse> {
-        let result = self.change_cluster(change.clone()).await;
-        if !matches!(result, Err(MetaResponse::Refused(_))) {
-            return result;
-        }
-
-        let alive = self.status.alive().await;
-        match self.cluster().substitute_leader(&change, &alive) {
-            Some(node_id) => self.change_cluster(ClusterChange::Lead { node_id }).await,
-            None => result,
-        }
-    }
-
     /// The revision of the desired state, and what a rebalance would move in it.
     pub async fn planned_move(&self) -> (u64, Option<Move>) {
         let alive = self.status.alive().await;

@@ -316,16 +316,6 @@ fn draining_another_node_keeps_a_planned_leader_that_is_down() {
 }
 
 #[test]
-fn a_transfer_can_stand_for_a_change_that_only_replaces_a_planned_leader_that_is_down() {
-    let alive = [2, 3, 4].into();
-    assert_eq!(four().substitute_leader(&prefer("a"), &alive), Some(2));
-    assert_eq!(four().substitute_leader(&ClusterChange::Rebalance, &alive), Some(2));
-
-    assert_eq!(four().substitute_leader(&prefer("b"), &alive), None);
-    assert_eq!(four().substitute_leader(&prefer("a"), &all(&four())), None);
-}
-
-#[test]
 fn the_voter_beside_a_primary_is_a_reachable_node() {
     let cluster = four().decide(&set_primary("a", None), &[1, 2, 4].into());
     assert_eq!(cluster.expect("a primary").voters(), [1, 2, 4]);

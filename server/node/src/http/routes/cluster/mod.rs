@@ -194,7 +194,7 @@ async fn prefer_dc(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult
     Query::parse(query)?.finish()?;
     let Object(DcBody { dc }) = parse(body)?;
     check_dc(&dc)?;
-    changed(admin.place_leader(ClusterChange::PreferDc { dc }).await)
+    change(admin, ClusterChange::PreferDc { dc }).await
 }
 
 async fn lead_shard(admin: &Admin, shard: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
@@ -245,7 +245,7 @@ fn by_group(planned: &Move) -> Vec<MoveJson> {
 async fn rebalance(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    changed(admin.place_leader(ClusterChange::Rebalance).await)
+    change(admin, ClusterChange::Rebalance).await
 }
 
 async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {

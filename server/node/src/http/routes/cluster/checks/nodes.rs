@@ -28,7 +28,8 @@ pub(super) fn keep_node(view: &ClusterView) -> &'static str {
     }
 
     "Keep each faulted or stalled node running. Start the voters that are down, wait ten seconds, \
-     and then ask each of the other voters with `qiang status --server ADDRESS`"
+     and then ask each of the other voters with `qiang status --server ADDRESS` whether the \
+     election waits"
 }
 
 /// The nodes that belong to the cluster and have responded.

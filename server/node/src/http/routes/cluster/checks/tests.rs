@@ -279,7 +279,8 @@ fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
 #[test]
 fn without_a_quorum_a_stalled_or_faulted_voter_must_keep_running() {
     let keep = "Keep each faulted or stalled node running. Start the voters that are down, wait ten \
-        seconds, and then ask each of the other voters with `qiang status --server ADDRESS`";
+        seconds, and then ask each of the other voters with `qiang status --server ADDRESS` \
+        whether the election waits";
     let view_with = |has_quorum: bool, field: &str, value: Value| -> ClusterView {
         let mut cluster = healthy();
         cluster["shards"][0]["has_quorum"] = has_quorum.into();
