@@ -133,4 +133,8 @@ fn the_transaction_commands_reply_as_redis_does() {
     // After a nested `MULTI`, qiang and Redis keep the transaction, but Valkey 9 aborts it.
     let nested = RedisClient::connect(&address).pipeline(&["MULTI", "MULTI", "PING", "EXEC"]);
     assert_eq!(nested, ["OK", "-ERR MULTI calls can not be nested", "QUEUED", "[PONG]"]);
+
+    // Valkey 9 omits this advice, so the comparison ends before it.
+    let unknown_script = RedisClient::connect(&address).pipeline(&["EVALSHA 0 0"]);
+    assert_eq!(unknown_script, ["-NOSCRIPT No matching script. Please use EVAL."]);
 }
