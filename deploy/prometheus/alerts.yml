@@ -317,7 +317,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the archive of {{ $labels.instance }} has no base backup, so it cannot be restored"
+          summary: "the archive of {{ $labels.instance }} has lost files or has no base backup"
 
       - alert: QiangArchiveBaseOld
         expr: time() - qiang_archive_base_timestamp_seconds > 2 * qiang_archive_base_interval_seconds

@@ -550,7 +550,7 @@ tests:
         alertname: QiangArchiveBaseMissing
         exp_alerts:
           - exp_labels: {severity: warning, job: archiver, instance: a1}
-            exp_annotations: {summary: "the archive of a1 has no base backup, so it cannot be restored"}
+            exp_annotations: {summary: "the archive of a1 has lost files or has no base backup"}
 
   - name: a sink restarts once, and later keeps exiting
     interval: 1m

@@ -123,7 +123,7 @@ const CHINESE = {
   "Start its archiver, or read its log": "启动归档程序，或查看它的日志",
   "the archive {} has lost its base backup or other files": "归档 {0} 的基础备份或其他文件已丢失",
   "Its archiver starts over": "归档程序会重新开始",
-  "If this persists, mount its volume, or read its log": "如果问题持续，请挂载它的数据卷，或查看它的日志",
+  "If this persists, read its log, and check its volume": "如果问题持续，请查看它的日志，并检查它的数据卷",
   "Name each sink that you run with `qiang check --sink NAME`": "用 `qiang check --sink NAME` 指定每个同步程序",
   "no sink has reported": "没有同步程序上报",
   "a sink may be missing: only {} reported": "可能缺少同步程序：只有 {0} 上报",

@@ -260,6 +260,10 @@ pub(super) fn list_series(archive: &Path) -> Result<Vec<ArchiveSeries>, Failure>
     let mut all =
         series_dirs(archive)?.into_iter().map(SeriesDir::list).collect::<Result<Vec<_>, _>>()?;
     all.retain(|series| !series.bases.is_empty() || !series.segments.is_empty());
+
+    // Two series can have one number, if an archiver up to 0.8.2 has missed a mount. A restore must
+    // then prefer the later one, whatever the order of the directory's entries.
+    all.sort_by_key(|series| (series.dir.number, series.bases.last().map(|base| base.at)));
     Ok(all)
 }
 
@@ -339,6 +343,23 @@ fn misnamed(file: &Path) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn series_with_the_same_number_are_ordered_by_their_base_backups() {
+        for histories in [["a", "b"], ["b", "a"]] {
+            let archive = tempfile::tempdir().unwrap();
+            for history in ["a", "b"] {
+                let at = UnixMs(if history == histories[0] { 1_000 } else { 2_000 });
+                let position = LogPosition { index: 1, config_version: 1 };
+                let base = SeriesDir::new(archive.path(), 2, history).base_path(position, at);
+                fs::create_dir_all(base.parent().unwrap()).unwrap();
+                fs::write(base, "").unwrap();
+            }
+
+            let all = list_series(archive.path()).unwrap();
+            assert_eq!([&all[0].dir.history, &all[1].dir.history], histories);
+        }
+    }
 
     /// Archives outlive the binary that wrote them, so these names must never change.
     #[test]

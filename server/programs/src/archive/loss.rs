@@ -47,12 +47,22 @@ impl LockedFile {
 #[derive(Debug, Default)]
 pub(super) struct NewestFiles {
     base: Option<BaseFile>,
-    segment: Option<SegmentFile>,
+    /// One of the first segments after `base`. Deleting all segments takes a while, so it may spare
+    /// the last one, which was stored meanwhile.
+    early_segment: Option<SegmentFile>,
+    last_segment: Option<SegmentFile>,
 }
 
 impl NewestFiles {
     pub(super) fn of(series: &ArchiveSeries) -> Self {
-        NewestFiles { base: series.bases.last().cloned(), segment: series.segments.last().cloned() }
+        let base = series.bases.last();
+        let segments = base.map(|base| series.segments_after(base.position)).unwrap_or_default();
+
+        NewestFiles {
+            base: base.cloned(),
+            early_segment: segments.first().cloned(),
+            last_segment: segments.last().cloned(),
+        }
     }
 
     pub(super) fn on_base(&mut self, series: &SeriesDir, base: BaseFile) {
@@ -62,17 +72,26 @@ impl NewestFiles {
         }
 
         self.base = self.base.take().max(Some(base));
+        self.last_segment = self.last_segment.take().filter(|segment| self.needs(segment));
+        self.early_segment = self.last_segment.clone();
     }
 
     pub(super) fn on_segment(&mut self, segment: SegmentFile) {
-        self.segment = Some(segment);
+        if self.needs(&segment) {
+            self.early_segment.get_or_insert_with(|| segment.clone());
+            self.last_segment = Some(segment);
+        }
+    }
+
+    /// Whether `segment` has changes that the base backup lacks.
+    fn needs(&self, segment: &SegmentFile) -> bool {
+        self.base.as_ref().is_some_and(|base| !segment.end.is_within(base.position))
     }
 
     pub(super) fn find_loss(&self) -> Option<Loss> {
-        let base = self.base.as_ref()?;
-        let later_segment = self.segment.as_ref().filter(|file| !file.end.is_within(base.position));
-
-        find_absence(&base.path).or_else(|| find_absence(&later_segment?.path))
+        let base = self.base.iter().map(|file| &file.path);
+        let segments = self.last_segment.iter().chain(&self.early_segment).map(|file| &file.path);
+        base.chain(segments).find_map(|path| find_absence(path))
     }
 }
 
@@ -129,6 +148,21 @@ mod tests {
 
         store_base(&mut newest, &series, 20);
         assert_eq!(newest.find_loss(), None);
+    }
+
+    #[test]
+    fn deleting_all_segments_is_a_loss_even_if_a_newer_one_was_stored_meanwhile() {
+        let archive = tempfile::tempdir().unwrap();
+        let series = SeriesDir::new(archive.path(), 1, "h");
+        let mut newest = NewestFiles::default();
+        store_base(&mut newest, &series, 10);
+        let deleted = [20, 30].map(|index| store_segment(&mut newest, &series, index));
+        store_segment(&mut newest, &series, 40);
+
+        for segment in &deleted {
+            fs::remove_file(segment).unwrap();
+        }
+        assert_eq!(newest.find_loss(), Some(Loss::Gone(deleted[0].clone())));
     }
 
     #[test]

@@ -104,7 +104,7 @@ impl ArchiveMetrics {
             ),
             (
                 "base_timestamp_seconds",
-                "Time of the newest base backup; 0 if there is none.",
+                "Time of the newest base backup; 0 if there is none, or after a loss of files.",
                 seconds(read(&self.base_at)),
             ),
             (

@@ -42,11 +42,23 @@ pub async fn run(options: ArchiveOptions, client: &Client) -> Result<(), Failure
         serve_metrics(address, move || metrics.page()).await?;
     }
 
-    tokio::select! {
-        Err(fatal) = archive(dir, &options, client, &metrics) => Err(fatal),
-        never = report_progress(&options.dir, client, &metrics) => match never {},
-        () = stop.received() => Ok(()),
+    let report_periodically = async {
+        loop {
+            report_progress(&options.dir, client, &metrics).await;
+            sleep(REPORT_INTERVAL).await;
+        }
+    };
+    let fatal = tokio::select! {
+        Err(fatal) = archive(dir, &options, client, &metrics) => fatal,
+        never = report_periodically => never,
+        () = stop.received() => return Ok(()),
+    };
+
+    // Another archiver may hold the new volume's lock, so a loss can end this one before a report.
+    if metrics.has_loss() {
+        report_progress(&options.dir, client, &metrics).await;
     }
+    Err(fatal)
 }
 
 /// Runs one archiver after another, each until a loss.
@@ -69,7 +81,7 @@ async fn archive(
 
         metrics.on_loss();
         retries.report(&format!(
-            "the archive has lost files: {loss}. The archiver starts over, as after a restart"
+            "cannot continue the archive: {loss}. The archiver starts over, as after a restart"
         ));
 
         unlock(dir).await;
@@ -106,25 +118,21 @@ async fn lock_again(path: &Path, retries: &Retries<'_>) -> Result<ArchiveDir, Fa
     }
 }
 
-/// Periodically reports the archive's lag to a node, so that the cluster can show a stalled backup.
-async fn report_progress(dir: &Path, client: &Client, metrics: &ArchiveMetrics) -> Infallible {
+/// Reports the archive's lag to a node, so that the cluster can show a stalled backup.
+async fn report_progress(dir: &Path, client: &Client, metrics: &ArchiveMetrics) {
     let dir = std::path::absolute(dir).unwrap_or_default();
     let name: String = dir.to_string_lossy().chars().take(SINK_NAME_CHARS_MAX).collect();
 
-    loop {
-        // A node keeps the latest progress that it has received, so a long lag would not take back
-        // the reports from before a loss. `base_missing` does.
-        let report = if metrics.has_loss() {
-            Some(json!({"name": name, "base_missing": true}))
-        } else {
-            metrics.lag_ms().map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
-        };
+    // A node keeps the latest progress that it has received, so a long lag would not take back the
+    // reports from before a loss. `base_missing` does.
+    let report = if metrics.has_loss() {
+        Some(json!({"name": name, "base_missing": true}))
+    } else {
+        metrics.lag_ms().map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
+    };
 
-        if let Some(report) = report {
-            // An older node lacks this route, and the archiver logs all other failures.
-            drop(client.post("/v1/cluster/archivers", Some(&report)).await);
-        }
-
-        sleep(REPORT_INTERVAL).await;
+    if let Some(report) = report {
+        // An older node lacks this route, and the archiver logs all other failures.
+        drop(client.post("/v1/cluster/archivers", Some(&report)).await);
     }
 }

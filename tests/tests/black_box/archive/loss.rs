@@ -124,6 +124,23 @@ fn an_empty_mount_point_stays_empty_and_fails_the_check_until_the_volume_returns
 }
 
 #[test]
+fn a_volume_that_another_archiver_has_locked_fails_the_check() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    wait_for_check(&node, "ok       backup");
+    let volume = archive.home.path().join("volume");
+    fs::create_dir_all(volume.join("incomplete")).expect("the volume");
+    let lock = fs::File::create(volume.join("incomplete/lock")).expect("the lock");
+    lock.lock().expect("the lock is free");
+
+    mount(&archive, &volume);
+
+    wait_for_log(&archive, "another `qiang archive` is writing");
+    wait_for_check(&node, "has lost its base backup");
+    assert_eq!(archive.all_files(), Vec::<PathBuf>::new());
+}
+
+#[test]
 fn a_deleted_newest_segment_is_fetched_again() {
     let node = node_with_sale();
     let archive = Archive::of(&node, &[]);
@@ -142,14 +159,15 @@ fn a_deleted_newest_segment_is_fetched_again() {
 fn a_series_with_a_gap_is_not_resumed_after_a_loss() {
     let node = node_with_sale();
     let archive = Archive::of(&node, &[]);
-    archive_orders(&archive, &node, &["o-1", "o-2", "o-3"]);
+    let orders = ["o-1", "o-2", "o-3", "o-4"];
+    archive_orders(&archive, &node, &orders);
     let segments = archive.files_ending_in("segment");
 
-    fs::remove_file(&segments[0]).expect("a segment");
+    fs::remove_file(&segments[1]).expect("a segment");
     fs::remove_file(&segments[segments.len() - 1]).expect("a segment");
     archive.wait_for_bases(|bases| bases.len() == 2);
 
-    assert_restores(&archive, &["o-1", "o-2", "o-3"]);
+    assert_restores(&archive, &orders);
 }
 
 #[test]

@@ -78,7 +78,7 @@ pub(super) fn backup(
         if has_lost_files(archive, reports) {
             found.fail(
                 format!("the archive {} has lost its base backup or other files", archive.name),
-                "Its archiver starts over. If this persists, mount its volume, or read its log",
+                "Its archiver starts over. If this persists, read its log, and check its volume",
             );
         } else if archive.is_stalled(now) {
             found.fail(describe(archive), remedy);
