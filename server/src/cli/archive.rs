@@ -98,7 +98,7 @@ pub(crate) async fn run(
         keep: args.keep,
         metrics: args.metrics,
     };
-    archive::run(options, &client()?).await
+    Box::pin(archive::run(options, &client()?)).await
 }
 
 fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
