@@ -56,6 +56,12 @@ fn merge(early: EarlyResults, decided: PerCommand<CommandResult>) -> PerCommand<
     results
 }
 
+/// Whether an attempt after `backoff` has as long again to finish. An attempt that meets the
+/// deadline has an unknown outcome, even if the leader is about to refuse it like all before.
+fn has_time_to_retry(now: Instant, backoff: Duration, deadline: Instant) -> bool {
+    now + 2 * backoff < deadline
+}
+
 /// Sends commands to the leader.
 #[derive(Clone)]
 pub struct Router {
@@ -185,8 +191,9 @@ impl Router {
             }
 
             unresolved = retry.unresolved();
-            let should_stop =
-                || Instant::now() + backoff >= deadline || self.is_waiting_pointless();
+            let should_stop = || {
+                !has_time_to_retry(Instant::now(), backoff, deadline) || self.is_waiting_pointless()
+            };
             if unresolved.is_empty() || should_stop() {
                 return retry.finish();
             }
@@ -422,5 +429,19 @@ impl Router {
             state.cluster.voters().iter().all(|id| *id == self.groups.node_id)
         };
         stopped() && alone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_retry_starts_just_before_the_deadline() {
+        let now = Instant::now();
+        let has_time = |left_ms| {
+            has_time_to_retry(now, Duration::from_millis(40), now + Duration::from_millis(left_ms))
+        };
+        assert_eq!([41, 80, 81].map(has_time), [false, false, true]);
     }
 }
