@@ -212,7 +212,7 @@ class PreviewView(CardPaymentView):
         ip = buyer_address(meta["REMOTE_ADDR"], meta.get("HTTP_X_FORWARDED_FOR", ""), settings.PROXIES)
         cart, number = cart_of(basket), self.generate_order_number(basket)
         # Accounts and guests both get their pin from their email address, so signing out gives nobody a second limit.
-        # A real shop verifies the address first, because whoever types it gets its pin.
+        # A real shop verifies the address first, because anyone who types it gets its pin.
         email = getattr(self.request.user, "email", "") or self.checkout_session.get_guest_email()
         cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
         cart.save(update_fields=["pin", "reserved"])

@@ -200,7 +200,7 @@ def pin_of(request: web.Request) -> str:
     """Accounts and guests both get their pin from their email address, so signing out gives nobody a second limit.
 
     A guest's address is the parameter `email`. The page has no address form, so the shop makes one up otherwise.
-    A real shop verifies the address first, because whoever types it gets its pin.
+    A real shop verifies the address first, because anyone who types it gets its pin.
     """
     account = request.cookies.get("account", "")
     if re.fullmatch(ID, account):
