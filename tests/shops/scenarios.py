@@ -1247,8 +1247,11 @@ async def payment_notices_arrive_after_the_real_stock_has_returned(s: Stage) -> 
     # qiang could still sell to all three, but the warehouse has only one unit left.
     s.set_stock("earbuds", 1)
     async with s.dies_after_the_next_refund():
-        for buyer in (ann, ann, bob):
-            await buyer.deliver_notice()
+        for _ in range(2):
+            await ann.deliver_notice()
+        # Orders are settled concurrently, so an earlier notice of Bob's could win that unit.
+        await s.has_free_stock("earbuds", 0)
+        await bob.deliver_notice()
     for buyer in (bob, cai):
         await buyer.deliver_notice()
     s.expect(ann, SALE, earbuds=1)
