@@ -325,7 +325,7 @@ test_shop() {
     examples/python shop tests/shops/run.py "$@"
 }
 
-# Runs the PHP page and the Java program on both databases. The gate runs each on one.
+# Runs the PHP and Java programs on both databases. The gate runs each on one.
 test_ports() {
     build_binary
     with_report run_cargo test --workspace --test black_box -- --include-ignored keeps_its_books

@@ -1,4 +1,4 @@
--- The tables of FlashSale.java and of docs/guides/checkout-php.md, for MySQL or PostgreSQL.
+-- The tables of FlashSale.java and of examples/php/checkout.php, for MySQL or PostgreSQL.
 -- Ids are case-sensitive. So in MySQL, first run: ALTER DATABASE COLLATE utf8mb4_bin
 
 -- The ordinary stock.

@@ -1,4 +1,4 @@
-"""Scenarios for the checkout in PHP (docs/guides/checkout-php.md) and in Java (examples/java).
+"""Scenarios for the checkout in PHP (examples/php) and in Java (examples/java).
 
 Usage: ports.py php|java NODE PORT COMMAND...
 

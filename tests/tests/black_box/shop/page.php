@@ -1,6 +1,6 @@
 
-// php.rs appends this file to the code of the PHP guide, and puts both in a namespace. So the
-// functions and the class here replace PHP's own for the guide's code.
+// php.rs appends this file to examples/php/checkout.php, and puts both in a namespace. So the
+// functions and the class here replace PHP's own for that program.
 
 /** Records each attempt. With `rival`, another page is rendered while the first attempt waits. */
 function curl_init(string $url): \CurlHandle

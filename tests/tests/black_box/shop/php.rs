@@ -1,6 +1,6 @@
-//! The functions of `docs/guides/checkout-php.md`, as printed. `page.php` calls them.
+//! The functions of `examples/php/checkout.php`. `page.php` calls them.
 
-use super::{WITHIN, blocks, ports, read};
+use super::{WITHIN, ports, read};
 use qiang_tests::{
     ClusterPermit, DATABASE_PASSWORD, Database, DatabaseKind, Node, assert_no_panic_in_logs,
     binary, free_port, rfc3339, run, skip_missing, succeeds, wait_until,
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 const HOSTS: [&str; 4] = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"];
 
-/// Marks the test as skipped if PHP lacks an extension that the page needs.
+/// Marks the test as skipped if PHP lacks an extension that the program needs.
 fn has_php() -> bool {
     [("curl_init", "php-curl"), ("apcu_enabled", "php-apcu")].into_iter().all(
         |(function, package)| {
@@ -45,12 +45,12 @@ fn start_database(kind: DatabaseKind) -> Option<(Database, String)> {
     Some((database, dsn))
 }
 
-/// Writes the page's code and `page.php` to one file in `folder`.
+/// Writes the program and `page.php` to one file in `folder`.
 fn write_script(folder: &Path) -> PathBuf {
     let strict = "declare(strict_types=1);";
     let classes = "PDOException, PDOStatement, RuntimeException, Throwable";
-    let code = blocks("docs/guides/checkout-php.md", "php").concat();
-    let code = code.replace(strict, &format!("{strict} namespace Shop; use {classes};"));
+    let program = read("examples/php/checkout.php");
+    let code = program.replace(strict, &format!("{strict} namespace Shop; use {classes};"));
 
     let script = folder.join("shop.php");
     fs::write(&script, code + &read("tests/tests/black_box/shop/page.php")).expect("a file");
@@ -79,7 +79,7 @@ impl Drop for Process {
     }
 }
 
-/// The page's code, behind a web server and as a cron job.
+/// The program, behind a web server and as a cron job.
 struct Php {
     _server: Process,
     address: String,
@@ -118,8 +118,8 @@ impl Php {
         run(php.arg(input.to_string()).envs(self.environment.clone())).json()
     }
 
-    /// Repeats a web request until its output is as wanted. The page's timeouts are short, so a
-    /// busy machine may need that.
+    /// Repeats a web request until its output is as wanted. The program's timeouts are short, so
+    /// a busy machine may need that.
     #[track_caller]
     fn until(&self, input: &Value, is_wanted: impl Fn(&Value) -> bool) -> Value {
         wait_until(WITHIN, &input.to_string(), || {
@@ -217,7 +217,7 @@ impl Drop for InitCluster {
 }
 
 #[test]
-fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
+fn the_php_program_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
     if !has_php() {
         return;
     }
@@ -316,7 +316,7 @@ fn the_php_cache_holds_100_sales_of_100_skus() {
 }
 
 #[test]
-fn the_php_page_reports_a_cache_that_is_full_or_off() {
+fn the_php_program_reports_a_cache_that_is_full_or_off() {
     if !has_php() {
         return;
     }
@@ -345,12 +345,12 @@ fn the_first_php_pages_after_a_start_wait_for_the_list() {
 
 #[test]
 #[ignore = "repeats a slow test on another database; run ./dev nightly shops"]
-fn the_php_page_keeps_its_books_on_postgres() {
+fn the_php_program_keeps_its_books_on_postgres() {
     play(DatabaseKind::Postgres);
 }
 
 #[test]
-fn the_php_page_keeps_its_books_on_mysql() {
+fn the_php_program_keeps_its_books_on_mysql() {
     play(DatabaseKind::MySql);
 }
 
