@@ -40,6 +40,9 @@ import qiang.client.Settlement;
  *
  * <p>Every change of state is a conditional write, so any thread of any process may call these
  * methods. If a button's method throws, show "Try again", which repeats the same form.
+ *
+ * <p>Step 7 also needs a table of payment pages, and a job that asks about them. Add both for your
+ * payment provider.
  */
 public final class FlashSale {
     private static final System.Logger LOG = System.getLogger("FlashSale");
@@ -414,9 +417,8 @@ public final class FlashSale {
     /** Call it several times a second. An order that fails is tried again in the next call. */
     public void settlePayments() throws SQLException {
         for (ShopOrder order : db.query("SELECT * FROM orders WHERE state = 'paid'", ShopOrder::of)) {
-            List<Line> paid = List.of(new Line(order.form().saleId(), order.form().quantity()));
             try {
-                storeResult(order, qiang.settleWithDetails(order.id(), paid, Map.of()));
+                settle(order);
             } catch (ApiException error) {
                 LOG.log(Level.ERROR, "cannot settle order " + order.id() + ", which needs a person: " + error);
             } catch (QiangException error) {
@@ -425,9 +427,24 @@ public final class FlashSale {
         }
     }
 
-    private void storeResult(ShopOrder order, Detailed<Settlement> settled) throws SQLException {
+    private void settle(ShopOrder order) throws SQLException {
         Form form = order.form();
+
+        // Without the sale's stock she gets only a refund, so qiang must not count a sale.
+        String stock = "SELECT * FROM sales WHERE sale_id = ? AND sku = ?";
+        if (db.query(stock, Stock::of, form.saleId(), form.sku()).isEmpty()) {
+            storeResult(order, 0, "out_of_stock");
+            return;
+        }
+
+        List<Line> paid = List.of(new Line(form.saleId(), form.quantity()));
+        Detailed<Settlement> settled = qiang.settleWithDetails(order.id(), paid, Map.of());
         long sold = settled.result().sold().stream().mapToLong(Line::quantity).sum();
+        storeResult(order, sold, settled.unsoldReasons().getOrDefault(form.saleId(), "unsold"));
+    }
+
+    private void storeResult(ShopOrder order, long sold, String unsoldReason) throws SQLException {
+        Form form = order.form();
         db.transaction(tx -> {
             if (!tx.update("UPDATE orders SET state = 'settled' WHERE order_id = ? AND state = 'paid'", order.id())) {
                 return false;
@@ -438,9 +455,8 @@ public final class FlashSale {
             tx.update("UPDATE orders SET kept = ? WHERE order_id = ?", kept, order.id());
 
             long cents = (form.quantity() - kept) * form.unitCents();
-            String reason = settled.unsoldReasons().getOrDefault(form.saleId(), "unsold");
             Refund refund = new Refund(order.paymentId(), order.paymentId(), cents);
-            queueRefund(tx, refund, kept < sold ? "out_of_stock" : reason);
+            queueRefund(tx, refund, kept < sold ? "out_of_stock" : unsoldReason);
             return true;
         });
     }
@@ -503,15 +519,47 @@ public final class FlashSale {
         });
     }
 
-    /** Returns false while the sale is running, or any of its units are held or settling. */
+    /** Call it once a minute for each row of `sales`. Returns true once the sale is closed. */
     public boolean closeSale(String saleId) throws SQLException {
-        // The orders come second, because a hold may have become a payment meanwhile.
-        String settling = "SELECT * FROM orders WHERE state = 'paid' AND sale_id = ?";
-        if (!isOver(saleId) || !db.query(settling, ShopOrder::of, saleId).isEmpty()) {
+        // The stock comes first. In the opposite order, a purchase between the two reads would look like a shortage.
+        List<Stock> stock = db.query("SELECT * FROM sales WHERE sale_id = ?", Stock::of, saleId);
+        int units = stock.isEmpty() ? 0 : stock.get(0).units();
+
+        Promotion sale = findPromotion(saleId);
+        if (sale == null) {
+            // Staff may be about to create it.
+            if (!stock.isEmpty()) {
+                String message = "cannot close the sale %s: qiang does not know it, so %s units stay set aside."
+                        + " Create the sale, or release them";
+                LOG.log(Level.WARNING, message.formatted(saleId, units));
+            }
+            return stock.isEmpty();
+        }
+
+        if (!List.of("ended", "deleted").contains(sale.state())) {
+            // Move no stock here, because the sale's stock is the only cap on a mistyped quantity.
+            long missing = sale.remaining() + sale.held() - units;
+            if (missing > 0) {
+                String message = "cannot ship all of the sale %s: qiang has %s more units than are set aside."
+                        + " Set them aside, or lower its quantity";
+                LOG.log(Level.ERROR, message.formatted(saleId, missing));
+            }
             return false;
         }
 
-        return db.transaction(tx -> {
+        // The orders come after qiang, because a hold may have become a payment meanwhile.
+        String settling = "SELECT * FROM orders WHERE state = 'paid' AND sale_id = ?";
+        if (sale.held() > 0 || !db.query(settling, ShopOrder::of, saleId).isEmpty()) {
+            return false;
+        }
+
+        release(saleId);
+        return true;
+    }
+
+    /** Moves the sale's stock back. Call it yourself after a discard or an import with `--prune`. */
+    public void release(String saleId) throws SQLException {
+        db.transaction(tx -> {
             for (Stock left : tx.query("SELECT * FROM sales WHERE sale_id = ? FOR UPDATE", Stock::of, saleId)) {
                 tx.update("DELETE FROM sales WHERE sale_id = ?", saleId);
                 tx.update("UPDATE products SET units = units + ? WHERE sku = ?", left.units(), left.sku());
@@ -520,13 +568,13 @@ public final class FlashSale {
         });
     }
 
-    private boolean isOver(String saleId) {
+    /** Returns null if qiang does not know the sale. */
+    private Promotion findPromotion(String saleId) {
         try {
-            Promotion sale = qiang.getPromotion(saleId);
-            return List.of("ended", "deleted").contains(sale.state()) && sale.held() == 0;
+            return qiang.getPromotion(saleId);
         } catch (ApiException error) {
             if (error.code().equals(Codes.PROMOTION_NOT_FOUND)) {
-                return true;
+                return null;
             }
             throw error;
         }

@@ -5,6 +5,8 @@
  *
  * docs/guides/checkout.md explains its steps, and docs/guides/checkout-php.md says how to set it up and call it.
  * examples/java/schema.sql has its tables. A sale must have one SKU and a price, and no limit by card.
+ *
+ * Step 7 also needs a table of payment pages, and a job that asks about them. Add both for your payment provider.
  */
 
 declare(strict_types=1);
@@ -425,6 +427,12 @@ function record_payment(string $orderId, string $paymentId, int $cents): void
 function settle_payments(): void
 {
     foreach (sql("SELECT * FROM orders WHERE state = 'paid'")->fetchAll() as $order) {
+        // Without the sale's stock she gets only a refund, so qiang must not count a sale.
+        if (!sql('SELECT 1 FROM sales WHERE sale_id = ? AND sku = ?', $order['sale_id'], $order['sku'])->fetch()) {
+            transaction(fn () => store_result($order, 0, 'out_of_stock'));
+            continue;
+        }
+
         $items = [['promotion_id' => $order['sale_id'], 'quantity' => $order['quantity']]];
         try {
             $result = qiang("/v1/orders/{$order['order_id']}/settle", ['items' => $items], 6000);
@@ -437,12 +445,14 @@ function settle_payments(): void
         if (isset($result['code'])) {
             error_log("qiang: order {$order['order_id']} needs a person: {$result['code']}");
         } else {
-            transaction(fn () => store_result($order, $result));
+            $sold = $result['sold'][0]['quantity'] ?? 0;
+            $unsoldReason = $result['unsold_reasons'][$order['sale_id']] ?? 'unsold';
+            transaction(fn () => store_result($order, $sold, $unsoldReason));
         }
     }
 }
 
-function store_result(array $order, array $result): void
+function store_result(array $order, int $sold, string $unsoldReason): void
 {
     ['order_id' => $orderId, 'sale_id' => $saleId] = $order;
     if (!sql("UPDATE orders SET state = 'settled' WHERE order_id = ? AND state = 'paid'", $orderId)->rowCount()) {
@@ -450,12 +460,11 @@ function store_result(array $order, array $result): void
     }
 
     // The sale's id may have been reopened for another SKU.
-    $sold = $result['sold'][0]['quantity'] ?? 0;
     $take = 'UPDATE sales SET units = units - ? WHERE sale_id = ? AND sku = ? AND units >= ?';
     $kept = sql($take, $sold, $saleId, $order['sku'], $sold)->rowCount() ? $sold : 0;
     sql('UPDATE orders SET kept = ? WHERE order_id = ?', $kept, $orderId);
 
-    $reason = $kept < $sold ? 'out_of_stock' : ($result['unsold_reasons'][$saleId] ?? 'unsold');
+    $reason = $kept < $sold ? 'out_of_stock' : $unsoldReason;
     queue_refund($order['payment_id'], ($order['quantity'] - $kept) * $order['unit_cents'], $reason);
 }
 
@@ -466,17 +475,56 @@ function queue_refund(string $paymentId, int $cents, string $reason): void
     }
 }
 
+/** Step 10. Call it once a minute for each row of `sales`. Returns true once the sale is closed. */
 function close_sale(string $saleId): bool
 {
-    $sale = qiang('/v1/promotions/' . rawurlencode($saleId), null, 6000);
-    $isOver = isset($sale['code'])
-        ? $sale['code'] === 'promotion_not_found'
-        : in_array($sale['state'], ['ended', 'deleted']) && $sale['held'] === 0;
-    if (!$isOver || sql("SELECT 1 FROM orders WHERE state = 'paid' AND sale_id = ?", $saleId)->fetch()) {
+    // The stock comes first. In the opposite order, a purchase between the two reads would look like a shortage.
+    $stock = sql('SELECT units FROM sales WHERE sale_id = ?', $saleId)->fetch();
+    $units = $stock ? (int) $stock['units'] : 0;
+
+    $sale = find_promotion($saleId);
+    if (!$sale) {
+        // Staff may be about to create it.
+        if ($stock) {
+            error_log("qiang: warning: cannot close the sale $saleId: qiang does not know it, so $units units stay "
+                . 'set aside. Create the sale, or release them');
+        }
+        return !$stock;
+    }
+
+    if (!in_array($sale['state'], ['ended', 'deleted'])) {
+        // Move no stock here, because the sale's stock is the only cap on a mistyped quantity.
+        $missing = $sale['remaining'] + $sale['held'] - $units;
+        if ($missing > 0) {
+            error_log("qiang: cannot ship all of the sale $saleId: qiang has $missing more units than are set aside. "
+                . 'Set them aside, or lower its quantity');
+        }
         return false;
     }
 
-    return transaction(function () use ($saleId): void {
+    // The orders come after qiang, because a hold may have become a payment meanwhile.
+    if ($sale['held'] > 0 || sql("SELECT 1 FROM orders WHERE state = 'paid' AND sale_id = ?", $saleId)->fetch()) {
+        return false;
+    }
+
+    release($saleId);
+    return true;
+}
+
+function find_promotion(string $saleId): ?array
+{
+    $sale = qiang('/v1/promotions/' . rawurlencode($saleId), null, 6000);
+    return match ($sale['code'] ?? null) {
+        null => $sale,
+        'promotion_not_found' => null,
+        default => throw new RuntimeException("qiang: cannot read the sale $saleId: {$sale['code']}"),
+    };
+}
+
+/** Step 10. Moves the sale's stock back. Call it yourself after a discard or an import with `--prune`. */
+function release(string $saleId): void
+{
+    transaction(function () use ($saleId): void {
         foreach (sql('SELECT * FROM sales WHERE sale_id = ? FOR UPDATE', $saleId)->fetchAll() as $left) {
             sql('DELETE FROM sales WHERE sale_id = ?', $saleId);
             sql('UPDATE products SET units = units + ? WHERE sku = ?', $left['units'], $left['sku']);

@@ -119,11 +119,17 @@ class MinimalStage:
     # Staff.
 
     async def sale(self, units: int, **terms: Any) -> None:
+        await self.set_aside(units)
+        await self.create(units, **terms)
+
+    async def set_aside(self, units: int) -> None:
+        """Starts the next sale, which qiang does not know yet."""
         number = next(self._numbers)
         self.sale_id, self.sku = f"sale-{number}", f"sku-{number}"
         await self.sql("INSERT INTO products VALUES (?, ?)", self.sku, STOCK)
         await self.second.call("set_aside", self.sale_id, self.sku, units)
 
+    async def create(self, units: int, **terms: Any) -> None:
         terms = {"sku_ids": [self.sku], "price": price(PRICE), **terms}
         await self.qiang.create_promotion(self.sale_id, quantity=units, **terms)
 
@@ -156,6 +162,12 @@ class MinimalStage:
     async def try_to_close(self) -> bool:
         is_closed: bool = await self.ask(self.first, "close_sale", self.sale_id)
         return is_closed
+
+    async def job_logs(self) -> list[str]:
+        """Runs the closing job, which must leave the sale open. Returns what it has logged about the sale."""
+        before = len(self.log())
+        assert await self.try_to_close() is False
+        return [line for line in self.log()[before:].splitlines() if f" {self.sale_id}:" in line]
 
     # Buyers.
 

@@ -77,6 +77,7 @@ class Books:
 class Shop:
     session: aiohttp.ClientSession
     url: str
+    node_url: str
     staff: qiang.AsyncClient
     network: Network
 
@@ -152,8 +153,14 @@ class Sale:
     id: str
 
     async def open(self, units: int = 10, **terms: Any) -> None:
+        await self.set_aside(units)
+        await self.create(units, **terms)
+
+    async def set_aside(self, units: int) -> None:
         await self.shop.call("execute", f"INSERT INTO products VALUES ('{self.id}', {STOCK})")
         await self.shop.call("set_aside", self.id, self.id, units)
+
+    async def create(self, units: int, **terms: Any) -> None:
         terms = {"price": qiang.Price(PRICE, PRICE, "CNY"), "limits": qiang.Limits(per_pin=2)} | terms
         await self.shop.staff.create_promotion(self.id, quantity=units, sku_ids=[self.id], **terms)
 
@@ -162,6 +169,18 @@ class Sale:
 
     async def end(self) -> None:
         await self.change(ends_at=datetime.now(UTC).isoformat())
+
+    async def discard(self) -> None:
+        url = f"{self.shop.node_url}/v1/promotions/{self.id}/discard"
+        headers = {"Authorization": f"Bearer {os.environ['ADMIN_TOKEN']}"}
+        async with self.shop.session.post(url, headers=headers) as response:
+            check(response.status, 200)
+
+    async def job_logs(self) -> list[str]:
+        """Runs the closing job, which must leave the sale open. Returns what it has logged."""
+        output = await self.shop.output("close_sale", self.id)
+        check(output["result"], False)
+        return list(output["logged"])
 
     async def expire(self) -> None:
         """Waits for the holds of a sale with a short timeout, and makes later holds last."""
@@ -479,6 +498,7 @@ async def only_a_running_sale_with_a_price_and_units_gets_a_button(sale: Sale) -
         return bool(await sale.shop.call("buttons", sale.id) == {sale.id: 90})
 
     await until("only the sold-out sale is offered", is_offered)
+    check((await sale.shop.call("buy", "bob", IP, "foreign", sale.id, 1, PRICE))["code"], "price_changed")
 
 
 async def a_page_that_outlives_the_hold_says_so(sale: Sale) -> None:
@@ -683,6 +703,7 @@ async def a_settle_that_qiang_rejects_needs_a_person(sale: Sale) -> None:
     # An empty id gets the status 400.
     row = f"'rejected', 'bob', '', '{sale.id}', 1, {PRICE}, 'paid', 'rejected', 0"
     await sale.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
+    await sale.shop.call("execute", f"INSERT INTO sales VALUES ('', '{sale.id}', 1)")
 
     async def is_reported() -> bool:
         logged = str((await sale.shop.attempt("settle_payments"))["logged"])
@@ -836,7 +857,53 @@ async def a_sale_closes_only_when_nothing_is_held_or_settling(sale: Sale) -> Non
     check((await sale.buy("bob"))["code"], "sold_out")
     await sale.pay(too_late)
     await sale.ends_with(Books(kept=2, refunded_cents=200))
+    check((await sale.shop.staff.get_promotion(sale.id)).confirmed, 2)
     check(await sale.shop.call("close_sale", "never-created"), True)
+
+
+async def the_closing_job_leaves_a_sale_that_staff_have_not_created_yet(sale: Sale) -> None:
+    await sale.set_aside(4)
+    (line,) = await sale.job_logs()
+    assert f"cannot close the sale {sale.id}:" in line and " 4 units " in line, line
+
+    await sale.create(4)
+    await sale.pay(await sale.buy())
+    await sale.ends_with(Books(kept=2))
+
+
+async def the_units_of_a_discarded_sale_are_released_once(sale: Sale) -> None:
+    await sale.open()
+    await sale.discard()
+    check((len(await sale.job_logs()), await sale.stock("sales")), (1, 10))
+
+    await sale.shop.race(*[("release", sale.id)] * 2)
+    check((await sale.stock("products"), await sale.stock("sales")), (STOCK, 0))
+    output = await sale.shop.output("close_sale", sale.id)
+    check((output["result"], output["logged"]), (True, []))
+
+
+async def the_closing_job_reports_units_that_are_added_in_qiang_only(sale: Sale) -> None:
+    await sale.open()
+    await sale.pay(await sale.buy("ann"))
+    await sale.settle()
+    await sale.buy("bob")
+    check(await sale.job_logs(), [])
+
+    await sale.change(add_quantity=5)
+    (line,) = await sale.job_logs()
+    assert f"cannot ship all of the sale {sale.id}: qiang has 5 more units " in line, line
+    check((await sale.stock("products"), await sale.stock("sales")), (STOCK - 10, 8))
+
+    # An ended sale offers nothing, although his hold keeps it open.
+    await sale.end()
+    check(await sale.job_logs(), [])
+
+
+async def the_closing_job_reads_the_stock_before_it_asks_qiang(sale: Sale) -> None:
+    await sale.open()
+    with sale.shop.fault("is_down"):
+        output = await sale.shop.attempt("close_sale", sale.id, crash_at=1)
+    assert "crashed" in output, output
 
 
 async def the_timer_cancels_an_order_that_qiang_does_not_know(sale: Sale) -> None:
@@ -900,6 +967,7 @@ async def a_late_payment_takes_no_stock_of_the_next_sku_under_its_sale_id(sale: 
     await sale.pay(page)
     await sale.ends_with(Books(refunded_cents=200))
     check((await phone.stock("sales"), await sale.refunds("reason")), (5, ["out_of_stock"]))
+    check(await sale.state_in_qiang(0), "returned")
 
 
 async def the_timer_cancels_only_an_order_that_expired_over_an_hour_ago(sale: Sale) -> None:
@@ -1092,6 +1160,10 @@ SCENARIOS: list[Scenario] = [
     a_double_click_with_stale_reads_leaves_the_order_that_she_is_paying,
     a_click_leaves_the_hold_of_a_paid_first_order,
     a_sale_closes_only_when_nothing_is_held_or_settling,
+    the_closing_job_leaves_a_sale_that_staff_have_not_created_yet,
+    the_units_of_a_discarded_sale_are_released_once,
+    the_closing_job_reports_units_that_are_added_in_qiang_only,
+    the_closing_job_reads_the_stock_before_it_asks_qiang,
     the_timer_cancels_an_order_that_qiang_does_not_know,
 ]
 # These run at the same time, so none may break the network.
@@ -1149,7 +1221,7 @@ async def main(language: str, node: str, port: str, *command: str) -> None:
     try:
         staff = qiang.AsyncClient([node], token=os.environ["ADMIN_TOKEN"], timeout=WITHIN_S)
         async with staff, aiohttp.ClientSession() as session:
-            await play(Shop(session, f"http://127.0.0.1:{port}", staff, network), scenarios)
+            await play(Shop(session, f"http://127.0.0.1:{port}", node, staff, network), scenarios)
     finally:
         os.killpg(server.pid, signal.SIGKILL)
         await server.wait()

@@ -209,6 +209,7 @@ public final class Purchases {
     private void runWithoutResult(Call call) throws SQLException {
         switch (call.function()) {
             case "set_aside" -> shop.setAside(call.text(0), call.text(1), call.number(2));
+            case "release" -> shop.release(call.text(0));
             case "record_payment" -> shop.recordPayment(call.text(0), call.text(1), call.number(2));
             case "record_chargeback" -> shop.recordChargeback(call.text(0));
             case "settle_payments" -> shop.settlePayments();
