@@ -19,7 +19,6 @@ curl() {
 
 # Writes its first argument to the new directory, unless it is told to fail or lacks exactly one purpose.
 qiang() {
-    [[ $* != *--help ]] || { echo '--replace --copy' && return; }
     [[ $(printf '%s\n' "$@" | grep -cxE -e '--(replace|copy)') == 1 ]] || return 3
     [[ $* != *--fail* ]] || return 2
     mkdir "${VOLUME:?}/restored" && echo "$1" >"$VOLUME/restored/content"
@@ -43,7 +42,7 @@ expect() {
 }
 
 expect 'a directory is an archive' 'restore exit 0' 'waiting waiting' archive
-expect 'a file is a single backup' 'raft exit 0' 'waiting waiting' backup.qiang
+expect 'a file is a single backup' 'restore exit 0' 'waiting waiting' backup.qiang
 expect 'a copy replaces nothing' 'restore exit 0' 'waiting waiting' archive --copy
 expect 'a node with data prevents the restore' 'old exit 1' 'waiting member' archive
 expect 'a silent node prevents the restore' 'old exit 1' 'waiting silent' archive

@@ -23,6 +23,12 @@ groups:
             {{- range printf "count by (cause) (qiang_not_selling{job=%q} == 1)" $labels.job | query | sortByLabel "cause" }}
             {{ .Labels.cause }}{{ else }} no reachable node is a leader with a quorum{{ end }}
 
+      - alert: QiangAwaitsTakeOver
+        expr: max by (job) (qiang_not_selling{cause="awaits_take_over"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} was restored, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
+
       - alert: QiangSecondLife
         expr: >
           max by (job, peer_address) (qiang_second_life_peer) == 1

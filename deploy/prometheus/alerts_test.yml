@@ -107,6 +107,20 @@ tests:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
             exp_annotations: {summary: "n1 has a storage fault and rejects all writes"}
 
+  - name: a restored cluster raises one alert until its take-over
+    interval: 5s
+    input_series:
+      - {series: 'qiang_not_selling{job="qiang", instance="n1", cause="awaits_take_over"}', values: 1 0}
+      - {series: 'qiang_not_selling{job="qiang", instance="n2", cause="awaits_take_over"}', values: 1 0}
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: QiangAwaitsTakeOver
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations:
+              summary: "qiang was restored, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
+      - {eval_time: 5s, alertname: QiangAwaitsTakeOver}
+
   - name: replicas that differ raise one alert, however many nodes see them
     interval: 5s
     input_series:

@@ -101,6 +101,7 @@ def lose_all_volumes(release: Release, sale: Sale) -> None:
     sale.wait_for_all_nodes()
     check(sale.status()["cluster_id"] != sale.cluster_id, "the restored cluster has the old id")
     check(sale.sold() == sold, f"{sold} units were sold, but the restored cluster has {sale.sold()}")
+    sale.qiang("raft", "take-over", "--yes", server=sale.targets[0])
     grab(sale)
     say(f"ok: the restore Job brought back all {sold} sold units, and five voters sell again")
 

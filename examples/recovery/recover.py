@@ -29,6 +29,8 @@ RESPONSE_TIMEOUT_S = 10
 RETRY_FOR_S = 60
 RETRY_PAUSE_S = 0.2
 
+ROLES = "the roles checkout and support, or the role admin to repair a restored cluster before its take-over"
+
 
 class ClusterError(Exception):
     """The cluster cannot be reached, or does not accept the token."""
@@ -40,7 +42,10 @@ class Cluster:
     def __init__(self, servers: str, token: str | None, authority: str | None) -> None:
         tls = ssl.create_default_context(cafile=authority)
         self._nodes = [self._connection(server.strip().rstrip("/"), tls) for server in servers.split(",")]
-        self._headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        # A restored cluster admits only such requests before its take-over. Any other ignores the header.
+        self._headers = {"Content-Type": "application/json", "Qiang-Recovery": "true"}
+        if token:
+            self._headers["Authorization"] = f"Bearer {token}"
 
     @staticmethod
     def _connection(server: str, tls: ssl.SSLContext) -> HTTPConnection:
@@ -59,7 +64,7 @@ class Cluster:
                 reply: Json = json.loads(response.read())
                 why = f"{reply.get('code')}: {reply.get('detail')}"
                 if response.status in (401, 403):
-                    raise ClusterError(f"{why}. QIANG_TOKEN needs the roles checkout and support")
+                    raise ClusterError(f"{why}. QIANG_TOKEN needs {ROLES}")
                 if response.status < 500 and reply.get("code") != "overloaded":
                     return reply
             except ssl.SSLCertVerificationError as error:

@@ -52,7 +52,9 @@ pub use operation::control::upgrade::{UPGRADE_DELAY, Upgrade};
 pub use operation::discovery::WaitingNode;
 pub use operation::health::restart::{ClusterHealth, MemberHealth};
 pub use operation::health::verdict::{NotReady, RestartObstacles};
-pub use operation::lineage::{LineageStatus, OtherGeneration, Replacement, Standing};
+pub use operation::lineage::{
+    AWAITS_TAKE_OVER, LineageStatus, OtherGeneration, Replacement, Standing,
+};
 pub use operation::messages::{
     CertificateExpiry, MetaResponse, NodeReport, ReloadStatus, SelfCheck, SiteStatus, SkuLookup,
 };
@@ -74,6 +76,7 @@ pub use replication::flows::error::FlowError;
 pub use replication::flows::feed_entry::FeedEntry;
 pub use replication::flows::reader::{FlowQuery, ScanLimit};
 pub use replication::group::divergence_state::divergence_in;
+pub use replication::group::sales_permit::TakeOver;
 pub use replication::group::shard_group::ShardLoad;
 pub use replication::group::status::GroupStatus;
 pub use replication::mailbox::command_list::{CommandResult, PerCommand, only_result, own_shard};

@@ -306,9 +306,9 @@ reinstallation() {
 # The restored cluster must be the usual one, and its first node must survive a restart.
 start_restored() {
     page 'restore#Start the nodes'
-    eventually prints 'can still win' qiang status
+    eventually prints 'sales have not begun' qiang status
     page 'restore#Take over, and let buyers in' 's/$/ --yes/'
-    fails prints 'can still win' qiang status --server "https://$archiver:7400" 2>/dev/null
+    fails prints 'sales have not begun' qiang status --server "https://$archiver:7400" 2>/dev/null
     eventually is_whole
     cluster/install.sh --restart "$archiver"
     sell

@@ -15,6 +15,13 @@ const CHINESE = {
   "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
   "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`":
     "确认买家只访问本集群、已支付订单也已找回后，运行 `qiang raft take-over`",
+  "this cluster was restored, and sells nothing yet": "本集群由备份恢复而来，尚未开始售卖",
+  "Recover the paid orders first, and then run `qiang raft take-over`":
+    "先找回已支付的订单，再运行 `qiang raft take-over`",
+  "Start it or repair its network, because the cluster has no quorum": "集群没有多数派，请启动该节点或修复它的网络",
+  "there is no leader with a quorum": "没有获得多数派支持的主节点",
+  "the default rate limit is 0, so every sale without its own refuses all grabs":
+    "默认限流为 0，未单独设置限流的活动会拒绝所有抢购",
   "the election waits for node {}, which must be kept": "选举正在等待节点 {0}，必须保留该节点",
   "the replicas on nodes {} differ": "节点 {0} 上的副本不一致",
   "no leader accepts writes": "没有可写入的主节点",

@@ -108,6 +108,21 @@ struct GlobalArgs {
     yes: bool,
 }
 
+// The flag of the commands that change orders. A doc comment would replace their help.
+#[derive(Debug, Clone, Copy, Args)]
+struct RecoveryArgs {
+    /// Repeat a lost change on a restored cluster, before its take-over. It needs the role admin
+    #[arg(long, global = true)]
+    recovery: bool,
+}
+
+impl RecoveryArgs {
+    fn apply(self, session: Session) -> Session {
+        let client = if self.recovery { session.client.for_recovery() } else { session.client };
+        Session { client, ..session }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "only one value exists per process")]
 enum TopLevelCommand {
@@ -123,10 +138,19 @@ enum TopLevelCommand {
     #[command(subcommand)]
     Promo(promo::PromoCommand),
     /// Reserve (grab) units of promotions for an order
-    Grab(grab::GrabArgs),
+    Grab {
+        #[command(flatten)]
+        args: grab::GrabArgs,
+        #[command(flatten)]
+        recovery: RecoveryArgs,
+    },
     /// Orders: show, list, confirm, change, cancel
-    #[command(subcommand)]
-    Order(order::OrderCommand),
+    Order {
+        #[command(subcommand)]
+        command: order::OrderCommand,
+        #[command(flatten)]
+        recovery: RecoveryArgs,
+    },
     /// Erase a buyer: remove an account, its IP addresses and its keys from all orders and changes
     Erase(erase::EraseArgs),
     /// Show a sale over time: when it sold out, refused grabs, unpaid orders
@@ -243,7 +267,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let is_list = matches!(
         cli.command,
         TopLevelCommand::Promo(promo::PromoCommand::List(_))
-            | TopLevelCommand::Order(order::OrderCommand::List(_))
+            | TopLevelCommand::Order { command: order::OrderCommand::List(_), .. }
     );
     if output == Format::Csv && !is_list {
         let message = "-o csv is for `qiang promo list` and `qiang order list`";
@@ -273,8 +297,12 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Init(args) => init::run(&args, &mut out),
         TopLevelCommand::Check(args) => block_on(check::run(args, &mut session()?)),
         TopLevelCommand::Promo(command) => block_on(promo::run(command, &mut session()?)),
-        TopLevelCommand::Grab(args) => block_on(grab::run(args, &mut session()?)),
-        TopLevelCommand::Order(command) => block_on(order::run(command, &mut session()?)),
+        TopLevelCommand::Grab { args, recovery } => {
+            block_on(grab::run(args, &mut recovery.apply(session()?)))
+        }
+        TopLevelCommand::Order { command, recovery } => {
+            block_on(order::run(command, &mut recovery.apply(session()?)))
+        }
         TopLevelCommand::Erase(args) => block_on(erase::run(args, &mut session()?)),
         TopLevelCommand::Config(command) => block_on(config::run(command, &mut session()?)),
         TopLevelCommand::Changes(args) => block_on(changes::run(args, &mut session()?)),

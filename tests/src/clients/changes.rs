@@ -18,9 +18,11 @@ impl Client {
     #[track_caller]
     pub fn changes_after(&self, mut after: u64, more: &str) -> Vec<Value> {
         let mut all = Vec::new();
+        let mut history = String::new();
         loop {
-            let page = self.get(&format!("/v1/changes?after={after}{more}"));
+            let page = self.get(&format!("/v1/changes?after={after}{history}{more}"));
             let page = page.expect(200);
+            history = format!("&history={}", page["history"].as_str().expect("a history"));
             for change in page["changes"].as_array().expect("changes") {
                 assert!(cursor_in(change, "cursor") > after, "{change} repeats");
                 after = cursor_in(change, "cursor");

@@ -117,6 +117,14 @@ impl Flow {
     }
 }
 
+#[track_caller]
+fn flows_in(response: &Response) -> Vec<Flow> {
+    assert_eq!(response.status, 200, "{response}");
+    let media = response.header("content-type").unwrap_or_default();
+    assert!(media.starts_with("application/x-ndjson"), "content-type is {media:?}");
+    Flow::parse_all(&response.text)
+}
+
 impl Client {
     /// Reads all flows of a shard, page by page.
     #[track_caller]
@@ -130,8 +138,13 @@ impl Client {
     pub fn flows_after(&self, shard: u64, after: Option<u64>, more: &str) -> Vec<Flow> {
         let mut all: Vec<Flow> = Vec::new();
         let mut cursor = after;
+        let mut history = String::new();
         loop {
-            let page = self.flow_page(shard, cursor, &format!("&limit={PAGE}{more}"));
+            let response =
+                self.flow_response(shard, cursor, &format!("&limit={PAGE}{history}{more}"));
+            let response = response.after_retries();
+            let page = flows_in(&response);
+            history = format!("&history={}", response.header("qiang-history").expect("a history"));
             let Some(last) = page.last() else { return all };
             assert!(
                 cursor.is_none_or(|cursor| page[0].cursor > cursor),
@@ -146,12 +159,7 @@ impl Client {
     /// Reads one page of flows. `more` holds extra query parameters.
     #[track_caller]
     pub fn flow_page(&self, shard: u64, after: Option<u64>, more: &str) -> Vec<Flow> {
-        let response = self.flow_response(shard, after, more);
-        let response = response.after_retries();
-        assert_eq!(response.status, 200, "{response}");
-        let media = response.header("content-type").unwrap_or_default();
-        assert!(media.starts_with("application/x-ndjson"), "content-type is {media:?}");
-        Flow::parse_all(&response.text)
+        flows_in(&self.flow_response(shard, after, more).after_retries())
     }
 
     /// Requests one page of flows and returns the unchecked response.

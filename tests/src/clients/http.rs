@@ -26,6 +26,7 @@ pub struct Client {
     /// Whether the node is part of a cluster, which can have an election at any time.
     pub(crate) expects_elections: bool,
     batches_sales: bool,
+    is_recovery: bool,
     pub(crate) disturbances: Disturbances,
 }
 
@@ -45,6 +46,7 @@ impl Client {
             token: None,
             expects_elections: false,
             batches_sales: false,
+            is_recovery: false,
             disturbances: Disturbances::of_this_test(),
         }
     }
@@ -64,6 +66,12 @@ impl Client {
             batches_sales: std::env::var_os("OLD_QIANG").is_none(),
             ..self.clone()
         }
+    }
+
+    /// A copy of this client whose requests a restored cluster admits before its take-over.
+    #[must_use]
+    pub fn recovering(&self) -> Self {
+        Self { is_recovery: true, ..self.clone() }
     }
 
     /// A copy of this client that sends each request to its own route.
@@ -195,6 +203,9 @@ impl Client {
             Request::builder().method(method).uri(format!("http://{}{path}", self.address));
         if let Some(token) = &self.token {
             builder = builder.header("authorization", format!("Bearer {token}"));
+        }
+        if self.is_recovery {
+            builder = builder.header("qiang-recovery", "true");
         }
         let request = format!(
             "{method} {path} {}",

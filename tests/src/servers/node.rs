@@ -356,6 +356,13 @@ impl Node {
         self.wait_ready();
     }
 
+    /// Starts the node on a directory of `qiang restore --replace`, and lets buyers in.
+    #[track_caller]
+    pub fn restart_and_take_over(&mut self) {
+        self.restart();
+        self.cli(&["raft", "take-over", "--yes"]).ok();
+    }
+
     /// Replaces the extra flags of `qiang serve`, from the next start on.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();

@@ -31,19 +31,11 @@ check_that_no_node_has_data() {
 }
 
 check_that_no_node_has_data
-if [[ -d $backup ]]; then
-    restore=(qiang restore)
-else
-    # After a rollback, the image may be too old for `qiang restore` with a file.
-    restore=(qiang raft snapshot restore)
-fi
-# A drill passes --copy. After a rollback, the image may be too old to know --replace.
-if [[ ! " $* " =~ \ --(copy|replace)\  && $("${restore[@]}" --help) == *--replace* ]]; then
-    restore+=(--replace)
-fi
+# A drill passes --copy.
+[[ " $* " =~ \ --(copy|replace)\  ]] || set -- --replace "$@"
 # An interrupted run may have left this directory.
 rm -rf "$volume/restored"
-"${restore[@]}" "$backup" --data-dir "$volume/restored" "$@"
+qiang restore "$backup" --data-dir "$volume/restored" "$@"
 check_that_no_node_has_data
 
 # The waiting node has locked its directory, and opens the new one at its next start.

@@ -29,6 +29,8 @@ pub(super) struct ListsToVisit {
     scan_from: Option<ListRef>,
     /// The time of the next scan. It is the earliest start of a promotion for which orders wait.
     scan_at: Option<UnixMs>,
+    /// Whether the lists were paused in the previous batch.
+    were_paused: bool,
 }
 
 impl ListsToVisit {
@@ -141,7 +143,15 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
 
-        self.perform_draws()?;
+        let are_paused = self.batch.context.are_lists_paused;
+        if self.lists_to_visit.were_paused && !are_paused {
+            self.visit_all_lists();
+        }
+        self.lists_to_visit.were_paused = are_paused;
+
+        if !are_paused {
+            self.perform_draws()?;
+        }
         self.visit_lists()?;
         self.refresh_changed_waiting();
         Ok(())
@@ -155,6 +165,10 @@ impl<R> Sequencer<R> {
         let (lists, candidates) = rules.lists_to_serve(unfinished, now);
         if lists.is_empty() && candidates.is_empty() {
             return Ok(());
+        }
+
+        if self.batch.context.are_lists_paused {
+            return self.dismiss_orders(lists, WAITING_BUDGET);
         }
 
         let starts = lists.iter().filter_map(|list| rules.future_start(*list, now));

@@ -28,6 +28,9 @@ pub struct DecisionContext {
     pub is_memory_full: bool,
     /// Whether too few nodes have disk space for more orders.
     pub is_disk_full: bool,
+    /// Whether waiting orders get no units, and no draw is performed. Closed lists are still
+    /// emptied, because their promotions could not be reopened otherwise.
+    pub are_lists_paused: bool,
 }
 
 impl DecisionContext {
@@ -41,6 +44,7 @@ impl DecisionContext {
             log_index: 0,
             is_memory_full: false,
             is_disk_full: false,
+            are_lists_paused: false,
         }
     }
 

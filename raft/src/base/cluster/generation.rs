@@ -21,6 +21,11 @@ const VERDICTS_MAX: usize = 16;
 /// How many ancestors a replacement names. The oldest is forgotten first.
 const REPLACED_MAX: usize = 32;
 
+/// A restore appends this to [`Replaced::nonces`], so that its generation waits for a take-over.
+/// It names no generation, because a nonce has 32 bits. A successor appends its parent's nonce, so
+/// the mark counts only in the last place.
+const RESTORE_MARK: u64 = u64::MAX;
+
 /// The lineage that a cluster id or a history id names.
 pub fn lineage_of(id: &str) -> &str {
     id.get(..LINEAGE_CHARS).unwrap_or(id)
@@ -123,7 +128,7 @@ impl Generation {
 /// A recovery is a replacement, and so is a restore or a rebuild with `--replace`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
-    /// The nonces of their ids, oldest first.
+    /// The nonces of their ids, oldest first. It may also have [`RESTORE_MARK`]s.
     pub nonces: Vec<u64>,
     /// Where the SQL tables ended, if the oldest was replaced by a rebuild. Tables name no
     /// generation.
@@ -131,6 +136,18 @@ pub struct Replaced {
 }
 
 impl Replaced {
+    /// Marks the replacement as one that a restore creates.
+    #[must_use]
+    pub fn by_restore(mut self) -> Self {
+        self.nonces.push(RESTORE_MARK);
+        self
+    }
+
+    /// Whether the replacement sells nothing until an operator has taken over.
+    pub fn needs_take_over(&self) -> bool {
+        self.nonces.last() == Some(&RESTORE_MARK)
+    }
+
     /// Whether `other` is one of these generations, if it is older than the replacement.
     pub fn includes(&self, other: &Side) -> bool {
         let is_source = |end: &TablesEnd| end.history == other.history;
@@ -139,7 +156,9 @@ impl Replaced {
 
     /// Whether `sides` has every one of these generations.
     pub fn are_all_among(&self, sides: &[&Side]) -> bool {
-        let has_nonce = |nonce: &u64| sides.iter().any(|side| side.id().nonce == *nonce);
+        let has_nonce = |nonce: &u64| {
+            *nonce == RESTORE_MARK || sides.iter().any(|side| side.id().nonce == *nonce)
+        };
         let has_source = |end: &TablesEnd| sides.iter().any(|side| side.history == end.history);
         self.nonces.iter().all(has_nonce) && self.rebuilt_from.as_ref().is_none_or(has_source)
     }
@@ -234,6 +253,7 @@ impl LineageRecord {
         }
 
         let mut replaced = self.replaced.0.clone().unwrap_or_default();
+        replaced.nonces.retain(|nonce| *nonce != RESTORE_MARK);
         replaced.nonces.push(id.map_or(0, |id| id.nonce));
         if replaced.nonces.len() > REPLACED_MAX {
             replaced.nonces.remove(0);
@@ -404,6 +424,24 @@ pub(crate) mod tests {
         record.apply(create(&recovered));
         record.apply(take_over);
         assert_eq!(record.taken_over.0, None);
+    }
+
+    #[test]
+    fn only_the_generation_of_a_restore_needs_a_take_over() {
+        let first = LineageRecord::default();
+        let mut record = first.restored(first.replaced_by_child().map(Replaced::by_restore));
+        let mut restored = child("restored", 100);
+        restored.id.nonce = 7;
+        let replaced = Since(record.replaced_by_child());
+        record.apply(LineageRecord { replaced, ..restored.into() });
+
+        let replaced = record.replaced.0.clone().unwrap();
+        assert!(replaced.needs_take_over());
+        assert!(replaced.are_all_among(&[&side(&Generation::implicit("first", 1))]));
+
+        let by_recovery = record.replaced_by_child().unwrap();
+        assert!(!by_recovery.needs_take_over());
+        assert_eq!(by_recovery.nonces, [0, 7]);
     }
 
     #[test]

@@ -49,12 +49,11 @@ pub struct RestoreOptions {
 /// How a restored cluster relates to its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestorePurpose {
-    /// It takes the source's place, even if the source still runs without buyers.
+    /// It takes the source's place, even if the source still runs without buyers. It lacks the
+    /// newest orders, so it sells nothing until an operator has taken over.
     Replacement,
     /// It starts a lineage of its own, and so may sell beside its source.
     Copy,
-    /// It gives way to a source that was running at its first change.
-    Unstated,
 }
 
 /// The result of a restore.
@@ -355,9 +354,11 @@ fn single_node_state(
         protocol: protocol::NEWEST,
         audit: state.audit.clone(),
         lineage: match options.purpose {
-            RestorePurpose::Replacement => state.lineage.restored(replaced(state, source_id, cut)),
+            RestorePurpose::Replacement => {
+                let replaced = replaced(state, source_id, cut).unwrap_or_default();
+                state.lineage.restored(Some(replaced.by_restore()))
+            }
             RestorePurpose::Copy => LineageRecord::default(),
-            RestorePurpose::Unstated => state.lineage.restored(None),
         },
     }
 }
@@ -461,7 +462,7 @@ mod tests {
             node_id: 1,
             info: NodeInfo::default(),
             storage: Options { wal_warm_bytes: 0, ..Options::default() },
-            purpose: RestorePurpose::Unstated,
+            purpose: RestorePurpose::Copy,
         };
         let reason = "IO error: No space left on device".into();
         let full = RestoreError::Write {

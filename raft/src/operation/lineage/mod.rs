@@ -7,6 +7,7 @@
 //!
 //! An operator overrides the rule with a *take-over*. A replacement can commit one before any
 //! contact. Each of its nodes then issues the verdict when it meets a generation that was replaced.
+//! A restored replacement needs one before it serves buyers.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -52,7 +53,7 @@ use crate::replication::group::shard_group::ShardGroup;
 pub use self::knowledge::{OtherGeneration, Standing};
 pub use self::observation::Observation;
 pub use self::state::LineageState;
-pub use self::status::{LineageStatus, Replacement};
+pub use self::status::{AWAITS_TAKE_OVER, LineageStatus, Replacement};
 
 /// The minimum time between two writes of the quorum times. With the pause between surveys, it
 /// bounds how much of them a crash loses.
@@ -100,6 +101,7 @@ impl Lineage {
         let stored = (knowledge.unwrap_or_default(), quorum_times);
         let info = options.info.clone();
         let state = LineageState::new(stored, info, options.timing, on_disk, is_founder);
+        shards.permit.take_over.store(state.take_over());
         shards.permit.set(state.permission());
 
         Lineage {
@@ -123,6 +125,7 @@ impl Lineage {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
 
+        self.shards.permit.take_over.store(state.take_over());
         if self.shards.permit.set(state.permission()) {
             self.shards.mailbox.wake();
         }

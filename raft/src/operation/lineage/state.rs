@@ -18,12 +18,12 @@ use super::rule::Contender;
 use super::stake::Stake;
 use super::status::Replacement;
 use crate::base::cluster::generation::{
-    Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
+    Generation, GenerationId, LineageRecord, Replaced, Side, Verdict, lineage_of,
 };
 use crate::base::cluster::member::NodeInfo;
 use crate::base::options::Timing;
 use crate::base::runtime::random_u64;
-use crate::replication::group::sales_permit::Permission;
+use crate::replication::group::sales_permit::{Permission, TakeOver};
 
 /// A shorter time without a quorum is an election or a stall, and not an outage.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
@@ -348,6 +348,23 @@ impl LineageState {
         }
 
         Permission::Sell { until: quorum_at + self.outage_min(), has_begun: generation.has_begun }
+    }
+
+    pub fn take_over(&self) -> TakeOver {
+        // Until the first leader has created the generation, only the restored record describes it.
+        let recorded = &self.seen.meta.lineage;
+        let (replaced, has_taken_over) = match self.knowledge.generation() {
+            None if self.seen.meta.cluster.revision == 0 => return TakeOver::Unknown,
+            None => (recorded.replaced.0.as_ref(), recorded.taken_over.0.is_some()),
+            Some(_) => (self.knowledge.replaced(), self.knowledge.has_taken_over()),
+        };
+
+        let is_recovered = self.seen.identity.incarnation > FIRST_INCARNATION;
+        if replaced.is_some_and(Replaced::needs_take_over) && !has_taken_over && !is_recovered {
+            TakeOver::Awaited
+        } else {
+            TakeOver::NotAwaited
+        }
     }
 
     /// What this node must commit next, if it leads the meta group.

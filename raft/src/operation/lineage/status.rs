@@ -7,6 +7,10 @@ use qiang_storage::node_number;
 use super::knowledge::{OtherGeneration, Standing};
 use crate::base::cluster::generation::Side;
 
+/// Why a restored cluster does not sell, and what an operator must do.
+pub const AWAITS_TAKE_OVER: &str = "this cluster was restored, and may lack paid orders. Recover \
+    them first, and then run `qiang raft take-over`";
+
 /// A node's generation, and the others of its lineage that it knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineageStatus {

@@ -38,7 +38,9 @@ use crate::replication::commands::messages::ListKind;
 use crate::replication::commands::read_view::ReadView;
 use crate::replication::commands::router::Router;
 use crate::replication::flows::compactor::disk_need;
+use crate::replication::flows::cursor;
 use crate::replication::group::groups::Groups;
+use crate::replication::group::sales_permit::TakeOver;
 use crate::replication::group::shard_group::ShardLoad;
 use crate::replication::mailbox::LogEvent;
 use crate::replication::mailbox::command_list::{CommandResult, PerCommand};
@@ -194,10 +196,28 @@ impl Node {
         self.inner.clock.offsets_ms().into_iter().map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
-    /// The hold of expiry that is in effect, as far as this node knows.
+    /// The hold of expiry that is in effect, as far as this node knows. The hold that follows a
+    /// restore has no end until the take-over, so it is reported only from then on.
     pub fn expiry_hold(&self) -> Option<ExpiryHold> {
         let policy = self.inner.policy.get().expiry?;
-        self.inner.uptime.hold(policy, self.now())
+        let hold = self.inner.uptime.hold(policy, self.now())?;
+        (hold.is_manual || self.take_over() != TakeOver::Awaited).then_some(hold)
+    }
+
+    /// Whether a restore keeps buyers out, as far as this node knows.
+    #[inline]
+    pub fn take_over(&self) -> TakeOver {
+        self.inner.groups.shards.permit.take_over.load()
+    }
+
+    /// Whether `cursor` may belong to an earlier change feed, because of a restore or a loss of
+    /// committed entries. A cursor before the first entry means the same in every feed.
+    pub fn is_ambiguous(&self, cursor: u64) -> bool {
+        let groups = self.groups();
+        let is_restored = groups.meta_state.borrow().cluster.restored_from.0.is_some();
+        let identity = groups.store.identity();
+        let has_had_other_history = is_restored || identity.history() != identity.cluster_id;
+        has_had_other_history && cursor > cursor::before(cursor::FIRST_ENTRY)
     }
 
     /// The free disk space that this node needs to go on without new grabs, and to delete all

@@ -62,6 +62,9 @@ pub struct Serving {
     pub commit_time: Duration,
     /// Without unpaid orders, an outage has cost no confirmation, and nothing is held.
     pub has_unpaid_orders: bool,
+    /// Whether buyers are kept out. That is an outage of unknown length, however well the leader
+    /// serves.
+    pub awaits_take_over: bool,
     /// `None` while the cluster's configuration is unknown.
     pub policy: Option<ExpiryPolicy>,
 }
@@ -109,7 +112,7 @@ impl Uptime {
 
         self.lock().record_serving(serving);
         let is_free = |policy| self.hold(policy, serving.now).is_none();
-        serving.policy.is_some_and(is_free)
+        serving.policy.is_some_and(is_free) && !serving.awaits_take_over
     }
 
     /// Adopts another node's record, if it is newer. A record from the future was made with a wrong
@@ -189,6 +192,10 @@ impl UptimeState {
     /// The length of the outage that ends now: 0 if there was none, and `None` if it is unknown.
     /// `served_at` is `serving.quorum_at` on the agreed clock.
     fn outage_ms(&self, served_at: UnixMs, serving: &Serving) -> Option<u64> {
+        if serving.awaits_take_over {
+            return None;
+        }
+
         let gap_min = self.outage_min.max(serving.commit_time);
         // The monotonic clock tells a jump of the wall clock from an outage.
         let is_recent = |at: Instant| serving.quorum_at.duration_since(at) < gap_min;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crossbeam::atomic::AtomicCell;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -35,11 +36,25 @@ pub enum Permission {
     Refuse,
 }
 
+/// Whether a restore keeps buyers out. The sequencer cannot tell their commands from those that
+/// recover paid orders, so the node that receives a request must check this.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TakeOver {
+    /// The generation needs none, or has had it.
+    #[default]
+    NotAwaited,
+    /// The node has just joined, and has yet to learn its generation.
+    Unknown,
+    /// No order may change, except to recover it.
+    Awaited,
+}
+
 #[derive(Default)]
 pub struct SalesPermit {
     permission: Mutex<Permission>,
     /// A copy that the threads of the fast path can read without the lock.
     is_refused: AtomicBool,
+    pub take_over: AtomicCell<TakeOver>,
     /// Notified when the generation's first change is waiting.
     pub beginning_wanted: Notify,
 }

@@ -98,9 +98,13 @@ pub struct NotSellingView {
 }
 
 impl NotSellingView {
-    /// Whether the cluster commits everything except new grabs, because it lacks room for them.
-    pub fn is_full(&self) -> bool {
-        matches!(self.cause.as_str(), "memory_full" | "disk_full")
+    /// The cause while a restored cluster waits for its operator.
+    pub const AWAITS_TAKE_OVER: &str = "awaits_take_over";
+
+    /// Whether the cluster can commit, and refuses grabs on purpose: it lacks room for them, or it
+    /// waits for its operator.
+    pub fn can_commit(&self) -> bool {
+        matches!(self.cause.as_str(), "memory_full" | "disk_full" | Self::AWAITS_TAKE_OVER)
     }
 }
 
@@ -305,6 +309,16 @@ impl ClusterView {
         self.replacement.is_some_and(|replacement| replacement.old_side_can_win)
     }
 
+    /// Whether the cluster was restored, and sells as soon as its operator has taken over.
+    pub fn awaits_take_over(&self) -> bool {
+        self.not_selling.as_ref().is_some_and(|stop| stop.cause == NotSellingView::AWAITS_TAKE_OVER)
+    }
+
+    /// Whether the sales group is known to have no leader with a quorum.
+    pub fn lacks_quorum(&self) -> bool {
+        self.shards.iter().any(|shard| shard.has_quorum == Some(false))
+    }
+
     /// Whether the responding node has joined a recovery, but has not learned its result yet. It
     /// then still lists the abandoned nodes, which must not be started.
     pub fn awaits_recovery(&self) -> bool {
@@ -483,9 +497,11 @@ impl GroupView {
             && sorted(&self.voters) == sorted(&self.planned_voters)
     }
 
-    /// Whether the group has a leader. If the desired state names a leader, it must be that node.
+    /// Whether the group has a leader, and is not known to lack a quorum. If the desired state
+    /// names a leader, it must be that node.
     pub fn is_led_as_planned(&self) -> bool {
         self.leader.is_some()
+            && self.has_quorum != Some(false)
             && self.planned_leader.is_none_or(|planned| self.leader == Some(planned))
     }
 }

@@ -17,3 +17,7 @@ pub mod query;
 pub mod route;
 pub mod sale_request;
 pub mod settle_body;
+
+/// With the value `true`, a restored cluster admits an admin's change of an order before its
+/// take-over.
+pub const RECOVERY_HEADER: &str = "qiang-recovery";

@@ -7,7 +7,7 @@ use qiang_engine::OrderId;
 
 use super::AccessLog;
 use super::request_ids::RequestIds;
-use crate::auth::ClientIdentity;
+use crate::auth::{ClientIdentity, Intent};
 
 #[derive(Debug, Default)]
 pub(crate) struct RequestTrace {
@@ -15,6 +15,7 @@ pub(crate) struct RequestTrace {
     /// The HTTP method, or `None` for a Redis command.
     pub(crate) method: Option<&'static str>,
     pub(crate) identity: ClientIdentity,
+    pub(crate) intent: Intent,
     /// Whether the route is a long poll.
     pub(crate) may_wait: bool,
     pub(crate) order_id: Option<OrderId>,
@@ -39,6 +40,7 @@ impl RequestTrace {
             ids,
             method,
             identity: identity.clone(),
+            intent: Intent::Sale,
             may_wait: false,
             order_id: order_id(),
         }))

@@ -34,6 +34,15 @@ pub(crate) enum ClientIdentity {
     Local,
 }
 
+/// Why a client changes an order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Intent {
+    #[default]
+    Sale,
+    /// It repeats a change that a restore has lost.
+    Recovery,
+}
+
 impl ClientIdentity {
     /// The token's name. A token from `http.client_tokens` or `http.admin_tokens` is named after
     /// its setting.

@@ -20,7 +20,7 @@ pub(crate) use caller::{Caller, SEC_FETCH_SITE};
 pub(crate) use certificate::Certificate;
 pub use certificate::SHARED_NAME;
 pub use check::{Auth, AuthError};
-pub(crate) use identity::ClientIdentity;
+pub(crate) use identity::{ClientIdentity, Intent};
 pub(crate) use roles::Permission;
 pub use roles::{Role, Roles};
 pub use token_line::{check_token_name, generate_token};

@@ -20,7 +20,7 @@ use crate::access_log::LoggedOrders;
 use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::auth::host::HostCache;
-use crate::auth::{Caller, ClientIdentity, Permission, TokenCache};
+use crate::auth::{Caller, ClientIdentity, Intent, Permission, TokenCache};
 use crate::frontend::availability::{AvailabilityRequest, add_shared_headers};
 use crate::frontend::panics::catch;
 use crate::frontend::{ServerContext, sale};
@@ -118,7 +118,7 @@ pub(super) fn parse<'a>(
         Err(_) => sale::order_in_path(route),
     });
 
-    context.sale.prepare(identity, &mut command);
+    context.sale.prepare(identity, Intent::Sale, &mut command);
 
     let operation = Operation::of(route, &request.method);
     let format = HttpFormat {

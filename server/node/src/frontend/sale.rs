@@ -10,6 +10,7 @@ use qiang_api::reply::order_view::{GrantedJson, OrderJson, WaitingJson};
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::reply::settlement_view::SettlementJson;
+use qiang_api::request::RECOVERY_HEADER;
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::order_body::{parse_cancel, parse_confirm, parse_order_target};
 use qiang_api::request::query::{Query, path_id};
@@ -62,12 +63,13 @@ pub(crate) fn is_for_fast_path(route: Route<'_>, method: &Method, query: Option<
 }
 
 /// Whether a header makes a request unsuitable for the fast path, because it changes how the body
-/// is framed or how the connection continues.
+/// is framed or how the connection continues, or because it is rare.
 pub(crate) fn needs_hyper(name: &str, value: &[u8]) -> bool {
     let is = |known: &str| name.eq_ignore_ascii_case(known);
     is("transfer-encoding")
         || is("expect")
         || is("upgrade")
+        || is(RECOVERY_HEADER)
         || is("connection") && !value.eq_ignore_ascii_case(b"keep-alive")
 }
 

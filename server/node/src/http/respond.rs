@@ -13,6 +13,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
+use qiang_api::request::RECOVERY_HEADER;
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::sale_request::Operation;
 use qiang_api::{Problem, Route};
@@ -22,7 +23,7 @@ use super::router::{check_method, dispatch};
 use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::access_log::{AccessLog, LoggedOrders};
-use crate::auth::{Caller, TokenCache, host};
+use crate::auth::{Caller, Intent, TokenCache, host};
 use crate::frontend::availability;
 use crate::frontend::body::{discard, read_body};
 use crate::frontend::connection::idle::OpenConnection;
@@ -73,6 +74,7 @@ pub(super) async fn respond(
         ids: RequestIds::of(&head.headers),
         method: Some(method_name(&head.method)),
         identity,
+        intent: intent_of(&head),
         may_wait: route.may_wait(),
         order_id: None,
     };
@@ -161,6 +163,13 @@ fn check_head(route: Route<'_>, head: &Parts) -> Result<(), Problem> {
     host::check(head.version, &head.headers, is_probe)
         .map_err(|why| Problem::invalid("Host", why))?;
     check_method(route, &head.method, head.uri.path())
+}
+
+fn intent_of(head: &Parts) -> Intent {
+    match head.headers.get(RECOVERY_HEADER) {
+        Some(value) if value.as_bytes().eq_ignore_ascii_case(b"true") => Intent::Recovery,
+        _ => Intent::Sale,
+    }
 }
 
 fn only_reads(method: &Method) -> bool {

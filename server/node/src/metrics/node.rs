@@ -8,7 +8,8 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use qiang_raft::{Cause, GroupStatus, LineageStatus};
+use qiang_api::reply::cluster_view::NotSellingView;
+use qiang_raft::{Cause, GroupStatus, LineageStatus, TakeOver};
 use tokio::sync::Semaphore;
 
 use super::encode_histogram;
@@ -132,9 +133,14 @@ impl NodeCollector {
 
         let health = status.health.0.unwrap_or_default();
         let help = "1 for the cause for which this node grants no new grabs";
-        let current_cause = health.not_selling.map(|stop| stop.cause.as_str());
+        let is_awaited = self.service.node().take_over() == TakeOver::Awaited;
+        let current_cause = health
+            .not_selling
+            .map(|stop| stop.cause.as_str())
+            .or(is_awaited.then_some(NotSellingView::AWAITS_TAKE_OVER));
+        let causes = Cause::NAMES.into_iter().chain([NotSellingView::AWAITS_TAKE_OVER]);
         let sample = |cause| ([("cause", cause)], u64::from(Some(cause) == current_cause));
-        page.gauges("not_selling", help, Cause::NAMES.into_iter().map(sample))?;
+        page.gauges("not_selling", help, causes.map(sample))?;
 
         let help = "1 once a sync has waited 10 seconds, until none has for 30 seconds";
         page.gauge("storage_stalled", help, health.disk.is_stalled)?;

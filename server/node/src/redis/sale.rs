@@ -18,7 +18,7 @@ use super::{options, orders, script};
 use crate::access_log::LoggedOrders;
 use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
-use crate::auth::ClientIdentity;
+use crate::auth::{ClientIdentity, Intent};
 use crate::frontend::ServerContext;
 use crate::frontend::authorization::authorize_route;
 use crate::frontend::panics::catch;
@@ -97,10 +97,19 @@ pub(super) fn parse(
         let ids = RequestIds::default();
         format.trace = RequestTrace::start(log, ids, None, identity, || order_id.cloned());
 
-        if let SaleCommand::Single(command, _) = &mut sale {
-            context.sale.prepare(identity, command);
+        match sale {
+            SaleCommand::Single(mut command, format) => {
+                context.sale.prepare(identity, Intent::Sale, &mut command);
+                SaleCommand::Single(command, format)
+            }
+            SaleCommand::Rollback(rollback, format) => {
+                match context.sale.check_take_over(identity, Intent::Sale) {
+                    Ok(()) => SaleCommand::Rollback(rollback, format),
+                    Err(problem) => SaleCommand::Single(Err(problem), format),
+                }
+            }
+            SaleCommand::Counters(..) => sale,
         }
-        sale
     })
 }
 

@@ -1,7 +1,8 @@
 //! The one path of sale requests. A protocol only parses requests and encodes results. In between,
 //! every request takes three steps:
 //!
-//! 1. `prepare` checks the permission and the peer protocol, and marks it for the audit trail.
+//! 1. `prepare` checks the permission, the peer protocol and the take-over after a restore, and
+//!    marks the request for the audit trail.
 //! 2. [`Sale::admit`] takes the permit for the grabs of its list. The node then executes the list:
 //!    [`Sale::execute`] awaits the results, and a [`Pipeline`] gets them without a task.
 //! 3. `finish` counts the result, redacts it, and logs a failure within a batch.
@@ -11,6 +12,7 @@
 mod admission;
 mod pipeline;
 mod rounds;
+mod take_over;
 
 use std::iter::zip;
 use std::time::Instant;
@@ -26,7 +28,7 @@ use tokio::sync::Semaphore;
 use self::admission::AdmissionControl;
 use crate::access_log::AccessLog;
 use crate::access_log::request_trace::RequestTrace;
-use crate::auth::{ClientIdentity, Denied, Permission};
+use crate::auth::{ClientIdentity, Denied, Intent, Permission};
 use crate::metrics::{Latency, SaleMetrics};
 use crate::service::Service;
 use crate::timeline::Timeline;
@@ -121,7 +123,7 @@ impl Sale {
     /// Takes a list through all three steps, and passes each result to `encode`.
     ///
     /// # Errors
-    /// 429 if the list is refused as a whole.
+    /// 429 or 503 if the list is refused as a whole.
     pub(crate) async fn serve(
         &self,
         caller: &RequestTrace,
@@ -130,6 +132,11 @@ impl Sale {
         requests: PerCommand<SaleRequest>,
         mut encode: impl FnMut(Result<Answer, Problem>),
     ) -> Result<(), Problem> {
+        // The libraries read `Retry-After`, which the results within a batch lack.
+        if list != SaleList::Single {
+            self.check_take_over(&caller.identity, caller.intent)?;
+        }
+
         let mut order_ids = Vec::new();
         if self.access_log.is_some() && list != SaleList::Single {
             order_ids.extend(requests.iter().map(SaleRequest::order_id));
@@ -138,7 +145,7 @@ impl Sale {
         let mut commands = PerCommand::with_capacity(requests.len());
         let mut checked = PerCommand::with_capacity(requests.len());
         for mut request in requests {
-            self.prepare(&caller.identity, &mut request.command);
+            self.prepare(&caller.identity, caller.intent, &mut request.command);
             let queued = request.command.map(|command| commands.push(command));
             checked.push((request.operation, queued));
         }
@@ -173,15 +180,24 @@ impl Sale {
     }
 
     /// Replaces a command by its error if the client may not send it, or the cluster does not
-    /// support it yet.
+    /// accept it yet.
     #[inline]
-    pub(crate) fn prepare(&self, identity: &ClientIdentity, parsed: &mut Result<Command, Problem>) {
+    pub(crate) fn prepare(
+        &self,
+        identity: &ClientIdentity,
+        intent: Intent,
+        parsed: &mut Result<Command, Problem>,
+    ) {
         let Ok(command) = parsed else {
             return;
         };
 
         if let Err(denied) = authorize(identity, command) {
             *parsed = Err(denied.into());
+        } else if let Err(problem) = self.check_take_over(identity, intent)
+            && !command.is_read()
+        {
+            *parsed = Err(problem);
         } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
             // The libraries send confirms instead of a settle without keys, so no payment fails.
             let has_fallback = matches!(command, Command::Settle(settle) if settle.keys.is_empty());

@@ -19,7 +19,7 @@ pub struct FlowFilter {
     pub promotion_id: Option<String>,
     pub order_id: Option<String>,
     /// The expected history id. A node with another id refuses the request. If `None`, the reader
-    /// uses the id in the first response.
+    /// uses the id that the cluster has at its first request.
     pub history: Option<String>,
 }
 
@@ -126,10 +126,15 @@ impl HttpFlowReader {
     async fn read(&self, wait: Duration) -> Result<FlowPage, Failure> {
         let client = &self.client;
         let filter = &self.filter;
+        let history = match (&filter.history, self.after) {
+            (None, Some(1..)) => Some(client.history().await?),
+            (history, _) => history.clone(),
+        };
+
         let parameters = [
             ("shard", Some(self.shard.to_string())),
             ("after", self.after.map(|cursor| cursor.to_string())),
-            ("history", filter.history.clone()),
+            ("history", history),
             ("limit", Some(self.limit.to_string())),
             ("wait_ms", Some(wait.as_millis().to_string())),
             ("promotion_id", filter.promotion_id.clone()),

@@ -17,7 +17,7 @@ pub fn health_of(view: &ClusterView, earlier: &ClusterView) -> ClusterHealth {
     };
 
     let primary = view.primary.as_ref().map(|primary| primary.state);
-    let stop = view.not_selling.as_ref().filter(|stop| !stop.is_full());
+    let stop = view.not_selling.as_ref().filter(|stop| !stop.can_commit());
     ClusterHealth {
         members: view.nodes.iter().map(member).collect(),
         voters: view.meta.voters.len(),

@@ -49,6 +49,7 @@ pub use self::trust::Trust;
 #[derive(Debug, Clone)]
 pub struct Client {
     nodes: Arc<NodeList>,
+    is_recovery: bool,
 }
 
 /// A successful response.
@@ -120,7 +121,13 @@ impl Client {
         let nodes = NodeList::new(transport, servers)
             .map(Arc::new)
             .ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
-        Ok(Self { nodes })
+        Ok(Self { nodes, is_recovery: false })
+    }
+
+    /// A client whose changes of orders a restored cluster admits before its take-over.
+    #[must_use]
+    pub fn for_recovery(self) -> Self {
+        Self { is_recovery: true, ..self }
     }
 
     /// Creates a plain HTTP client of `address`, without a token.
@@ -148,14 +155,14 @@ impl Client {
     pub fn each_node(&self) -> Vec<Self> {
         (0..self.nodes.count())
             .filter_map(|node| self.nodes.only(node))
-            .map(|nodes| Self { nodes: Arc::new(nodes) })
+            .map(|nodes| Self { nodes: Arc::new(nodes), ..*self })
             .collect()
     }
 
     /// A client of all nodes except the one in use. `None` if there is no other node.
     pub fn without_current_node(&self) -> Option<Self> {
         let nodes = Arc::new(self.nodes.without(self.nodes.current())?);
-        Some(Self { nodes })
+        Some(Self { nodes, ..*self })
     }
 
     pub async fn get(&self, path: &str) -> Result<ClientResponse, Failure> {
@@ -273,6 +280,7 @@ impl Client {
             method,
             body: body.map(|(media, bytes)| (media, Bytes::from(bytes))),
             wait,
+            is_recovery: self.is_recovery,
             ..ClientRequest::get(path)
         };
 

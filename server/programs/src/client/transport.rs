@@ -14,6 +14,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy;
 use qiang_api::Route;
 use qiang_api::reply::response::{HISTORY, NEXT};
+use qiang_api::request::RECOVERY_HEADER;
 use qiang_api::request::route::ClusterRoute;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -39,6 +40,8 @@ pub(super) struct ClientRequest<'a> {
     pub(super) wait: Duration,
     /// Whether the body of a successful response is left unread, in [`NodeReply::stream`].
     pub(super) is_streamed: bool,
+    /// Whether it has the header with which a restored cluster admits it before its take-over.
+    pub(super) is_recovery: bool,
 }
 
 impl<'a> ClientRequest<'a> {
@@ -49,6 +52,7 @@ impl<'a> ClientRequest<'a> {
             body: None,
             wait: Duration::ZERO,
             is_streamed: false,
+            is_recovery: false,
         }
     }
 
@@ -170,6 +174,9 @@ impl Transport {
             .header(USER_AGENT, crate::USER_AGENT);
         if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);
+        }
+        if call.is_recovery {
+            request = request.header(RECOVERY_HEADER, "true");
         }
 
         let mut content = Bytes::new();

@@ -9,14 +9,11 @@ mod tail;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use qiang_api::units;
 use qiang_engine::{OrderId, PromotionId};
 use qiang_programs::program::Failure;
-use qiang_programs::sink;
 use qiang_programs::verify::{offline, online};
 
 use super::Session;
-use super::restore::{self, NewNodeArgs, PurposeArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -104,28 +101,10 @@ pub(crate) struct VerifyArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    mut_group("purpose", |group| group.requires("from_sql")),
-    mut_arg("replace", |flag| flag.hide(true)),
-    mut_arg("copy", |flag| flag.hide(true))
-)]
 pub(crate) struct RebuildArgs {
     /// The data directory of a stopped node
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
-    /// An older form of `qiang restore` with a database, as are the next four flags
-    #[arg(long, hide = true, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
-    from_sql: Option<sink::DatabaseUrl>,
-    /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
-    #[arg(long, hide = true, value_name = "FILE", requires = "from_sql")]
-    password_file: Option<PathBuf>,
-    /// Fail if the database does not respond to a query within this time: seconds, or a duration
-    /// such as 2m
-    #[arg(long, hide = true, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
-        value_parser = units::seconds, requires = "from_sql")]
-    database_timeout: u32,
-    #[command(flatten)]
-    purpose: PurposeArgs,
     /// Do not read snapshots. This needs all flows, and the counters are not compared with anything
     #[arg(long)]
     ignore_snapshots: bool,
@@ -143,14 +122,7 @@ pub(crate) async fn run(command: FlowsCommand, session: &mut Session) -> Result<
             None => report::print(&online::verify(&session.client).await?, &mut session.out),
         },
 
-        FlowsCommand::Rebuild(args) => match &args.from_sql {
-            Some(database) => {
-                let node = NewNodeArgs::of_this_machine(&args.data_dir, args.purpose);
-                let login = (args.password_file.as_ref(), args.database_timeout);
-                restore::from_tables(database.clone(), login, &node, &mut session.out)
-            }
-            None => rebuild::run(&args, &mut session.out),
-        },
+        FlowsCommand::Rebuild(args) => rebuild::run(&args, &mut session.out),
     }
 }
 

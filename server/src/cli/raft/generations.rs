@@ -5,6 +5,7 @@ use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, Sta
 use qiang_engine::protocol;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
+use qiang_raft::AWAITS_TAKE_OVER;
 
 use crate::cli::Session;
 use crate::cli::cells::local_time;
@@ -77,7 +78,13 @@ fn confirmation_text(view: &ClusterView) -> Option<String> {
         lines.push(REPLACED_LOSE.to_owned());
     }
 
-    let question = if is_stopped { "Sell here instead?" } else { "Keep selling here?" };
+    let question = if is_stopped {
+        "Sell here instead?"
+    } else if view.awaits_take_over() {
+        "Let buyers in?"
+    } else {
+        "Keep selling here?"
+    };
     Some(format!(
         "{}\nThis generation stores {} orders. {question}",
         lines.join("\n"),
@@ -118,7 +125,7 @@ fn name_of(other: &OtherGenerationView) -> String {
 }
 
 /// One line for each other generation on which there is no verdict, and which stops no sales. Also
-/// a warning if a replaced generation can still win.
+/// a warning if this generation waits for its take-over, or if a replaced one can still win.
 pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
     let undecided = view
         .other_generations
@@ -132,7 +139,13 @@ pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
                 format!("the older {name} of this cluster is running: stop its nodes")
             }
         });
-    undecided.chain(view.old_side_can_win().then(|| OLD_SIDE_CAN_WIN.to_owned()))
+
+    let take_over = if view.awaits_take_over() {
+        Some(format!("warning: sales have not begun: {AWAITS_TAKE_OVER}"))
+    } else {
+        view.old_side_can_win().then(|| OLD_SIDE_CAN_WIN.to_owned())
+    };
+    undecided.chain(take_over)
 }
 
 /// Fails if the responding node has lost to another generation, or if a loser is still running.

@@ -22,7 +22,6 @@ use crate::cli::Session;
 use crate::cli::cells::local_time;
 use crate::cli::output::Output;
 use crate::cli::progress::{Progress, Stage};
-use crate::cli::restore::{self, NewNodeArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -37,12 +36,6 @@ pub(crate) enum SnapshotCommand {
         Offline: no node is contacted. BYTES is the size of a group's state; the file also has a header and checksums.\n\
         An order with items on several shards counts on each.")]
     Status(SnapshotStatusArgs),
-    /// An older name of `qiang restore`, for a backup file
-    #[command(
-        hide = true,
-        after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace"
-    )]
-    Restore(RestoreArgs),
 }
 
 #[derive(Debug, Args)]
@@ -57,14 +50,6 @@ pub(crate) struct SnapshotStatusArgs {
     file: PathBuf,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct RestoreArgs {
-    /// The backup file
-    file: PathBuf,
-    #[command(flatten)]
-    node: NewNodeArgs,
-}
-
 pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Save(args) if means_stdout(&args.file) => {
@@ -72,9 +57,6 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
         }
         SnapshotCommand::Save(args) => save(&args.file, session).await,
         SnapshotCommand::Status(args) => status(&args.file, &mut session.out),
-        SnapshotCommand::Restore(args) => {
-            restore::from_file(&args.file, &args.node, &mut session.out)
-        }
     }
 }
 

@@ -130,7 +130,7 @@ pub(super) async fn run(
     progress.end();
     let restored = restored?;
 
-    node.purpose.warn_if_unstated();
+    node.announce_take_over();
 
     let point = &restored.point;
     if let Some(all_series) = &restored.all_series {
@@ -175,7 +175,7 @@ pub(super) async fn run(
     let next_step = if node.is_copy() { "Start it" } else { "Stop the old cluster, then start it" };
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
-         Promotions: {}. Held orders: {}, of which {} are overdue. Expiry is held for a while after the start\n\
+         Promotions: {}. Held orders: {}, of which {} are overdue\n\
          {next_step}{}",
         options.data_dir.display(),
         options.node_id,

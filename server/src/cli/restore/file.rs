@@ -11,14 +11,14 @@ use super::NewNodeArgs;
 use crate::cli::output::Output;
 use crate::cli::raft::{describe_backup, header_json, unusable};
 
-pub(crate) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Result<(), Failure> {
+pub(super) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Result<(), Failure> {
     let options = node.options()?;
     let restored = restore(file, &options).map_err(|error| match &error {
         RestoreError::Backup(error) => unusable(file, error),
         _ => failure_of(&error),
     })?;
 
-    node.purpose.warn_if_unstated();
+    node.announce_take_over();
     if out.is_json() {
         return out.json(&restored_json(&restored, &options).to_string());
     }
@@ -32,7 +32,7 @@ pub(crate) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Re
     ))
 }
 
-pub(crate) fn from_tables(
+pub(super) fn from_tables(
     database: DatabaseUrl,
     (password_file, timeout_s): (Option<&PathBuf>, u32),
     node: &NewNodeArgs,

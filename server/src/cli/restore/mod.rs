@@ -16,8 +16,8 @@ use qiang_programs::program::Failure;
 use qiang_programs::sink::{DATABASE_TIMEOUT_S, DatabaseUrl};
 
 use self::archive::ArchiveArgs;
-pub(super) use self::file::{from_file, from_tables};
-pub(super) use self::new_node::{NewNodeArgs, PurposeArgs};
+use self::file::{from_file, from_tables};
+use self::new_node::NewNodeArgs;
 use super::output::Output;
 use super::values::Prompt;
 
@@ -28,8 +28,9 @@ use super::values::Prompt;
     qiang restore mysql://qiang@db.example/qiang --data-dir new --replace\n  \
     qiang restore archive --data-dir new --copy --until 2027-11-11T20:04:59+08:00\n  \
     qiang restore archive --data-dir new --replace --before-call-off phone\n\n\
-    Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can \
-    sell the same units. Held orders whose payment deadline has passed expire after a hold, of two minutes by default.\n\
+    Offline. The new cluster has its own id. With --replace, it sells and expires nothing until you have recovered \
+    the paid orders that it lacks, and have run `qiang raft take-over`. Stop the old cluster first: until the two reach \
+    each other, both can sell the same units.\n\
     A damaged file, or a gap in an archive before the target, gives exit code 6, and nothing is created."
 )]
 pub(crate) struct RestoreArgs {

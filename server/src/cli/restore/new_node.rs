@@ -28,15 +28,14 @@ pub(crate) struct NewNodeArgs {
     #[arg(long, value_name = "ADDRESS")]
     peer: Option<String>,
     #[command(flatten)]
-    pub(crate) purpose: PurposeArgs,
+    purpose: PurposeArgs,
 }
 
-/// The flags that say how a restored cluster relates to the original.
+// The flags that say how a restored cluster relates to the original. Neither is a safe default.
 #[derive(Debug, Clone, Copy, Args)]
-#[group(id = "purpose", multiple = false)]
-pub(crate) struct PurposeArgs {
-    /// Take the original's place after a disaster. If the original was only cut off, it can still
-    /// win until you run `qiang raft take-over`
+#[group(required = true, multiple = false)]
+struct PurposeArgs {
+    /// Take the original's place after a disaster. Sales begin with `qiang raft take-over`
     #[arg(long)]
     replace: bool,
     /// Create an independent copy, for staging or a drill, which may sell beside the original
@@ -44,36 +43,19 @@ pub(crate) struct PurposeArgs {
     copy: bool,
 }
 
-impl PurposeArgs {
-    fn get(self) -> RestorePurpose {
-        match (self.replace, self.copy) {
-            (true, _) => RestorePurpose::Replacement,
-            (_, true) => RestorePurpose::Copy,
-            _ => RestorePurpose::Unstated,
-        }
-    }
-
-    /// After a restore with neither flag: prints what that risks.
-    pub(crate) fn warn_if_unstated(self) {
-        if self.get() == RestorePurpose::Unstated {
-            print_stderr(format_args!(
-                "warning: neither --replace nor --copy was given. If the original cluster is only cut off, it \
-                 wins when it returns, and the orders of this one are lost. If it is down when this one first \
-                 sells, this one stops it. Before you start the node, restore again into an empty directory: \
-                 with --replace after a disaster, or with --copy for staging or a drill"
-            ));
-        }
-    }
-}
-
 impl NewNodeArgs {
-    /// This machine's node, in `data_dir`.
-    pub(crate) fn of_this_machine(data_dir: &Path, purpose: PurposeArgs) -> Self {
-        NewNodeArgs { data_dir: data_dir.to_owned(), node_id: None, dc: None, peer: None, purpose }
-    }
-
     pub(crate) fn is_copy(&self) -> bool {
         self.purpose.copy
+    }
+
+    /// After a restore with `--replace`: prints that the cluster waits for its operator.
+    pub(crate) fn announce_take_over(&self) {
+        if self.purpose.replace {
+            print_stderr(
+                "the new cluster sells nothing until you have recovered the paid orders that it \
+                 lacks, and have run `qiang raft take-over`",
+            );
+        }
     }
 
     pub(crate) fn options(&self) -> Result<RestoreOptions, Failure> {
@@ -104,7 +86,11 @@ impl NewNodeArgs {
                 dc: self.dc.clone().unwrap_or(config.node.dc),
             },
             storage: qiang_storage::Options { wal_warm_bytes: 0, ..defaults.storage_options() },
-            purpose: self.purpose.get(),
+            purpose: if self.is_copy() {
+                RestorePurpose::Copy
+            } else {
+                RestorePurpose::Replacement
+            },
         })
     }
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::Shard;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::checks::invariants::{InvariantChecker, ItemState, check_offers, check_orders, parts};
+use crate::environment::machine::Process;
 use crate::faults::Faults;
 use crate::scenario::{grow, settle};
 use crate::sim::Sim;
@@ -25,6 +26,10 @@ use crate::workloads::timed_sales;
 /// The new cluster's first machine, and those that join it. Their ids are unused.
 const FIRST: (u64, &str) = (1_001, "a");
 const OTHERS: [(u64, &str); 3] = [(1_002, "a"), (1_003, "b"), (1_004, "b")];
+
+/// A take-over is refused until the node has a leader and knows its generation.
+const TAKE_OVER_PAUSE: Duration = Duration::from_millis(100);
+const TAKE_OVER_WITHIN: Duration = Duration::from_mins(1);
 
 /// How long faults are injected while the new cluster grows.
 const FAULTS_LAST: Duration = Duration::from_secs(5);
@@ -50,6 +55,7 @@ pub async fn check(sim: &Arc<Sim>) -> Result<(), String> {
     std::fs::write(&path, file).map_err(|error| error.to_string())?;
     sim.restore(FIRST, &path).await?;
     let mut checker = InvariantChecker::default();
+    take_over(sim).await?;
     settle(sim, &mut checker).await?;
     check_restored(sim, &saved, &observations).await?;
     sim.stock().reset(|order| {
@@ -60,6 +66,19 @@ pub async fn check(sim: &Arc<Sim>) -> Result<(), String> {
     grow_during_faults(sim, &mut checker).await?;
     check_restored(sim, &saved, &observations).await?;
     sell(sim, &mut checker, "g", &observations).await
+}
+
+/// Until this, the restored cluster expires no order and serves no waiting list.
+async fn take_over(sim: &Sim) -> Result<(), String> {
+    let Process { life, node, .. } = sim.process(FIRST.0).ok_or("the restored node is down")?;
+    let take_over = async move {
+        while node.admin().take_over().await.is_err() {
+            sleep(TAKE_OVER_PAUSE).await;
+        }
+    };
+
+    let done = timeout(TAKE_OVER_WITHIN, life.spawn(take_over)).await;
+    done.ok().and_then(Result::ok).ok_or_else(|| "the restored node cannot take over".to_owned())
 }
 
 /// Adds three machines during faults and load.

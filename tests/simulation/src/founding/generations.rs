@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::{ChangeSetId, PromotionId, Replica, protocol};
-use qiang_raft::backup::{Reader, RestorePurpose, write_state};
+use qiang_raft::backup::{Reader, write_state};
 use qiang_raft::runtime::Random;
 use qiang_raft::{GroupStatus, Node};
 use qiang_storage::node_number;
@@ -160,35 +160,28 @@ impl Run {
 
         let old = any(&[OldCluster::Down, OldCluster::Scattered, OldCluster::Running]);
         let is_used = !one_in(4);
-        let purpose = match birth {
-            Birth::Restore | Birth::Rebuild if !is_directed && one_in(3) => {
-                RestorePurpose::Unstated
-            }
-            _ => RestorePurpose::Replacement,
-        };
-        self.note(format!("{birth:?}, {purpose:?}, {old:?}, used: {is_used}"));
+        self.note(format!("{birth:?}, {old:?}, used: {is_used}"));
         self.expected = Some(usize::from(is_used && old != OldCluster::Running));
 
         match birth {
             Birth::Restore | Birth::Rebuild => {
                 self.disturb(old).await;
                 let file = if birth == Birth::Restore { &backup } else { &rebuilt };
-                self.restore(file, purpose, is_used).await?;
+                self.restore(file, is_used).await?;
             }
             Birth::ForcedRecovery => self.recover_one_node(old, is_used).await?,
             Birth::RecoveryOnBothSides => self.recover_both_sides(is_used).await?,
         }
 
-        let is_replacement = purpose == RestorePurpose::Replacement;
-        if is_directed || is_replacement && birth != Birth::RecoveryOnBothSides && one_in(3) {
+        if is_directed || birth != Birth::RecoveryOnBothSides && one_in(3) {
             self.take_over_early(old).await?;
-        } else if is_replacement && is_used && self.expected == Some(0) {
+        } else if is_used && self.expected == Some(0) {
             self.send_buyers_to(any(&[0, 1])).await?;
         }
 
         if one_in(4) {
             self.expected = None;
-            self.restore(any(&[&backup, &rebuilt]), purpose, one_in(2)).await?;
+            self.restore(any(&[&backup, &rebuilt]), one_in(2)).await?;
         }
 
         sleep(QUORUM_TIMES_PRECISION).await;
@@ -316,12 +309,7 @@ impl Run {
     }
 
     /// Restores `file` on a new host. Sometimes its clock is wrong, or a second node joins it.
-    async fn restore(
-        &mut self,
-        file: &Path,
-        purpose: RestorePurpose,
-        is_used: bool,
-    ) -> Result<(), String> {
+    async fn restore(&mut self, file: &Path, is_used: bool) -> Result<(), String> {
         let site = self.deployment.site.clone();
         let first = self.deployment.hosts.len();
         let number = first as u64 + 1;
@@ -338,7 +326,7 @@ impl Run {
             ..HostSettings::of(number)
         };
         let mut hosts = vec![Host::with(number, &site, settings(number, None))];
-        hosts[0].restore(file, purpose)?;
+        hosts[0].restore(file)?;
         if one_in(3) {
             let peers = Some(vec![Net::name(number)]);
             hosts.push(Host::with(number + 1, &site, settings(number + 1, peers)));

@@ -119,13 +119,13 @@ impl Host {
     }
 
     /// Restores a backup onto its empty volume, as node 1 of a new cluster.
-    pub fn restore(&self, backup: &Path, purpose: RestorePurpose) -> Result<(), String> {
+    pub fn restore(&self, backup: &Path) -> Result<(), String> {
         let options = RestoreOptions {
             data_dir: self.dir(),
             node_id: 1,
             info: self.settings.info(&self.site.net, self.number),
             storage: storage(),
-            purpose,
+            purpose: RestorePurpose::Replacement,
         };
         let contents = inspect(backup).map_err(|error| error.to_string())?;
         let cluster_id = new_cluster_id(&contents.header.cluster_id, &contents.meta, &options);

@@ -9,7 +9,6 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{Pin, PromotionId, Refusal};
-use qiang_raft::backup::RestorePurpose;
 use qiang_raft::runtime::Random;
 use qiang_storage::node_number;
 use rand::RngExt;
@@ -118,7 +117,7 @@ impl Deployment {
             ..HostSettings::of(number)
         };
         let mut restored = Host::with(number, &self.site, settings);
-        restored.restore(&backup, RestorePurpose::Replacement)?;
+        restored.restore(&backup)?;
 
         let until_crash = Duration::from_millis(Random.random_range(0..RESTORED_CRASHES_WITHIN_MS));
         let mut has_sold = sells_within(&mut restored, promotion, until_crash).await;

@@ -33,7 +33,7 @@ impl Copies {
             [(RESTORED, ["restore", &backup]), (REBUILT, ["restore", &database])]
         {
             let mut command = Command::new(binary());
-            command.args(arguments).arg("--data-dir").arg(home.path().join(name));
+            command.args(arguments).args(["--copy", "--data-dir"]).arg(home.path().join(name));
             command.env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD);
             run(command.envs(sale.clock.environment())).ok();
         }

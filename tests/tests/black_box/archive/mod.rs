@@ -157,10 +157,11 @@ impl Archive {
         verified.json()["series"].as_array().expect("series").clone()
     }
 
-    /// Restores into the new directory `name`.
+    /// Restores into the new directory `name`, as a replacement unless `flags` has `--copy`.
     fn restore(&self, name: &str, flags: &[&str]) -> Run {
         let mut command = self.command(&["restore"]);
         command.arg("--data-dir").arg(self.home.path().join(name));
+        command.args((!flags.contains(&"--copy")).then_some("--replace"));
         run(command.args(["-o", "json"]).args(flags))
     }
 
@@ -206,8 +207,9 @@ fn feed_end(node: &Node) -> (String, String) {
 
 /// Grabs one unit of the promotion `A`.
 #[track_caller]
+/// Also sells on a restored node that has not taken over.
 fn sell(node: &Node, order: &str) {
-    node.grab(order, order).of("A", 1).granted();
+    node.recovering().grab(order, order).of("A", 1).granted();
 }
 
 fn has_order(node: &Node, order: &str) -> bool {

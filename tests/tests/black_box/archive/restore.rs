@@ -84,7 +84,8 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
     let confirmed = archive.restore("other", &[&undo[..], &["--yes"]].concat());
     assert_eq!(confirmed.json()["held_orders"], 0);
     let [from, to] = [archive.dir(), node.scratch("asked")].map(|dir| dir.display().to_string());
-    node.cli_with_slow_yes(&["restore", &from, "--data-dir", &to, undo[0], undo[1]]).ok();
+    node.cli_with_slow_yes(&["restore", &from, "--data-dir", &to, "--replace", undo[0], undo[1]])
+        .ok();
 
     for refund in [false, true] {
         node.promotion_by_id("B").call_off(refund).expect(200);
@@ -121,7 +122,7 @@ fn the_printed_start_command_keeps_the_settings_of_the_node() {
     let node = Node::start();
     let archive = Archive::of(&node, &[]);
     let data_dir = node.scratch("new");
-    let mut restore = archive.command(&["restore"]);
+    let mut restore = archive.command(&["restore", "--replace"]);
     let restored = run(restore.arg("--data-dir").arg(&data_dir));
     let start = format!(
         "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id 1",

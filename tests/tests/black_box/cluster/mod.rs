@@ -29,6 +29,7 @@ mod redundancy;
 mod restored;
 mod reused_term;
 mod slow_link;
+mod take_over;
 mod upgrade;
 mod witness;
 

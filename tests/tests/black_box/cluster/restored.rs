@@ -39,9 +39,10 @@ fn list_as_peer(node: &mut Node, peer: &Node) {
     node.set_flags(&["--peers", &peer.peer_address()]);
 }
 
+/// Sells as an operator can before a take-over, which would decide the verdict.
 #[track_caller]
 fn sell(node: &Node, order: &str) {
-    node.grab(order, order).of("A", 1).granted();
+    node.recovering().grab(order, order).of("A", 1).granted();
 }
 
 /// Sends grabs to a starting node until it knows of the verdict against it. None may be granted.
@@ -50,7 +51,7 @@ fn sell(node: &Node, order: &str) {
 fn loses_without_selling(node: &Node) -> String {
     let grab = node.grab("oversold", "mallory").of("A", 1).body();
     wait_until(FAILS_OVER_WITHIN, "the node has lost", || {
-        let refused = node.try_post("/v1/grabs", &grab);
+        let refused = node.recovering().try_post("/v1/grabs", &grab);
         let refused = refused.map_err(|error| error.to_string())?;
         assert_ne!(refused.status, 200, "{refused}");
         let reason = node.get("/readyz").text;
@@ -69,7 +70,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     let backup = back_up(&source);
     sell(&source, "old");
     source.kill();
-    let mut new = restored(&backup, &[]);
+    let mut new = restored(&backup, &["--replace"]);
     new.restart();
     sell(&new, "new");
     list_as_peer(&mut source, &new);
@@ -99,8 +100,8 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     sell(&new, "newer");
     let status = new.cli(&["raft", "status"]);
     status.fails_naming(6, &["split brain", &source.peer_address()]);
-    let needless = new.post_text("/v1/cluster/take-over", "");
-    needless.refused(409, "cluster_refused");
+    // Winning a verdict lets no buyer in.
+    new.grab("buyer", "buyer").of("A", 1).refused(503, "unavailable");
 
     // The winner may only be rebooting.
     new.kill();
@@ -143,8 +144,8 @@ fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_
         node.launch(false);
         node
     };
-    let mistake = beside("p", &[]);
-    let others = [beside("p", &["--copy"]), beside("s", &[])];
+    let mistake = beside("p", &["--replace"]);
+    let others = [beside("p", &["--copy"]), beside("s", &["--replace"])];
     let reason = loses_without_selling(&mistake);
     assert!(reason.contains(&source.peer_address()), "{reason}");
     assert!(!reason.contains("export"), "it has no orders: {reason}");
@@ -157,14 +158,16 @@ fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_
 }
 
 #[test]
-fn a_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_restart() {
+fn a_busier_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_restart() {
     let mut source = Node::start();
-    let mut staging = restored(&back_up(&source), &[]);
+    let mut staging = restored(&back_up(&source), &["--replace"]);
     staging.restart();
-    staging.grab("refused", "alice").of("A", 11).response();
+    staging.recovering().grab("refused", "alice").of("A", 11).response();
     assert_eq!(local_view(&staging)["generation"]["has_changes"], false);
     sell(&staging, "staging");
     assert_eq!(local_view(&staging)["generation"]["has_changes"], true);
+    sell(&source, "first");
+    sell(&source, "second");
     // The file system has its own clock, which libfaketime does not shift.
     let now = fs::File::create(source.scratch("now")).and_then(|file| file.metadata()?.modified());
     let after_sale = now.expect("a file in the test's directory") + QUORUM_TIMES_LAG;
@@ -223,7 +226,8 @@ fn after_an_early_take_over_a_busier_source_loses_until_it_takes_over_too() {
     }
     let needless = source.cli(&["raft", "take-over", "--yes"]);
     needless.fails_naming(1, &["replaces none"]);
-    assert!(warns_of_old_side(&new) && !warns_of_old_side(&source));
+    assert_eq!(local_view(&new)["replacement"]["old_side_can_win"], true);
+    assert!(!warns_of_old_side(&source));
     let unconfirmed = new.cli(&["raft", "take-over"]);
     unconfirmed.fails_naming(2, &["still selling", "is discarded", "itself recovered"]);
     for _ in 0..2 {
@@ -260,23 +264,24 @@ fn a_recovery_that_has_abandoned_no_majority_needs_no_take_over() {
 }
 
 #[test]
-fn a_restore_warns_unless_it_has_one_of_replace_and_copy() {
+fn a_restore_needs_one_of_replace_and_copy() {
     let source = Node::start();
     let backup = back_up(&source);
     let restore = |flags: &[&str]| {
         let dir = source.scratch(&format!("new{}", flags.concat()));
         let [backup, dir] = [&backup, &dir].map(|path| path.to_str().expect("UTF-8"));
-        source.cli(&[&["raft", "snapshot", "restore", backup, "--data-dir", dir], flags].concat())
+        source.cli(&[&["restore", backup, "--data-dir", dir], flags].concat())
     };
-    for flags in [&[][..], &["--replace"], &["--copy"]] {
-        let run = restore(flags);
-        assert_eq!(run.ok().contains("node.toml"), flags != ["--copy"], "{run}");
-        let warns = run.stderr.contains("neither --replace nor --copy");
-        assert_eq!(warns, flags.is_empty(), "{run}");
+
+    for flag in ["--replace", "--copy"] {
+        let run = restore(&[flag]);
+        assert_eq!(run.ok().contains("node.toml"), flag == "--replace", "{run}");
+        assert_eq!(run.stderr.contains("take-over"), flag == "--replace", "{run}");
     }
-    restore(&["--replace", "--copy"]).fails_naming(2, &["--replace", "--copy"]);
-    let offline = source.cli(&["flows", "rebuild", "--data-dir", "none", "--replace"]);
-    offline.fails_naming(2, &["--from-sql"]);
+    for flags in [&[][..], &["--replace", "--copy"]] {
+        restore(flags).fails_naming(2, &["--replace", "--copy"]);
+    }
+    assert!(!source.scratch("new").exists());
 }
 
 #[test]
@@ -290,7 +295,7 @@ fn a_restored_node_at_the_address_of_a_member_loses_although_it_has_no_peers() {
     cluster.wait_for_leaders();
     let node = cluster.node_mut(1);
     fs::remove_dir_all(node.data_dir()).expect("deleted");
-    restore(&backup, node, &[]);
+    restore(&backup, node, &["--replace"]);
     node.launch(false);
     loses_without_selling(node);
     sell(cluster.node(2), "real");
@@ -298,7 +303,7 @@ fn a_restored_node_at_the_address_of_a_member_loses_although_it_has_no_peers() {
 
 #[test]
 fn a_restored_node_that_an_older_binary_has_halted_stays_halted() {
-    let node = restored(&back_up(&Node::start()), &[]);
+    let node = restored(&back_up(&Node::start()), &["--replace"]);
     let evidence = "node 2 of cluster 93f7 calls this node as its node 1";
     let marker = node.data_dir().join("second-cluster");
     fs::write(marker, format!("restored: {evidence}\n")).expect("written");
@@ -314,7 +319,7 @@ fn an_old_node_without_a_quorum_stops_nothing_and_is_recovered_only_by_force() {
     let backup = back_up(cluster.node(1));
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
-    let mut new = restored(&backup, &[]);
+    let mut new = restored(&backup, &["--replace"]);
     list_as_peer(&mut new, cluster.node(1));
     new.restart();
     cluster.node_mut(1).launch(false);

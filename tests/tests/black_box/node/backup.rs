@@ -47,7 +47,7 @@ fn save(node: &Node, file: &Path) -> Value {
 }
 
 fn restore(file: &Path, data_dir: &Path) -> Run {
-    let arguments = ["restore", path_str(file), "--data-dir"];
+    let arguments = ["restore", path_str(file), "--replace", "--data-dir"];
     offline(&[&arguments[..], &[path_str(data_dir), "-o", "json"]].concat())
 }
 
@@ -62,7 +62,7 @@ pub fn restored(file: &Path, data_dir: &Path) -> Node {
 pub fn restored_as(node: NodeBuilder, file: &Path, data_dir: &Path) -> Node {
     restore(file, data_dir).ok();
     let mut node = node.data_dir(data_dir).prepare();
-    node.restart();
+    node.restart_and_take_over();
     node
 }
 
@@ -118,7 +118,8 @@ fn a_restore_refuses_the_flags_of_another_source() {
         (&["mysql://me:secret@db/qiang"], "--password-file"),
         (&["no-such-backup"], "does not exist"),
     ] {
-        let refused = offline(&[&["restore", "--data-dir", path_str(&dir)], arguments].concat());
+        let refused =
+            offline(&[&["restore", "--copy", "--data-dir", path_str(&dir)], arguments].concat());
         refused.fails_naming(2, &[named]);
         assert!(!refused.stderr.contains("secret") && !dir.exists());
     }
@@ -387,10 +388,7 @@ fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
     let absent = node.scratch("absent.qiang");
     offline(&["raft", "snapshot", "status", path_str(&absent)])
         .fails_naming(5, &[path_str(&absent)]);
-    let (file, dir) = (path_str(&absent), path_str(&data_dir));
-    offline(&["raft", "snapshot", "restore", file, "--data-dir", dir]).fails_naming(5, &[file]);
-    // `qiang restore` has always treated an absent source as a usage error.
-    restore(&absent, &data_dir).fails_naming(2, &[file]);
+    restore(&absent, &data_dir).fails_naming(2, &[path_str(&absent)]);
     assert!(!data_dir.exists());
 }
 
@@ -461,8 +459,7 @@ fn a_restore_with_invalid_node_settings_is_refused() {
     for (flag, value) in
         [("--dc", "witness"), ("--dc", "not a name"), ("--peer", "nowhere"), ("--node-id", "0")]
     {
-        let arguments =
-            ["raft", "snapshot", "restore", path_str(&file), "--data-dir", path_str(&data_dir)];
+        let arguments = ["restore", path_str(&file), "--copy", "--data-dir", path_str(&data_dir)];
         offline(&[&arguments[..], &[flag, value]].concat()).exits(2);
         assert!(!data_dir.exists(), "{flag} {value}");
     }

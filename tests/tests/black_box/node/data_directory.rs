@@ -385,7 +385,7 @@ fn offline_commands_run_as_root_keep_the_owner_of_the_directory() {
     for command in ["verify", "rebuild", "export"] {
         node.cli(&["flows", command, "--data-dir", path_str(&data_dir)]).ok();
     }
-    let restore = ["raft", "snapshot", "restore", path_str(&backup), "--data-dir"];
+    let restore = ["restore", path_str(&backup), "--copy", "--data-dir"];
     node.cli(&[&restore[..], &[path_str(&restored)]].concat()).ok();
     let made = contents(&restored).into_keys().chain(folders(&restored));
     for path in paths().chain(made) {

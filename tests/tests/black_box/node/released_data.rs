@@ -151,12 +151,12 @@ fn the_archive_of_each_release_is_restored() {
             (release.join("archive"), clock.apply_to(Node::builder()).prepare());
         run(Command::new(binary()).args(["archive", "verify"]).arg(&archive)).ok();
         run(Command::new(binary())
-            .arg("restore")
+            .args(["restore", "--replace"])
             .arg(&archive)
             .arg("--data-dir")
             .arg(node.data_dir()))
         .ok();
-        node.restart();
+        node.restart_and_take_over();
         assert_continues(&node, &release);
     }
 }

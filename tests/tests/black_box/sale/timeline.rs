@@ -154,7 +154,7 @@ fn the_timeline_of_a_restored_cluster_continues_from_the_remaining_stock() {
     let (file, dir) = (old.scratch("backup"), old.scratch("restored"));
     let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a string"));
     old.cli(&["raft", "snapshot", "save", file_name]).ok();
-    old.cli(&["raft", "snapshot", "restore", file_name, "--data-dir", dir_name]).ok();
+    old.cli(&["restore", file_name, "--copy", "--data-dir", dir_name]).ok();
     let mut node = Node::builder().data_dir(&dir).prepare();
     node.restart();
     node.grab("o-2", "bob").of("A", 2).granted();

@@ -1,9 +1,12 @@
 //! `examples/recovery/recover.py`, with the file and the output of its page.
 
 use super::{ROOT, blocks, read};
-use qiang_tests::{DocExamples, Node, free_port, matches_printed, run, skip_missing, succeeds};
+use qiang_tests::{
+    DocExamples, Node, free_port, matches_printed, run, skip_missing, succeeds, wait_until,
+};
 use serde_json::json;
 use std::process::Command;
+use std::time::Duration;
 
 const PAGE: &str = "docs/operations/restore.md";
 
@@ -76,4 +79,50 @@ fn a_repaired_order_counts_for_the_card_that_paid() {
     let run = run(command.arg("--repair").arg(&file));
     assert_eq!(run.stdout, "o-1: repaired\nOrders that differ: 0\n");
     grab("o-2", "good").refused(409, "key_limit");
+}
+
+#[test]
+fn the_script_repairs_a_restored_cluster_before_its_take_over() {
+    if !succeeds("python3", &["--version"]) {
+        return skip_missing("python3-venv");
+    }
+    let source = Node::start();
+    source.promotion("watch").create();
+    source.promotion("list").quantity(0).waiting_list(9).create();
+    source.grab("o-2", "o-2").of("list", 1).waits();
+    source.promotion("draw").quantity(1).waiting_list(9).draw_in_ms(3_600_000).create();
+
+    let mut node = Node::builder().patient().prepare();
+    let (backup, file) = (source.scratch("backup"), source.scratch("paid.csv"));
+    let [backup, dir] = [&backup, node.data_dir()].map(|path| path.to_str().expect("UTF-8"));
+    source.cli(&["backup", backup]).ok();
+    source.cli(&["restore", backup, "--data-dir", dir, "--replace"]).ok();
+    node.restart();
+
+    let paid = "order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency\n\
+                o-1,o-1,203.0.113.1,web,watch,1,,\n\
+                o-2,o-2,203.0.113.2,web,list,1,,\n\
+                o-3,o-3,203.0.113.3,web,draw,1,,\n";
+    std::fs::write(&file, paid).expect("a file");
+    let repair = || {
+        let mut command = Command::new(format!("{ROOT}/examples/recovery/recover.py"));
+        run(command.env("QIANG_SERVER", node.http_address()).arg("--repair").arg(&file)).stdout
+    };
+
+    node.promotion_by_id("list").merge(&json!({"add_quantity": 1})).expect(200);
+    let found = repair();
+    for line in ["o-1: repaired", "o-2: refused: order_waiting", "o-3: refused: draw_pending"] {
+        assert!(found.contains(line), "{found}");
+    }
+
+    // The page's steps for these two findings.
+    node.recovering().grab("o-3", "o-3").of("draw", 1).waits();
+    let due = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
+    node.promotion_by_id("draw").merge(&due).expect(200);
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+    wait_until(Duration::from_secs(30), "the lists are served", || {
+        let states = ["o-2", "o-3"].map(|order| node.order(order).state());
+        (states == ["held"; 2]).then_some(()).ok_or(format!("{states:?}"))
+    });
+    assert_eq!(repair(), "o-2: repaired\no-3: repaired\nOrders that differ: 0\n");
 }

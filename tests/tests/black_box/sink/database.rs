@@ -148,10 +148,10 @@ pub(super) fn node_created_by(
     data_dir: &Path,
 ) -> Node {
     let mut make = Command::new(binary());
-    make.args(arguments).arg("--data-dir").arg(data_dir);
+    make.args(arguments).args(["--replace", "--data-dir"]).arg(data_dir);
     run(make.envs(environment.iter().copied())).ok();
     let mut node = Node::builder().data_dir(data_dir).prepare();
-    node.restart();
+    node.restart_and_take_over();
     node
 }
 
@@ -184,8 +184,7 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     drop(sink);
     drop(node);
 
-    let node =
-        node_created_by(&["raft", "snapshot", "restore", file], &[], &home.path().join("restored"));
+    let node = node_created_by(&["restore", file], &[], &home.path().join("restored"));
     cart(&node, "after", "carol");
     run(&mut database.sink(&node.http_address(), &[]))
         .fails_naming(1, &["other_history", "--reconcile"]);
@@ -323,7 +322,7 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL ORDER BY 1";
         assert_eq!(database.query(purged), [["again"], ["gone"]]);
 
-        let rebuild = ["flows", "rebuild", "--from-sql", &database.url()];
+        let rebuild = ["restore", &database.url()];
         let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
         let rebuilt = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
         rebuilt.get("/v1/orders/again").refused(404, "order_not_found");

@@ -23,11 +23,11 @@ pub(super) fn rebuild(database: &Database) -> RebuiltNode {
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("data");
     let mut command = Command::new(binary());
-    command.args(["flows", "rebuild", "--replace", "--from-sql", &database.url(), "--data-dir"]);
+    command.args(["restore", "--replace", &database.url(), "--data-dir"]);
     let made = run(command.arg(&data_dir).env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD));
     made.ok();
     let mut node = Node::builder().data_dir(&data_dir).prepare();
-    node.restart();
+    node.restart_and_take_over();
     // If the tables had no usable revenue, the node counts it soon after its start.
     wait_until(WITHIN, "the revenue is counted", || {
         let mut lines = whole_state(&node).into_iter();
@@ -181,7 +181,7 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
     let paid =
         "SELECT order_id FROM orders WHERE pin = 'alice' AND confirmed_at IS NOT NULL ORDER BY 1";
     for name in ["newer", "older"] {
-        let restore = ["raft", "snapshot", "restore", &file("backup")];
+        let restore = ["restore", &file("backup")];
         let node = node_created_by(&restore, &[], &home.path().join(name));
         let kept = json!({"items": [{"promotion_id": "A", "quantity": 1}], "refund": true});
         node.order("reduced").change(&kept).expect(200);
@@ -256,7 +256,7 @@ fn tables_follow_an_unrelated_cluster_only_by_force_and_can_be_brought_back() {
         unrelated.promotion_by_id("A").resume().expect(200);
     }
     follow(&unrelated, &[]);
-    let restore = ["raft", "snapshot", "restore", backup.to_str().expect("UTF-8")];
+    let restore = ["restore", backup.to_str().expect("UTF-8")];
     let recovered = node_created_by(&restore, &[], &node.scratch("recovered"));
     assert_eq!(whole_state(&recovered), state);
     follow(&recovered, &["paid"]);
@@ -273,7 +273,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
     let path = |name: &str| node.scratch(name).to_str().expect("UTF-8").to_owned();
     let restored = |backup: &str| {
         let data_dir = node.scratch(&format!("{backup}.data"));
-        node_created_by(&["raft", "snapshot", "restore", &path(backup)], &[], &data_dir)
+        node_created_by(&["restore", &path(backup)], &[], &data_dir)
     };
     node.cli(&["raft", "snapshot", "save", &path("first")]).ok();
     node.order("paid").confirm().expect(200);
@@ -437,7 +437,7 @@ fn tables_of_one_promotion_are_not_rebuilt_until_a_run_without_the_filter_comple
     });
     drop(sink);
     let mut refused = Command::new(binary());
-    refused.args(["flows", "rebuild", "--from-sql", &database.url(), "--data-dir"]);
+    refused.args(["restore", "--replace", &database.url(), "--data-dir"]);
     refused.arg(node.scratch("rebuilt"));
     run(refused.env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD))
         .fails_naming(2, &["--promotion"]);

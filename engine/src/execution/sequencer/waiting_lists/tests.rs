@@ -370,3 +370,21 @@ fn orders_are_served_at_the_start_of_a_pool_that_became_ample_before_it() {
     idle_batch_at(sequencer, 50_000);
     assert!(is_served(sequencer, "bob"));
 }
+
+#[test]
+fn paused_lists_are_neither_drawn_nor_served_until_the_pause_ends() {
+    let sequencer = &mut leader();
+    let draw = Some(Draw::new(UnixMs(2_000), [7; 32]));
+    create(sequencer, "drawn", 1, Terms { draw, ..with_list(&[]) });
+    create(sequencer, "seat", 0, with_list(&[]));
+    grab(sequencer, "drawn", "ann", true);
+    grab(sequencer, "seat", "bob", true);
+
+    let paused = DecisionContext { are_lists_paused: true, ..DecisionContext::at(UnixMs(3_000)) };
+    sequencer.begin_batch(paused);
+    add_units(sequencer, "seat", 1);
+    assert!(!is_served(sequencer, "ann") && !is_served(sequencer, "bob"));
+
+    idle_batch_at(sequencer, 4_000);
+    assert!(is_served(sequencer, "ann") && is_served(sequencer, "bob"));
+}

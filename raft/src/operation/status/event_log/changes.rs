@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::throttle::{Line, Throttle, spell};
 use crate::base::health_state::{Cause, DiskHealth, NotSelling};
 use crate::base::peer::ConnectFailure;
+use crate::operation::lineage::AWAITS_TAKE_OVER;
 use crate::replication::clock::uptime::ExpiryHold;
 
 /// A shorter stop of sales is a failover, which only delays requests. The new leader gets a line.
@@ -35,6 +36,7 @@ pub(super) struct Observation {
     pub disk: DiskHealth,
     pub leader: Option<Leader>,
     pub not_selling: Option<NotSelling>,
+    pub awaits_take_over: bool,
     /// The other members, by id.
     pub peers: BTreeMap<u64, Peer>,
     /// `None` while this node's replica is behind. So is `site_mode`.
@@ -104,6 +106,7 @@ pub(super) struct Changes {
     slow_disk_since: Option<Instant>,
     leader: Option<u64>,
     has_sold: bool,
+    has_logged_take_over: bool,
     stop: Option<Stop>,
     peers: BTreeMap<u64, PeerState>,
     membership: Membership,
@@ -121,6 +124,7 @@ impl Changes {
             slow_disk_since: None,
             leader: None,
             has_sold: false,
+            has_logged_take_over: false,
             stop: None,
             peers: BTreeMap::new(),
             membership: Membership::new(),
@@ -150,6 +154,7 @@ impl Changes {
 
         match &observation.not_selling {
             Some(why) => self.on_not_selling(why),
+            None if observation.awaits_take_over => self.on_awaiting_take_over(),
             None => self.on_selling(),
         }
         self.compare_hold(observation.hold, observation.now);
@@ -252,6 +257,13 @@ impl Changes {
 
         if becomes_long {
             throttle.expedite();
+        }
+    }
+
+    fn on_awaiting_take_over(&mut self) {
+        if !std::mem::replace(&mut self.has_logged_take_over, true) {
+            let text = format!("this node is not selling yet: {AWAITS_TAKE_OVER}");
+            self.push(Subject::Sales, Line::warning("sales_stopped", text));
         }
     }
 

@@ -26,6 +26,7 @@ use crate::base::cluster::member::Duty;
 use crate::base::options::PolicyCell;
 use crate::base::runtime::sleep_to_tick;
 use crate::replication::clock::uptime::Uptime;
+use crate::replication::group::sales_permit::TakeOver;
 use crate::replication::group::status::members;
 use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
 
@@ -61,13 +62,16 @@ impl EventLog {
         let cluster = groups.meta_state.borrow().cluster.clone();
         // A replica that is catching up passes through states that are long over.
         let is_current = groups.has_caught_up(SALES_GROUP) && groups.has_caught_up(META_GROUP);
-        let expiry = self.policy.get().expiry;
+        let awaits_take_over = groups.shards.permit.take_over.load() == TakeOver::Awaited;
+        // The hold that follows a restore has no end until the take-over.
+        let expiry = if awaits_take_over { None } else { self.policy.get().expiry };
 
         Observation {
             now,
             disk: groups.health_of(groups.node_id).disk,
             leader: self.leader(&cluster),
             not_selling: self.status.why_not_selling(),
+            awaits_take_over,
             peers: self.peers(&cluster),
             membership: is_current.then(|| self.membership(&cluster)),
             site_mode: is_current.then(|| groups.shards.sites.mode()),

@@ -28,6 +28,7 @@ fn serving(ms: u64) -> Serving {
         quorum_at: Instant::now(),
         commit_time: Duration::ZERO,
         has_unpaid_orders: true,
+        awaits_take_over: false,
         policy: Some(POLICY),
     }
 }
@@ -71,6 +72,16 @@ async fn even_a_quick_restart_of_all_nodes_is_an_outage() {
 async fn an_outage_of_unknown_length_gets_the_limit() {
     assert_eq!(held_ms(&started(0, None), 0), LIMIT_MS);
     assert_eq!(held_ms(&started(0, Some(served(DAY_MS))), 0), LIMIT_MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_expires_until_a_take_over_and_for_the_limit_after_it() {
+    let uptime = started(0, Some(served(0)));
+    let waiting = |ms| Serving { awaits_take_over: true, ..serving(ms) };
+    let policy = Some(ExpiryPolicy { outage_hold_ms_max: 0, ..POLICY });
+    assert!(!uptime.record_serving(Serving { policy, ..waiting(0) }));
+    assert!(!uptime.record_serving(waiting(DAY_MS)));
+    assert_eq!(held_ms(&uptime, DAY_MS), LIMIT_MS);
 }
 
 #[tokio::test(start_paused = true)]

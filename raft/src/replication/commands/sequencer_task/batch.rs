@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::SequencerTask;
 use crate::base::runtime::spawn;
+use crate::replication::group::sales_permit::TakeOver;
 use crate::replication::group::status::members;
 use crate::replication::mailbox::command_list::ReplySender;
 
@@ -65,6 +66,11 @@ impl SequencerTask {
             || self.paced_batch_at().is_some_and(|at| at <= Instant::now())
     }
 
+    /// Whether the units must stay as they are, because lost orders may need them.
+    pub(super) fn awaits_take_over(&self) -> bool {
+        self.group.permit.take_over.load() == TakeOver::Awaited
+    }
+
     /// Whether a new command would miss the next batch.
     pub(super) fn has_backlog(&self) -> bool {
         self.group.mailbox.is_full() || self.group.mailbox.depth() > self.events_max
@@ -91,6 +97,7 @@ impl SequencerTask {
             protocol_version: self.group.protocol_version(),
             is_memory_full: self.group.memory.is_any_node_full(),
             is_disk_full: self.group.disk.refuses_grabs(),
+            are_lists_paused: self.awaits_take_over(),
             ..DecisionContext::at(now)
         });
 

@@ -68,6 +68,7 @@ impl SequencerTask {
             quorum_at,
             commit_time,
             has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
+            awaits_take_over: self.awaits_take_over(),
             policy: if is_config_current { policy } else { None },
         });
 

@@ -242,7 +242,8 @@ impl Problem {
 
     /// Adds the retry delay. It is also written to the body, because a result in a batch has no
     /// `Retry-After` header.
-    pub(crate) fn with_retry_after_ms(mut self, after_ms: u64) -> Self {
+    #[must_use]
+    pub fn with_retry_after_ms(mut self, after_ms: u64) -> Self {
         self.0.retry_after_ms = Some(after_ms);
         self
     }

@@ -34,6 +34,7 @@ const LINE_BYTES: usize = 256;
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (query, known_history, scan_limit) = parse_flows(query)?;
     let known = known_history.as_deref();
+    check_history_is_named(context, query.after, known)?;
 
     let mut phase = context.phase.clone();
     let at_once = FlowQuery { wait: Duration::ZERO, ..query.clone() };
@@ -94,6 +95,23 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
         order_id,
     };
     Ok((query, history, scan_limit))
+}
+
+/// Refuses a cursor without its history id, if it may belong to an earlier change feed. Its reader
+/// would skip the changes that have got the lower cursors again.
+pub(super) fn check_history_is_named(
+    context: &ServerContext,
+    after: u64,
+    history: Option<&str>,
+) -> Result<(), Problem> {
+    if history.is_some() || !context.service.node().is_ambiguous(after) {
+        return Ok(());
+    }
+
+    let detail = "is missing: this cluster was restored or has lost changes, so the cursor may \
+        belong to an earlier change feed. Send the history id that came with the cursor. If you \
+        have not stored it, read the feed again from the start";
+    Err(Problem::invalid("history", detail))
 }
 
 pub(super) fn problem_of(error: FlowError) -> Problem {

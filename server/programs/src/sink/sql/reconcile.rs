@@ -13,12 +13,14 @@ use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use super::position::{CopyScope, TablePosition};
 use super::repair::LOST_INDEX;
 use super::schema::PAGE_ROWS;
 use super::tables::FlowRow;
 use super::writer::{SessionEnd, SqlSession};
+use crate::client::flow_reader::HttpFlowReader;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 use crate::sink::flow::SinkFlow;
@@ -106,10 +108,9 @@ impl SqlSession<'_> {
     }
 
     fn is_in_cluster(&mut self, flow: &FlowRow) -> Result<bool, SessionEnd> {
-        let shard = flow.shard;
-        let before = flow.flow_cursor - 1;
-        let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
-        let response = self.request(self.writer.client.get(&path))?;
+        let before = Some(flow.flow_cursor - 1);
+        let mut reader = HttpFlowReader::new(&self.writer.client, flow.shard, before).with_limit(1);
+        let page = self.request(reader.next(Duration::ZERO))?;
 
         // Compare only the identifying fields, because the same flow can have different JSON. Its
         // buyer may be erased in only one history, and a later version may have added fields.
@@ -117,7 +118,7 @@ impl SqlSession<'_> {
             let flow = SinkFlow::read(line).ok()?;
             Some((flow.cursor, flow.at, flow.type_name, flow.order_id, flow.promotion_id))
         };
-        let in_cluster = identity(response.text()?.trim_end());
+        let in_cluster = page.lines().next().and_then(identity);
         Ok(in_cluster.is_some() && in_cluster == identity(&flow.flow))
     }
 

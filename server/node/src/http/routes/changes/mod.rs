@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use self::page::{FeedFilter, FeedPage, FeedView};
-use super::flows::{FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, problem_of};
+use super::flows::{FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, check_history_is_named, problem_of};
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 
 /// Minimum interval between two log reads of a long poll. Without it, a request whose filter
@@ -48,6 +48,8 @@ pub(crate) async fn read(
     headers: &HeaderMap,
 ) -> ApiResult {
     let query = parse_changes(query, old_sink::is_sender(query, headers))?;
+    check_history_is_named(context, query.after.unwrap_or(0), query.history.as_deref())?;
+
     let (history, page, end) = read_page(context, query).await.map_err(problem_of)?;
     if page.is_blocked() && page.is_empty() {
         return Err(old_sink::refusal());

@@ -1,11 +1,11 @@
 //! The generations of a cluster, as `GET /v1/cluster` shows them.
 
-use qiang_api::reply::cluster_view::SecondLifeView;
+use qiang_api::reply::cluster_view::{NotSellingView, SecondLifeView};
 use qiang_api::reply::generation_view::{
     GenerationView, OtherGenerationView, ReplacementView, StandingView,
 };
 use qiang_api::reply::time::Time;
-use qiang_raft::{LineageStatus, OtherGeneration, Replacement, Side, Standing};
+use qiang_raft::{AWAITS_TAKE_OVER, LineageStatus, OtherGeneration, Replacement, Side, Standing};
 use qiang_storage::node_number;
 
 pub(super) fn generation_view(side: &Side) -> GenerationView {
@@ -40,6 +40,13 @@ pub(super) fn replacement_view(replacement: Replacement) -> ReplacementView {
     ReplacementView {
         taken_over: replacement.has_taken_over,
         old_side_can_win: replacement.old_side_can_win,
+    }
+}
+
+pub(super) fn take_over_view() -> NotSellingView {
+    NotSellingView {
+        cause: NotSellingView::AWAITS_TAKE_OVER.to_owned(),
+        detail: AWAITS_TAKE_OVER.to_owned(),
     }
 }
 

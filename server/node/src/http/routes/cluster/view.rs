@@ -22,7 +22,9 @@ use qiang_raft::{
 };
 use qiang_storage::node_number;
 
-use super::generation_view::{generation_view, other_view, replacement_view, second_life};
+use super::generation_view::{
+    generation_view, other_view, replacement_view, second_life, take_over_view,
+};
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
 use super::primary;
@@ -57,6 +59,7 @@ pub(super) struct ClusterReport {
     nodes: Nodes,
     pub(super) generations: Option<LineageStatus>,
     pub(super) replacement: Option<Replacement>,
+    pub(super) awaits_take_over: bool,
     /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     pub(super) clock_offsets_ms: BTreeMap<u64, i64>,
     /// Whether each node's memory is full, as far as `told_by` knows.
@@ -101,6 +104,7 @@ impl ClusterReport {
             nodes,
             generations: None,
             replacement: None,
+            awaits_take_over: false,
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             expiry_hold: None,
@@ -144,7 +148,10 @@ impl ClusterReport {
             told_by: self.told_by,
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
-            not_selling: shards.first().and_then(|sales| self.not_selling(sales)),
+            not_selling: shards
+                .first()
+                .and_then(|sales| self.not_selling(sales))
+                .or_else(|| self.awaits_take_over.then(take_over_view)),
             differing_replicas: self.differing_replicas.as_ref().map(|differing| {
                 DifferingReplicasView { index: differing.index, sides: differing.numbered_sides() }
             }),

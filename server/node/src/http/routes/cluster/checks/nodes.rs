@@ -65,7 +65,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
             found.warn(format!("another generation was seen at {address}"), SEE_STATUS);
         }
     }
-    if view.old_side_can_win() {
+    if view.old_side_can_win() && !view.awaits_take_over() {
         found.warn(
             "the cluster that this one replaces can still win if it returns",
             "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`",
@@ -77,7 +77,12 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         found.fail(format!("the replicas on nodes {sides} differ"), SEE_STATUS);
     }
 
-    if let Some(stop) = &view.not_selling {
+    if view.awaits_take_over() {
+        found.fail(
+            "this cluster was restored, and sells nothing yet",
+            "Recover the paid orders first, and then run `qiang raft take-over`",
+        );
+    } else if let Some(stop) = &view.not_selling {
         found.fail(format!("sales have stopped: {}", stop.detail), SEE_STATUS);
     } else if !view.shards.iter().all(|shard| shard.deciding) {
         found.fail("no leader accepts writes", SEE_STATUS);
@@ -122,6 +127,9 @@ fn check_node(view: &ClusterView, node: &NodeView, found: &mut Findings) {
             SEE_STATUS
         } else if view.awaits_recovery() {
             "A recovery has not finished on the responding node. Check again in a few seconds"
+        } else if view.lacks_quorum() {
+            // A removal needs a quorum, and the node may have the newest orders.
+            "Start it or repair its network, because the cluster has no quorum"
         } else {
             "Start it, wait until it has caught up, or remove it"
         };
@@ -189,6 +197,11 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
         found.fail("there is no leader", SEE_STATUS);
         return found.into_check("leader", "");
     };
+
+    if view.lacks_quorum() {
+        found.fail("there is no leader with a quorum", SEE_STATUS);
+        return found.into_check("leader", "");
+    }
 
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
     if !view.nodes.iter().any(|node| node.dc == dc) {
@@ -323,6 +336,13 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
     let mut found = Findings::default();
     if config.degraded {
         found.fail("degraded lowers all limits", "Run `qiang config set degraded=false`");
+    }
+
+    if config.rate.is_some_and(|rate| rate.attempts == 0) {
+        found.fail(
+            "the default rate limit is 0, so every sale without its own refuses all grabs",
+            "Run `qiang config set rate=null`",
+        );
     }
 
     for node in &view.nodes {

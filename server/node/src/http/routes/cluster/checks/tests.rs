@@ -89,6 +89,24 @@ fn a_node_that_awaits_the_result_of_a_recovery_does_not_advise_starting_the_lost
 }
 
 #[test]
+fn without_a_quorum_nobody_leads_and_no_removal_is_advised() {
+    let mut cluster = healthy();
+    cluster["shards"][0]["has_quorum"] = false.into();
+    cluster["nodes"][3]["state"] = "unreachable".into();
+    let problems = problems(cluster);
+    assert!(problems.iter().any(|check| check.name == "leader"), "{problems:?}");
+    assert!(!format!("{problems:?}").contains("remove"), "{problems:?}");
+}
+
+#[test]
+fn a_default_rate_limit_of_zero_fails() {
+    let view: ClusterView = serde_json::from_value(healthy()).unwrap();
+    let config = json!({"rate": {"window_ms": 1000, "attempts": 0}});
+    let check = nodes::switches(&view, &serde_json::from_value(config).unwrap());
+    assert!(check.status != CheckStatus::Ok && check.detail.contains("refuses all grabs"));
+}
+
+#[test]
 fn a_witness_is_a_warning_unless_every_site_can_be_lost() {
     for (sites, indispensable) in [
         ("a b witness", &[][..]),

@@ -1,0 +1,43 @@
+//! Keeps buyers out of a restored cluster until its operator has taken over. The cluster lacks the
+//! orders that were paid after its backup, and would sell their units again.
+//!
+//! Invariant: a node that does not know yet whether its cluster waits changes no order.
+
+use qiang_api::Problem;
+use qiang_api::request::RECOVERY_HEADER;
+use qiang_raft::{AWAITS_TAKE_OVER, TakeOver};
+
+use super::Sale;
+use crate::auth::{ClientIdentity, Intent, Permission};
+
+/// The wait lasts minutes. This delay exceeds the libraries' timeouts, so they fail at once.
+const RETRY_AFTER_MS: u64 = 30_000;
+
+impl Sale {
+    /// Checks that this client may change orders now.
+    ///
+    /// # Errors
+    /// 503 until the take-over, or 403 for a recovery without the role `admin`.
+    #[inline]
+    pub(crate) fn check_take_over(
+        &self,
+        identity: &ClientIdentity,
+        intent: Intent,
+    ) -> Result<(), Problem> {
+        match (self.service.node().take_over(), intent) {
+            (TakeOver::NotAwaited, _) => Ok(()),
+            (TakeOver::Unknown, _) => Err(Problem::unavailable()),
+            (TakeOver::Awaited, Intent::Recovery) => Ok(identity.check(Permission::Administer)?),
+            (TakeOver::Awaited, Intent::Sale) => Err(awaits_take_over()),
+        }
+    }
+}
+
+#[cold]
+fn awaits_take_over() -> Problem {
+    let detail = format!(
+        "{AWAITS_TAKE_OVER}. Until then, only an admin can change orders, with `--recovery` or the \
+         header `{RECOVERY_HEADER}: true`; nothing was done"
+    );
+    Problem::unavailable_because(detail).with_retry_after_ms(RETRY_AFTER_MS)
+}

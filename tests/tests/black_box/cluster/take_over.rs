@@ -1,0 +1,215 @@
+//! A cluster of `qiang restore --replace`, before and after `qiang raft take-over`.
+//!
+//! Invariant: until the take-over, only an operator's recovery changes who has the units.
+
+use super::FAILS_OVER_WITHIN;
+use crate::http::roles::token;
+use qiang_tests::{
+    Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, wait_until,
+};
+use serde_json::json;
+use std::path::Path;
+
+const ADVICE: &str = "Recover them first, and then run `qiang raft take-over";
+
+/// Backs up and kills `source`, and starts a node on the restored backup.
+fn restored(source: &mut Node, purpose: &str, builder: NodeBuilder) -> Node {
+    let backup = source.scratch("backup");
+    source.cli(&["backup", text(&backup), "--yes"]).ok();
+    source.kill();
+
+    let mut node = builder.patient().prepare();
+    node.cli(&["restore", text(&backup), "--data-dir", text(node.data_dir()), purpose]).ok();
+    node.restart();
+    node
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+/// A node with the promotion `A`, and Ann's unpaid order for it.
+fn source() -> Node {
+    let source = Node::start();
+    source.promotion("A").quantity(10).create();
+    source.grab("ann", "ann").of("A", 1).granted();
+    source
+}
+
+fn take_over(node: &Node) {
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+}
+
+#[track_caller]
+fn assert_waits(response: &Response) {
+    let problem = response.refused(503, "unavailable");
+    assert!(problem["detail"].as_str().is_some_and(|it| it.contains(ADVICE)), "{problem}");
+    assert_eq!(response.header("retry-after"), Some("30"));
+}
+
+#[track_caller]
+fn assert_changes_no_order(client: &Client) {
+    let items = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
+    assert_waits(&client.grab("bob", "bob").of("A", 1).response());
+    assert_waits(&client.order("ann").settle(&items));
+    assert_waits(&client.order("ann").confirm());
+    assert_waits(&client.order("ann").cancel("user"));
+    assert_waits(&client.order("ann").change(&items));
+}
+
+#[test]
+fn no_protocol_changes_an_order_until_the_take_over_even_after_a_restart() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let builder = Node::builder().env("QIANG_REDIS__LISTEN", &address);
+    let mut node = restored(&mut source(), "--replace", builder);
+    node.cli(&["config", "set", "degraded=true"]).ok();
+    node.cli(&["config", "rollback", "0", "--yes"]).ok();
+    node.kill();
+    node.restart();
+
+    assert_changes_no_order(&node);
+    let batch = json!({"requests": [{"confirm": {"order_id": "ann"}}]});
+    assert_waits(&node.post("/v1/batch", &batch));
+
+    let mut redis = RedisClient::connect(&address);
+    let rollback = include_str!("../../../../docs/redis/rollback.lua");
+    for reply in [
+        redis.call("GRAB bob bob 203.0.113.9 web A 1"),
+        redis.call("GRAB.CANCEL ann user"),
+        redis
+            .call_args(&["EVAL", rollback, "4", "C_{A}_S", "C_{A}_P", "C_{A}_I", "C_{A}_R", "ann"]),
+    ] {
+        assert!(reply.contains("UNAVAILABLE") && reply.contains(ADVICE), "{reply}");
+    }
+    assert_eq!(node.order("ann").state(), "held");
+    assert_eq!(node.promotion_by_id("A").remaining(), 9);
+
+    take_over(&node);
+    node.grab("bob", "bob").of("A", 1).granted();
+    node.kill();
+    node.restart();
+    node.order("ann").confirm().expect(200);
+}
+
+#[test]
+fn only_an_admin_with_the_header_recovers_orders() {
+    let tokens = format!("admin admin {},shop checkout {}", token("admin"), token("shop"));
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, tokens.replace(',', "\n")).expect("written");
+    let builder = Node::builder().env("QIANG_HTTP__TOKENS", &format!("@{}", text(file.path())));
+    let node = restored(&mut source(), "--replace", builder);
+    let [admin, shop] = ["admin", "shop"].map(|name| node.with_token(&token(name)));
+
+    assert_changes_no_order(&admin);
+    shop.recovering().grab("bob", "bob").of("A", 1).refused(403, "forbidden");
+    admin.recovering().grab("bob", "bob").of("A", 1).granted();
+    admin.recovering().batched().order("bob").confirm().expect(200);
+
+    let qiang = |arguments: &[&str]| node.cli_with_token(&token("admin"), arguments);
+    let refused = qiang(&["order", "confirm", "ann"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("--recovery"), "{refused}");
+    qiang(&["order", "confirm", "ann", "--recovery"]).ok();
+    let grab = ["grab", "--recovery", "--order=cai", "--pin=cai", "--ip=203.0.113.9", "A:1"];
+    qiang(&grab).ok();
+    assert_eq!(admin.promotion_by_id("A").number("confirmed"), 2);
+}
+
+#[test]
+fn nodes_that_join_are_ready_and_say_that_the_cluster_waits() {
+    let mut cluster = Cluster::from_node(restored(&mut source(), "--replace", Node::builder()));
+    cluster.add(2, "b");
+    cluster.settle();
+    let node = cluster.node(2);
+
+    assert_changes_no_order(node);
+    assert_eq!(node.get("/readyz").status, 200);
+    node.cli(&["raft", "wait", "--nodes", "2"]).ok();
+    node.cli(&["raft", "move-leaders", "--dc", "b"]).ok();
+
+    let status = node.cli(&["status"]);
+    assert!(status.code == Some(0) && status.stderr.contains(ADVICE), "{status}");
+    let check = node.cli(&["check"]);
+    assert!(check.code == Some(6) && check.stdout.contains("Recover the paid orders"), "{check}");
+    let alert = r#"qiang_not_selling{cause="awaits_take_over"} 1"#;
+    assert!(node.get("/metrics").text.contains(alert));
+    assert!(!node.log().contains("started selling"), "{}", node.log());
+
+    take_over(node);
+    cluster.node(1).grab("bob", "bob").of("A", 1).granted_within(FAILS_OVER_WITHIN);
+    assert!(!node.get("/metrics").text.contains(alert));
+    assert!(!node.cli(&["status"]).stderr.contains("take-over"));
+}
+
+#[test]
+fn nothing_expires_and_no_list_is_served_until_the_take_over() {
+    let mut source = source();
+    source.promotion("list").quantity(0).waiting_list(9).create();
+    source.grab("bob", "bob").of("list", 1).waits();
+    source.promotion("draw").waiting_list(9).draw_in_ms(3_600_000).create();
+    source.grab("cai", "cai").of("draw", 1).waits();
+    let node = restored(&mut source, "--replace", Node::builder());
+    node.disable_outage_hold();
+
+    node.promotion("short").payment_timeout_ms(1).create();
+    node.recovering().grab("dan", "dan").of("short", 1).granted();
+    node.promotion_by_id("list").merge(&json!({"add_quantity": 1})).expect(200);
+    let due = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
+    node.promotion_by_id("draw").merge(&due).expect(200);
+
+    // Once the clock has ended a later promotion, the leader has also seen the deadline pass.
+    let timer = node.promotion("timer").ends_in_ms(1_500).create();
+    wait_until(FAILS_OVER_WITHIN, "a promotion has ended", || {
+        let closed = node.changes("&type=promotion.closed");
+        (!closed.is_empty()).then_some(()).ok_or_else(|| timer.state())
+    });
+    let states = || ["bob", "cai", "dan"].map(|order| node.order(order).state());
+    assert_eq!(states(), ["waiting", "waiting", "held"]);
+
+    take_over(&node);
+    node.order("dan").wait_for_expiry();
+    assert_eq!(states(), ["held", "held", "returned"]);
+}
+
+#[test]
+fn expiry_is_held_from_the_take_over() {
+    let node = restored(&mut source(), "--replace", Node::builder());
+    node.grab("probe", "probe").of("A", 1).response();
+    assert!(node.get("/v1/cluster").expect(200)["expiry_hold"].is_null());
+
+    take_over(&node);
+    assert_eq!(node.wait_for_expiry_hold()["reason"], "outage");
+}
+
+#[test]
+fn a_copy_of_a_waiting_cluster_sells_at_once_and_a_replacement_waits_again() {
+    let mut waiting = restored(&mut source(), "--replace", Node::builder());
+    let copy = restored(&mut waiting, "--copy", Node::builder());
+    copy.grab("bob", "bob").of("A", 1).granted();
+
+    waiting.restart();
+    take_over(&waiting);
+    assert_changes_no_order(&restored(&mut waiting, "--replace", Node::builder()));
+}
+
+#[test]
+fn a_cursor_without_its_history_is_refused_after_a_restore() {
+    let mut source = source();
+    let page = source.get("/v1/changes").expect(200);
+    let cursor = page["next"].as_str().expect("a cursor");
+    source.get(&format!("/v1/changes?after={cursor}")).expect(200);
+
+    let node = restored(&mut source, "--replace", Node::builder());
+    take_over(&node);
+    node.grab("bob", "bob").of("A", 1).granted();
+    for feed in ["/v1/changes?", "/v1/flows?promotion_id=A&"] {
+        let problem = node.get(&format!("{feed}after={cursor}")).invalid_field("history");
+        assert!(problem.to_string().contains("was restored"), "{problem}");
+        assert_eq!(node.get(&format!("{feed}after=0")).status, 200);
+    }
+    node.get("/v1/changes?after=now").expect(200);
+
+    for command in [&["changes"][..], &["flows", "tail", "--promotion=A"]] {
+        let run = node.cli(&[command, &["--after", cursor]].concat());
+        assert!(run.ok().contains("bob"), "{run}");
+    }
+}
