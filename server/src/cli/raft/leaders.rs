@@ -1,5 +1,7 @@
 //! `qiang raft transfer-leader`, `move-leaders` and `rebalance`: placement of leaders and replicas.
 
+use std::time::{Duration, Instant};
+
 use clap::Args;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, MoveJson, MovesJson};
 use qiang_engine::routing::SHARDS;
@@ -8,13 +10,18 @@ use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use serde_json::json;
+use tokio::time::sleep;
 
-use super::wait::wait;
+use super::status::check_quorum;
+use super::wait::{POLL_INTERVAL, wait};
 use super::{WaitArgs, done, revision};
 use crate::cli::Session;
 use crate::cli::cells::shown;
 use crate::cli::output::table;
 use crate::cli::progress::{Progress, Stage};
+
+/// How long a move waits for a leader with a quorum. A node waits as long by default.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
@@ -116,7 +123,7 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
     let Session { client, out, .. } = session;
     let dc = &args.dc;
 
-    let before = client.cluster(false).await?;
+    let before = view_with_quorum(client).await?;
     // An earlier run may already have changed the desired state. In that case, only wait for the
     // move to finish.
     let planned_at = if is_move_planned(&before, dc) {
@@ -138,6 +145,19 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
     let progress = Progress::new(format!("moving leaders to data centre {dc}"), "steps");
     wait(client, revision, progress, |view| Ok(moved(view))).await?;
     done(out, revision, &format!("data centre {dc} leads all shards"))
+}
+
+/// The cluster's status, once it has a quorum. An election in progress is awaited.
+async fn view_with_quorum(client: &Client) -> Result<ClusterView, Failure> {
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
+    loop {
+        let view = client.cluster(false).await?;
+        match check_quorum(&view) {
+            Ok(()) => return Ok(view),
+            Err(failure) if Instant::now() >= deadline => return Err(failure),
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
 }
 
 /// Whether the desired state already places all leaders in `dc`.

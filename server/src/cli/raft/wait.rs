@@ -12,7 +12,7 @@ use qiang_programs::program::Failure;
 
 use crate::cli::progress::{Progress, Stage};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The wait fails after this long without progress. Normal pauses are much shorter: a failover
 /// takes about a second, and a node that receives or loads a snapshot reports its progress.

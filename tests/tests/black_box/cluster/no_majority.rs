@@ -1,7 +1,7 @@
 //! Half of the replicas become unavailable and then return.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY};
-use qiang_tests::{Cluster, Response, wait_until};
+use qiang_tests::{Cluster, Node, Response, wait_until};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -71,6 +71,22 @@ fn a_follower_stays_unready_while_its_leader_has_no_majority() {
         let unready_for = unready_since.elapsed();
         (unready_for >= Duration::from_secs(3)).then_some(()).ok_or(format!("{unready_for:?}"))
     });
+}
+
+#[test]
+fn without_a_majority_a_move_to_the_leaders_own_data_centre_fails() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "b");
+    cluster.settle();
+    cluster.node_mut(2).kill();
+    let node = cluster.node(1);
+    wait_until(FAILS_OVER_WITHIN, "the quorum is lost", || {
+        let status = node.cli(&["status"]);
+        (status.code == Some(6)).then_some(()).ok_or_else(|| status.to_string())
+    });
+
+    let moved = node.cli(&["raft", "move-leaders", "--dc", "a"]);
+    moved.fails_naming(6, &["no leader with a quorum"]);
 }
 
 #[test]
