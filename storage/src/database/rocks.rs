@@ -8,12 +8,13 @@ use std::sync::OnceLock;
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompactionStyle,
-    DBCompressionType, DBRawIterator, DBRecoveryMode, FlushOptions, InfoLogger, LogLevel,
-    ReadOptions, WaitForCompactOptions, WriteBatch, WriteOptions,
+    DBCompressionType, DBRawIterator, DBRecoveryMode, ErrorKind, FlushOptions, InfoLogger,
+    LogLevel, ReadOptions, WaitForCompactOptions, WriteBatch, WriteOptions,
 };
 
 use crate::database::encoding::log_key;
 use crate::options::MEMTABLES_MAX;
+use crate::recovery::temp_directory::TempDirectory;
 use crate::recovery::wal_check;
 use crate::{GROUPS_MAX, GroupId, OpenError, Options};
 
@@ -51,6 +52,8 @@ pub(crate) struct RocksDb {
     opened_wal: u64,
     /// The first damage that a read has found.
     pub(crate) corruption: OnceLock<String>,
+    /// The directory that `db` reads instead of `path`. It must be dropped after `db`.
+    _preview: Option<TempDirectory>,
 }
 
 impl RocksDb {
@@ -71,6 +74,7 @@ impl RocksDb {
             logs: log_names().collect(),
             opened_wal: wals.iter().map(|(_, number)| *number).max().unwrap_or(0),
             corruption: OnceLock::new(),
+            _preview: None,
         })
     }
 
@@ -79,8 +83,22 @@ impl RocksDb {
         Self::read_only(path, options, &general_options(options))
     }
 
+    /// Like [`Self::open_read_only`], but reads the files in `preview`, which stand for those of
+    /// the database at `path`.
+    pub(crate) fn open_preview(
+        path: &Path,
+        preview: TempDirectory,
+        options: &Options,
+    ) -> Result<Self, OpenError> {
+        let opened = Self::open_read_only(preview.path(), options)?;
+        Ok(Self { path: path.to_path_buf(), _preview: Some(preview), ..opened })
+    }
+
     /// Opens the database read-only without integrity checks, so that corruption is reported only
     /// when it is read. `wal_dir` overrides the directory of the WAL files.
+    ///
+    /// A WAL file whose flush has not finished must still exist, and must not have shrunk. With that
+    /// check turned off, RocksDB crashes while it opens such a database read-only.
     pub(crate) fn open_damaged(
         path: &Path,
         options: &Options,
@@ -88,7 +106,6 @@ impl RocksDb {
     ) -> Result<Self, OpenError> {
         let mut general = general_options(options);
         general.set_paranoid_checks(false);
-        general.set_track_and_verify_wals_in_manifest(false);
         if let Some(wal_dir) = wal_dir {
             general.set_wal_dir(wal_dir);
         }
@@ -109,7 +126,25 @@ impl RocksDb {
             logs: log_names().collect(),
             opened_wal: 0,
             corruption: OnceLock::new(),
+            _preview: None,
         })
+    }
+
+    /// Whether RocksDB refuses the manifest of the database at `path`. This modifies no file.
+    pub(crate) fn has_corrupt_manifest(path: &Path) -> bool {
+        DB::list_cf(&rocksdb::Options::default(), path)
+            .is_err_and(|error| error.kind() == ErrorKind::Corruption)
+    }
+
+    /// A table file that the manifest lists, but that does not exist.
+    pub(crate) fn missing_table(&self) -> Result<Option<String>, OpenError> {
+        let tables = self
+            .db
+            .live_files()
+            .map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
+
+        let mut names = tables.iter().map(|table| table.name.trim_start_matches('/'));
+        Ok(names.find(|name| !self.path.join(name).exists()).map(str::to_owned))
     }
 
     /// The number of the first WAL file that recovery reads. Older files are only kept for

@@ -47,7 +47,7 @@ const IDENTITY_NEW: &str = "identity.json.new";
 pub(crate) const IDENTITY_NEXT: &str = "identity.json.next";
 const DATABASE: &str = "db";
 /// A file that every RocksDB database has.
-const DATABASE_CURRENT: &str = "CURRENT";
+pub(crate) const DATABASE_CURRENT: &str = "CURRENT";
 const SNAPSHOTS: &str = "snapshots";
 /// The subdirectory for snapshots that are being received. Opening the store deletes it.
 pub const INCOMING: &str = "incoming";

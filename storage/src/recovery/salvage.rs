@@ -9,17 +9,18 @@
 //! Invariant: the data directory is never modified, and no data is invented. Reading a lost entry
 //! returns an error if the entry was known to be committed.
 
-use std::fs::{self, DirBuilder, File};
+use std::env;
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::Path;
 
 use crate::database::encoding::MetaKind;
 use crate::database::{KeyValueDb, RocksDb};
 use crate::log::reader::{self, MetaValue};
 use crate::log::state::LogState;
 use crate::log::tail::TailCache;
+use crate::recovery::temp_directory::TempDirectory;
+use crate::recovery::torn_manifest::TornManifest;
 use crate::recovery::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, WalRecord};
 use crate::{GroupId, OpenError, Options, ReadError};
 
@@ -41,13 +42,17 @@ pub(crate) fn open(
     options: &Options,
     synced: Option<u64>,
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
+    if let Some(torn) = TornManifest::find(database, options, synced, &env::temp_dir())? {
+        return Ok((torn.open_read_only(options)?, None));
+    }
+
     let wal_check_result = wal_check::check(database, options, synced);
     let opened = if wal_check_result.is_ok() {
         RocksDb::open_damaged(database, options, None)
     } else {
-        let copies = TempDirectory::create()?;
-        copies.copy_intact_batches(database)?;
-        RocksDb::open_damaged(database, options, Some(&copies.dir))
+        let copies = TempDirectory::create_in(&env::temp_dir())?;
+        copy_intact_batches(database, copies.path())?;
+        RocksDb::open_damaged(database, options, Some(copies.path()))
     };
 
     match opened {
@@ -70,57 +75,31 @@ pub(crate) fn without_database(
     options: &Options,
     loss: &OpenError,
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
-    let temp = TempDirectory::create()?;
-    drop(RocksDb::open(&temp.dir, options, true)?);
+    let temp = TempDirectory::create_in(&env::temp_dir())?;
+    drop(RocksDb::open(temp.path(), options, true)?);
     let damage = Damage { finding: loss.finding(), is_end_lost: true };
-    Ok((RocksDb::open_read_only(&temp.dir, options)?, Some(damage)))
+    Ok((RocksDb::open_read_only(temp.path(), options)?, Some(damage)))
 }
 
-/// A temporary directory that is deleted with its content when dropped.
-struct TempDirectory {
-    dir: PathBuf,
-}
+/// Copies the intact batches of a database's WAL files into `dir`.
+fn copy_intact_batches(database: &Path, dir: &Path) -> Result<(), OpenError> {
+    let copy = || -> io::Result<()> {
+        for (path, number) in wal_check::files(database)? {
+            let mut copy =
+                WalWriter::to(File::create(dir.join(path.file_name().unwrap_or_default()))?);
+            let mut from = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(&path)?);
+            copy.copy_batches_from(&mut from, number)?;
 
-impl TempDirectory {
-    fn create() -> Result<Self, OpenError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let name = format!("qiang-{}-{:x}", std::process::id(), now.unwrap_or_default().as_nanos());
-        let dir = std::env::temp_dir().join(name);
+            copy.to.flush()?;
 
-        // The copies contain buyers' accounts and IP addresses, so only this user may read them.
-        DirBuilder::new()
-            .mode(0o700)
-            .create(&dir)
-            .map_err(|error| OpenError::from_io("creating", &dir, &error))?;
-        Ok(TempDirectory { dir })
-    }
-
-    /// Copies the intact batches of a database's WAL files into this directory.
-    fn copy_intact_batches(&self, database: &Path) -> Result<(), OpenError> {
-        let dir = &self.dir;
-        let copy = || -> io::Result<()> {
-            for (path, number) in wal_check::files(database)? {
-                let mut copy =
-                    WalWriter::to(File::create(dir.join(path.file_name().unwrap_or_default()))?);
-                let mut from = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(&path)?);
-                copy.copy_batches_from(&mut from, number)?;
-
-                copy.to.flush()?;
-            }
-            Ok(())
-        };
-
-        copy().map_err(|error| OpenError::from_io("copying write-ahead log files to", dir, &error))
-    }
-}
-
-impl Drop for TempDirectory {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.dir) {
-            let dir = self.dir.display();
-            tracing::warn!(%dir, %error, "cannot delete the temporary copies of write-ahead log files; delete them manually, because they contain buyers' data");
+            // RocksDB skips zeros, but may refuse a file that is shorter than the original.
+            let bytes = from.get_ref().metadata()?.len().max(copy.written as u64);
+            copy.to.get_ref().set_len(bytes.next_multiple_of(BLOCK_BYTES as u64))?;
         }
-    }
+        Ok(())
+    };
+
+    copy().map_err(|error| OpenError::from_io("copying write-ahead log files to", dir, &error))
 }
 
 /// Writes a WAL file in RocksDB's format.

@@ -123,6 +123,12 @@ pub(crate) fn check_end(
     })
 }
 
+/// The first change in the WAL files with the number `first_live` or a higher one.
+pub(crate) fn first_change(database: &Path, first_live: u64) -> Result<Option<u64>, OpenError> {
+    let scans = scan_all(database)?;
+    Ok(scans.iter().filter(|scan| scan.number >= first_live).find_map(|scan| scan.first))
+}
+
 /// Scans all WAL files, ordered by number.
 fn scan_all(database: &Path) -> Result<Vec<WalScan>, OpenError> {
     let wal_files =

@@ -1,5 +1,6 @@
 //! Opens a store: for writing, offline, or despite damage.
 
+use std::env;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use crate::database::{KeyValueDb, RocksDb};
 use crate::directory::{self, DataDirectory, INCOMING};
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
+use crate::recovery::torn_manifest::TornManifest;
 use crate::recovery::wal_check;
 use crate::reserve::flush::{flush_bytes, flush_bytes_max};
 use crate::snapshot;
@@ -27,8 +29,11 @@ impl Store {
     pub fn open(dir: &Path, identity: &Identity, options: &Options) -> Result<Self, OpenError> {
         let directory = DataDirectory::acquire(dir, identity, directory::has_database)?;
         let path = directory.database();
-        if !directory.is_new() {
-            check_integrity(&directory, options)?;
+        // A node may have no other writable directory, so the check uses the node's own.
+        if !directory.is_new()
+            && let Some(torn) = check_integrity(&directory, options, dir)?
+        {
+            torn.repair()?;
         }
 
         // A killed process may have left a partial snapshot. The database may need that space.
@@ -77,9 +82,11 @@ impl Store {
         let options = Options::default();
         let directory = DataDirectory::acquire_existing(dir)?;
         directory.check_database(directory::has_database)?;
-        check_integrity(&directory, &options)?;
 
-        let database = RocksDb::open_read_only(&directory.database(), &options)?;
+        let database = match check_integrity(&directory, &options, &env::temp_dir())? {
+            Some(torn) => torn.open_read_only(&options)?,
+            None => RocksDb::open_read_only(&directory.database(), &options)?,
+        };
         Ok(Self::from_parts(
             Arc::new(StoreCore::new(KeyValueDb::Rocks(database), directory, None)),
             None,
@@ -151,8 +158,13 @@ fn open_bytes(
     Ok(flush_bytes(memtable_bytes, replayed.unflushed_bytes().max(memtable_bytes)))
 }
 
-/// Refuses a directory that has lost data or contains another node's files.
-fn check_integrity(directory: &DataDirectory, options: &Options) -> Result<(), OpenError> {
+/// Refuses a directory that has lost data or contains another node's files. Returns its manifest if
+/// that is torn. Checking such a manifest takes some files in `temp_dir`.
+fn check_integrity(
+    directory: &DataDirectory,
+    options: &Options,
+    temp_dir: &Path,
+) -> Result<Option<TornManifest>, OpenError> {
     let database = directory.database();
     let synced = directory.synced()?;
 
@@ -161,5 +173,9 @@ fn check_integrity(directory: &DataDirectory, options: &Options) -> Result<(), O
         snapshot::check_owner(&directory.snapshots(), &directory.owner())?;
     }
 
-    wal_check::check(&database, options, synced)
+    let torn = TornManifest::find(&database, options, synced, temp_dir)?;
+    if torn.is_none() {
+        wal_check::check(&database, options, synced)?;
+    }
+    Ok(torn)
 }

@@ -20,3 +20,4 @@ mod refusals;
 mod salvage;
 mod simulation;
 mod snapshots;
+mod torn_manifest;
