@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::lock::lock;
-use super::{sync_directory, sync_parent};
+use super::{private, sync_directory, sync_parent};
 use crate::{Identity, OpenError, Store};
 
 pub(super) const FOUNDING: &str = "founding";
@@ -31,7 +31,7 @@ impl FoundingFile {
     pub fn acquire(root: &Path) -> Result<Self, OpenError> {
         Identity::read(root)?;
 
-        fs::create_dir_all(root)
+        private::create(root)
             .and_then(|()| sync_parent(root))
             .map_err(|error| OpenError::from_io("creating", root, &error))?;
 
@@ -41,6 +41,7 @@ impl FoundingFile {
             return Err(OpenError::InUse { dir });
         }
 
+        private::deny_others(root);
         Ok(FoundingFile { root: root.to_owned(), _lock: Some(lock) })
     }
 

@@ -23,6 +23,7 @@ pub(crate) mod founding;
 mod identity_updates;
 mod lock;
 pub(crate) mod owner;
+mod private;
 pub(crate) mod watermark;
 
 use std::fs::{self, File};
@@ -87,7 +88,7 @@ impl DataDirectory {
             Ok(metadata) if !metadata.is_dir() => return Err(not_a_directory(root)),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                fs::create_dir_all(root).map_err(|error| io("creating", root, &error))?;
+                private::create(root).map_err(|error| io("creating", root, &error))?;
             }
             Err(error) => return Err(io("inspecting", root, &error)),
         }
@@ -195,6 +196,14 @@ impl DataDirectory {
 
     pub(crate) fn snapshots(&self) -> PathBuf {
         self.root.join(SNAPSHOTS)
+    }
+
+    /// Takes the rights of other users from the directory. If the node does not own it, as with a
+    /// container's volume, the subdirectories still hide the log and the snapshots.
+    pub(crate) fn deny_others(&self) {
+        for dir in [&self.root, &self.database(), &self.snapshots()] {
+            private::deny_others(dir);
+        }
     }
 
     /// Prepares the directory for writing. The database must be durable up to `change`. Writes the

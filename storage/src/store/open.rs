@@ -43,6 +43,7 @@ impl Store {
         let memtable_bytes = options.memtable_bytes as u64;
         let _claim = reserve.claim(open_bytes(&directory, options, &reserve)?);
         let database = RocksDb::open(&path, options, directory.is_new())?;
+        directory.deny_others();
 
         // Warming only makes syncs faster, so it must not take the last space.
         let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes_max(memtable_bytes);

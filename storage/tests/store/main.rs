@@ -17,6 +17,7 @@ mod log;
 mod loss;
 mod model;
 mod refusals;
+mod rights;
 mod salvage;
 mod simulation;
 mod snapshots;
