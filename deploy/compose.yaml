@@ -34,6 +34,8 @@ x-node: &node
   environment:
     QIANG_DISCOVERY__PEERS: node-1:7500,node-2:7500,node-3:7500,node-4:7500
     QIANG_PEER__LISTEN: 0.0.0.0:7500
+    # The peer port is not published, so only this machine and the project's containers can reach it.
+    QIANG_PEER__TRUSTED_NETWORK: "true"
     # On a busy machine, the default of 200 ms lets a leader lose its quorum while all nodes are up.
     QIANG_PEER__ELECTION_TIMEOUT_MS: "1000"
     QIANG_PEER__SECRET: "@/run/qiang/peer.secret"

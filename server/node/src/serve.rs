@@ -65,6 +65,14 @@ pub enum ServeError {
         /// The address.
         address: SocketAddr,
     },
+    /// Other machines can reach the peer port, which has no TLS, and the network is not trusted.
+    #[error(
+        "peer.listen is {address} without TLS, so anyone who reaches it could read and change all data. Set peer.tls_certificate, peer.tls_key and peer.tls_authority. If only the other nodes can reach that port, you can set peer.trusted_network = true (QIANG_PEER__TRUSTED_NETWORK=true) instead. A cluster that runs without TLS needs the latter, because nodes with and without TLS cannot connect"
+    )]
+    OpenPeerPort {
+        /// The address.
+        address: SocketAddr,
+    },
     /// The tokens or the certificate for clients cannot be used.
     #[error(transparent)]
     Auth(#[from] AuthError),
@@ -101,6 +109,7 @@ impl ServeError {
         matches!(
             self,
             ServeError::NotLoopback { .. }
+                | ServeError::OpenPeerPort { .. }
                 | ServeError::Auth(_)
                 | ServeError::AccessLog { .. }
                 | ServeError::Tls(_)
@@ -124,6 +133,7 @@ pub async fn run(
     is_demo: bool,
     workers: Workers,
 ) -> Result<(), ServeError> {
+    check_peer_port(&config)?;
     let auth = Arc::new(Auth::load(&config.http)?);
     let reachable = check_reachable_address(&config, &auth)?;
     let access_log = AccessLog::open(&config.log)
@@ -204,6 +214,16 @@ pub async fn run(
     }
     tracing::info!("stopped");
     served.map_err(|source| ServeError::System { doing: "serve HTTP", source })
+}
+
+/// Refuses a peer port that has neither TLS nor a trusted network. Loading the settings does not
+/// check this, because commands such as `qiang restore` read them without opening that port.
+fn check_peer_port(config: &NodeConfig) -> Result<(), ServeError> {
+    let address = config.peer.listen;
+    if address.ip().is_loopback() || config.peer_tls().is_some() || config.peer.trusted_network {
+        return Ok(());
+    }
+    Err(ServeError::OpenPeerPort { address })
 }
 
 /// Returns a client address that other machines can reach, with the name of its setting. Such an
@@ -297,7 +317,7 @@ fn log_start(
             "tokens are sent unencrypted: set http.tls_certificate and http.tls_key, unless a gateway in front of this node terminates TLS"
         );
     }
-    for warning in warnings(config, auth) {
+    for warning in warnings(auth) {
         tracing::warn!("{warning}");
     }
 }
@@ -351,24 +371,8 @@ async fn wait_for_shutdown(
 }
 
 /// Startup warnings for operators.
-fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
-    [open_peer_port(config), auth.certificate_warning()]
-        .into_iter()
-        .flatten()
-        .chain(auth.token_warnings())
-        .collect()
-}
-
-/// A warning if other machines can reach the peer port and it does not use TLS.
-fn open_peer_port(config: &NodeConfig) -> Option<String> {
-    let address = config.peer.listen;
-    (!address.ip().is_loopback() && config.peer_tls().is_none()).then(|| {
-        format!(
-            "the peer port {address} is open to the network without TLS: anyone who reaches it can \
-             act as a node, without a token; set peer.tls_certificate, peer.tls_key and \
-             peer.tls_authority, or let a firewall admit only the other nodes"
-        )
-    })
+fn warnings(auth: &Auth) -> Vec<String> {
+    auth.certificate_warning().into_iter().chain(auth.token_warnings()).collect()
 }
 
 /// Reads the files named in the settings, and returns the warnings that a start would log.
@@ -376,10 +380,11 @@ fn open_peer_port(config: &NodeConfig) -> Option<String> {
 /// # Errors
 /// The errors that would prevent a start.
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
+    check_peer_port(config)?;
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
     load_secrets(config)?;
-    Ok(warnings(config, &auth))
+    Ok(warnings(&auth))
 }
 
 /// Binds to `address`. Port 0 is replaced by the port that the system chose.

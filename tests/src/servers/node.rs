@@ -443,6 +443,9 @@ impl Node {
         if self.passes_node_id {
             command.args(["--node-id", &self.id.to_string()]);
         }
+        if self.host.is_some() {
+            command.env("QIANG_PEER__TRUSTED_NETWORK", "true");
+        }
         if self.proxy.is_some() {
             command.env("QIANG_PEER__ADVERTISE", self.peer_address());
         }

@@ -52,8 +52,9 @@ eval "$commands"
 # Others can read neither secrets nor buyers' data.
 test -z "$(find /etc/qiang{,/*} /var/lib/qiang* ./*.key backup.qiang -maxdepth 0 -perm /o=rwx)"
 
-# A peer port on a network is told, also where HTTP stays on this machine.
-QIANG_PEER__ADVERTISE=127.0.0.1:7500 serve root qiang serve --data-dir open --peer-listen 0.0.0.0:7500 --bootstrap
+# With a peer port on a trusted network, the node does not claim that it serves only this machine.
+QIANG_PEER__TRUSTED_NETWORK=true QIANG_PEER__ADVERTISE=127.0.0.1:7500 \
+    serve root qiang serve --data-dir open --peer-listen 0.0.0.0:7500 --bootstrap
 stop
-grep -q 'WARN.*0.0.0.0:7500 is open to the network without TLS' node.log
+grep -q 'the peer port is not' node.log
 test -z "$(grep 'only this machine' node.log)"

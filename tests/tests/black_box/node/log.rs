@@ -1,6 +1,6 @@
-//! Logging: no setting hides errors by accident, and an unprotected peer port causes a warning.
+//! Logging: no setting hides errors by accident.
 
-use qiang_tests::{Node, Run, TestCa, binary, free_port, run, wait_until};
+use qiang_tests::{Node, Run, binary, free_port, run, wait_until};
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -59,18 +59,6 @@ fn errors_are_logged_when_only_another_module_has_a_level() {
     wait_until(Duration::from_mins(1), "the missing file is logged", || {
         node.log().contains("ERROR").then_some(()).ok_or(node.log())
     });
-}
-
-#[test]
-fn a_check_warns_of_a_peer_port_on_a_network_without_tls() {
-    let open = "[peer]\nlisten = '192.0.2.1:7500'\n";
-    check(open).fails_naming(0, &["192.0.2.1:7500", "without TLS"]);
-    let authority = TestCa::new();
-    let files = [("certificate", "node.pem"), ("key", "node.key"), ("authority", "authority.pem")];
-    let tls = files.map(|(key, file)| format!("tls_{key} = '{}'\n", authority.file(file)));
-    for safe in [String::new(), open.to_owned() + &tls.concat()] {
-        assert_eq!(check(&safe).stderr, "");
-    }
 }
 
 /// A socket like the journal's, whose buffer is full, and its unread other end.

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod config;
 mod data_directory;
+mod defaults;
 mod deleted_logs;
 mod durability;
 mod full_disk;

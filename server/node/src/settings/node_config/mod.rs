@@ -174,6 +174,10 @@ section! {
         tls_key: PathBuf = PathBuf::new(),
         /// A PEM file with the certificate authorities (CAs) that sign the nodes' certificates.
         tls_authority: PathBuf = PathBuf::new(),
+        /// Whether only the cluster's nodes can reach `listen`, for example because of a firewall.
+        /// Without TLS, anyone who reaches that port can read and change all data. So a node
+        /// without TLS refuses to start on a non-loopback address, unless this is true.
+        trusted_network: bool = false,
         /// A secret that all nodes share, of 32 to 128 characters, or "@" and the path of a file
         /// that holds it. Without TLS, nodes on a network need it to found a cluster and to be
         /// added automatically. It does not protect other traffic between nodes.

@@ -330,7 +330,10 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
         &["5f2d23d"],
         &["29ca5d2"],
         &["66c8744"],
-        &["3429df9", "e18f3b3", "05fbf36", "54e2d21", "ae94f2d", "413a682", "62132d6", "ea86465"],
+        &[
+            "3429df9", "e18f3b3", "05fbf36", "54e2d21", "ae94f2d", "413a682", "62132d6", "ea86465",
+            "a024ef1",
+        ],
     ];
     for releases in same_settings {
         let released = read(&format!("tests/upgrade/settings-{}.toml", releases[0]));
