@@ -70,7 +70,7 @@ class Release:
         repository, tag = images.QIANG.split(":")
         # On a busy machine, the default timeout lets a leader lose its quorum while all nodes are up.
         common = f"image.repository={repository},image.tag={tag},settings.peer.election_timeout_ms=1000"
-        flags = [f"--set={value}" for value in [common, *values]]
+        flags = [f"--set={value}" for value in [common, "allowSharedZone=true", *values]]
         rendered = run("helm", "template", "qiang", CHECKOUT / "deploy/helm/qiang", "--namespace=shop", *flags)
         self.manifests: list[Manifest] = [manifest for manifest in yaml.safe_load_all(rendered) if manifest]
 

@@ -128,7 +128,7 @@ def reinstall_on_empty_disks(release: Release) -> None:
 
     wait_until("the Job's record covers the claims", is_recorded)
     uninstall()
-    own_archive = "--set=archive.enabled=true,archive.existingClaim=mine"
+    own_archive = "--set=allowSharedZone=true,archive.enabled=true,archive.existingClaim=mine"
     api.helm("install", "qiang", ROOT / "deploy/helm/qiang", own_archive, "--dry-run=server", account="without-claims")
     say("ok: with archive.existingClaim, an installation reads no claim")
 

@@ -9,7 +9,7 @@ image:
   pullSecrets: []
 
 # One StatefulSet for each of at most two data centres. Set an entry to null to remove it.
-# Pin each one to its zone with nodeSelector. Otherwise all nodes may run in one zone.
+# Pin each one to its zone with nodeSelector, so that no zone has all copies of an order.
 # An entry may also have its own tolerations, resources and storage.
 dataCentres:
   a:
@@ -26,6 +26,10 @@ dataCentres:
 witness:
   enabled: false
   nodeSelector: {}
+
+# The data centres and the witness need different nodeSelectors, unless this is true. Set it for a
+# test cluster, and for a release that was installed without them: new zones could strand its volumes.
+allowSharedZone: false
 
 # The data centre that keeps selling alone if the other one fails. It excludes a witness.
 # A Job sets it. Emptying the value changes nothing: run `qiang raft primary --none` for that.
@@ -81,7 +85,8 @@ service:
 redis:
   enabled: false
 
-# Admit only this release's nodes to the peer port. Tokens do not protect that port.
+# Admit only this release's nodes to the peer port. Tokens do not protect that port, so without
+# tls.peerSecret the chart needs this policy, and your network plugin must enforce it.
 networkPolicy:
   enabled: true
 

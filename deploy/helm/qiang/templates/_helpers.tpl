@@ -149,6 +149,40 @@ resources:
 {{- end }}
 
 {{/*
+Refuses two sites that are not kept apart, because the loss of their zone would lose acknowledged orders. That is the
+case if they name the same zone, or if one's nodeSelector admits every machine of the other.
+*/}}
+{{- define "qiang.checkZones" -}}
+{{- $sites := include "qiang.sites" . | fromYaml -}}
+{{- range $name, $site := $sites -}}
+{{- range $otherName, $other := omit $sites $name -}}
+{{- $selector := $site.nodeSelector | default dict -}}
+{{- $otherSelector := $other.nodeSelector | default dict -}}
+{{- $zone := get $selector "topology.kubernetes.io/zone" -}}
+{{- $hasSameZone := and $zone (deepEqual $zone (get $otherSelector "topology.kubernetes.io/zone")) -}}
+{{- $admitsOther := true -}}
+{{- range $label, $value := $selector -}}
+{{- if not (and (hasKey $otherSelector $label) (deepEqual $value (get $otherSelector $label))) }}{{ $admitsOther = false }}{{ end -}}
+{{- end -}}
+{{- if or $hasSameZone $admitsOther -}}
+{{- fail (printf "%q and %q may run in one zone, and lose their data together. Give each data centre and the witness a nodeSelector with a zone of its own, as in values-three-zones.yaml. For a test cluster, set allowSharedZone=true. Set it also for an existing release, because new zones could strand its volumes" $name $otherName) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* "true" if the nodes need peer.trusted_network. Refuses a peer port that nothing protects. */}}
+{{- define "qiang.trustsNetwork" -}}
+{{- $peer := (.Values.settings).peer | default dict -}}
+{{- if not (or .Values.tls.peerSecret $peer.tls_certificate) -}}
+{{- if ne (dig "trusted_network" .Values.networkPolicy.enabled $peer | toString) "true" -}}
+{{- fail "any pod could read and change all data through the peer port. Set networkPolicy.enabled=true, or tls.peerSecret at the first installation. If a policy of your own admits only the nodes to port 7500, set settings.peer.trusted_network=true" -}}
+{{- end -}}
+true
+{{- end -}}
+{{- end }}
+
+{{/*
 The spec of a pod that runs files/NAME.sh with access to the Kubernetes API. Takes a list of the root context, NAME
 and further environment variables. It runs wherever any node can, so the loss of a zone does not stop it.
 */}}

@@ -1,4 +1,6 @@
 {{- include "qiang.checkLayout" . }}
+{{- if not .Values.allowSharedZone }}{{ include "qiang.checkZones" . }}{{ end }}
+{{- $trustsNetwork := include "qiang.trustsNetwork" . }}
 {{- $name := include "qiang.name" . }}
 {{- $domain := include "qiang.domain" . }}
 {{- $scheme := include "qiang.scheme" . | upper }}
@@ -63,6 +65,14 @@ spec:
       containers:
         - name: qiang
           {{- include "qiang.container" $ | nindent 10 }}
+          {{- if $trustsNetwork }}
+          # An older image rejects this setting and does not need it. A tag need not show the version.
+          command:
+            - bash
+            - -c
+            - qiang "$@" --print-config >/dev/null 2>&1 || unset QIANG_PEER__TRUSTED_NETWORK; exec qiang "$@"
+            - qiang
+          {{- end }}
           args:
             - serve
             - --dc={{ $dc }}
@@ -102,7 +112,11 @@ spec:
             - {name: QIANG_PEER__TLS_KEY, value: /etc/qiang/peer-tls/tls.key}
             - {name: QIANG_PEER__TLS_AUTHORITY, value: /etc/qiang/peer-tls/ca.crt}
             {{- end }}
+            {{- if $trustsNetwork }}
+            - {name: QIANG_PEER__TRUSTED_NETWORK, value: "true"}
+            {{- end }}
             {{- range $section, $keys := $.Values.settings }}
+            {{- if and $keys (eq $section "peer") }}{{ $keys = omit $keys "trusted_network" }}{{ end }}
             {{- range $key, $value := $keys }}
             {{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ end }}
             - name: {{ printf "QIANG_%s__%s" $section $key | upper }}
