@@ -97,8 +97,8 @@ impl RocksDb {
     /// Opens the database read-only without integrity checks, so that corruption is reported only
     /// when it is read. `wal_dir` overrides the directory of the WAL files.
     ///
-    /// A WAL file whose flush has not finished must still exist, and must not have shrunk. With that
-    /// check turned off, RocksDB crashes while it opens such a database read-only.
+    /// A WAL file whose flush has not finished must still exist, and must not have shrunk. With
+    /// that check turned off, RocksDB crashes while it opens such a database read-only.
     pub(crate) fn open_damaged(
         path: &Path,
         options: &Options,
