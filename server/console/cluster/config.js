@@ -182,7 +182,7 @@ const change = (config) =>
         grab_concurrency: Number(values.grab_concurrency),
         degraded_percent: Number(values.degraded_percent),
         rate: rateOf(values),
-        channels: values.channels ? namesIn(values.channels) : undefined,
+        channels: values.channels ? namesIn(values.channels) : [],
         outage_hold_ms_max: Math.round(Number(values.outage_hold_ms_max) * 1000),
         order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
         flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),

@@ -1,7 +1,7 @@
 //! `qiang config`: reads and changes the cluster configuration, and validates a node's
 //! configuration file. A change to the cluster configuration reaches every node within a second.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use qiang_api::units;
@@ -53,7 +53,7 @@ pub(crate) struct SetArgs {
     /// A field and its value; write nested fields with a dot, as in rate.attempts
     #[arg(value_name = "FIELD=VALUE", required_unless_present = "file", conflicts_with = "file")]
     settings: Vec<SettingArg>,
-    /// Read the complete configuration from this JSON file; - for stdin
+    /// Read the fields to change from this JSON file; - for stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Apply the change only if this is the current version
@@ -133,25 +133,47 @@ pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result
 }
 
 /// Reads the configuration, changes the given fields, and writes it back with compare-and-set on
-/// its version.
+/// its version. It sends the whole document, because an older node resets omitted fields.
 async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> {
-    let mut document = match &args.file {
-        Some(file) => {
-            let mut document = read_json(file)?;
-            convert_durations(&mut document)?;
-            document
-        }
-        None => client.get("/v1/config").await?.json()?,
+    let mut settings = match &args.file {
+        Some(file) => settings_in(file)?,
+        None => args.settings,
     };
+    if let Some(version) = args.version {
+        settings.push(SettingArg { path: vec!["version".to_owned()], value: json!(version) });
+    }
 
-    for SettingArg { path, value } in args.settings {
+    let current: Value = client.get("/v1/config").await?.json()?;
+    client.put("/v1/config", &changed(&current, settings)?).await
+}
+
+/// Reads the top-level fields of a JSON file.
+fn settings_in(file: &Path) -> Result<Vec<SettingArg>, Failure> {
+    let mut document = read_json(file)?;
+    convert_durations(&mut document)?;
+
+    let Value::Object(fields) = document else {
+        return Err(Failure::Usage("--file: expected a JSON object".to_owned()));
+    };
+    Ok(fields.into_iter().map(|(name, value)| SettingArg { path: vec![name], value }).collect())
+}
+
+/// Applies the settings to the configuration that a node has returned.
+fn changed(current: &Value, settings: Vec<SettingArg>) -> Result<Value, Failure> {
+    let mut document = current.clone();
+    for SettingArg { path, value } in settings {
         put(&mut document, &path, value)?;
     }
-    if let Some(version) = args.version {
-        put(&mut document, &["version".to_owned()], json!(version))?;
-    }
 
-    client.put("/v1/config", &document).await
+    // The node may lag. Its outdated fields must not overwrite a later version.
+    let (found, expected) = (&current["version"], &document["version"]);
+    if expected.as_u64() > found.as_u64() {
+        return Err(Failure::Refused(format!(
+            "the node has version {found} of the configuration, not {expected}, so nothing was \
+             changed: check the version with `qiang config get`"
+        )));
+    }
+    Ok(document)
 }
 
 /// Replaces each duration that has a unit with its milliseconds, which the API takes.
@@ -272,6 +294,13 @@ mod tests {
         ] {
             assert_eq!(setting(text).value, names, "{text}");
         }
+    }
+
+    #[test]
+    fn the_fields_of_an_outdated_read_are_not_sent_under_a_later_version() {
+        let current = json!({"version": 3, "degraded": false});
+        assert!(matches!(changed(&current, vec![setting("version=4")]), Err(Failure::Refused(_))));
+        assert_eq!(changed(&current, vec![setting("version=3")]).unwrap(), current);
     }
 
     #[test]

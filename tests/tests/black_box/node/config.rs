@@ -55,6 +55,40 @@ fn the_configuration_is_updated_by_compare_and_set() {
     assert_eq!(third["grab_concurrency"], 456);
 }
 
+#[test]
+fn an_omitted_field_keeps_its_value_and_its_default_clears_it() {
+    let node = Node::start();
+    let defaults = read_config(&node);
+    let own = json!({
+        "channels": ["kiosk"],
+        "rate": {"window_ms": 1000, "attempts": 500},
+        "outage_hold_ms_max": 0,
+        "order_retention_ms": 31_536_000_000_u64,
+    });
+    let mut expected = change(&node, &own);
+
+    expected["version"] = 2.into();
+    expected["degraded"] = true.into();
+    assert_eq!(
+        node.put("/v1/config", &json!({"version": 1, "degraded": true})).expect(200),
+        expected
+    );
+    node.put("/v1/config", &json!({"version": 1, "grab_concurrency": 5})).problem(409);
+
+    let file = node.scratch("config.json");
+    fs::write(&file, r#"{"degraded": false}"#).expect("written");
+    node.cli(&["config", "set", "--file", file.to_str().expect("a UTF-8 path")]).ok();
+    expected["version"] = 3.into();
+    expected["degraded"] = false.into();
+    assert_eq!(read_config(&node), expected);
+
+    let cleared = ["channels=", "rate=null", "outage_hold_ms_max=2m", "order_retention_ms=30d"];
+    node.cli(&[&["config", "set"], cleared.as_slice()].concat()).ok();
+    let mut expected = defaults;
+    expected["version"] = 4.into();
+    assert_eq!(read_config(&node), expected);
+}
+
 /// Fakes a newer version of the binary by renaming one configuration field in it.
 fn later_version(folder: &Path) -> PathBuf {
     const KNOWN: &str = "degraded_percent";
@@ -104,7 +138,7 @@ fn known_fields_from_a_newer_version_take_effect_and_unknown_ones_are_kept() {
     assert_eq!(shown["degraded_permill"], 70, "{shown}");
     let changed = config(&node, &["set", "grab_concurrency=7"]);
     assert_eq!(changed["degraded_permill"], 70, "{changed}");
-    // Replacing the whole configuration also keeps the unknown field.
+    // A file that omits the unknown field also keeps it.
     let whole = folder.path().join("config.json");
     let rate = json!({"attempts": 5, "window_ms": "2s"});
     let document = json!({"version": changed["version"], "grab_concurrency": 8, "rate": rate});

@@ -1,7 +1,7 @@
 //! `/v1/config`: the cluster configuration, its history, and rollback.
 //!
-//! Invariant: a configuration is validated and applied atomically. An update based on an old
-//! version changes nothing (compare-and-set).
+//! Invariant: a configuration is validated and applied atomically. An update changes only the
+//! fields that it names, and changes nothing if it is based on an old version (compare-and-set).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,17 +18,13 @@ use serde::de::value::StrDeserializer;
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor,
 };
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::{ConfigRefusal, DecodedConfig};
 
 /// The field that is sent with the configuration but is not part of it.
 const VERSION: &str = "version";
-
-/// The one field that keeps its value if a PUT omits it, and in a rollback. A script that changes
-/// another setting must not release all overdue orders.
-const HOLD: &str = "expiry_held_until";
 
 /// A configuration with its version, the format of both GET and PUT.
 #[derive(Debug, Serialize)]
@@ -62,27 +58,49 @@ struct RollbackBody {
     expected_version: Option<BoundedUint<0, { u64::MAX }>>,
 }
 
+/// The body of a PUT.
+#[derive(Debug)]
+struct Update {
+    expected_version: u64,
+    /// The top-level fields that the body names. Each has a valid value.
+    fields: Map<String, Value>,
+}
+
+impl Update {
+    /// Returns `current` with the named fields replaced.
+    fn apply_to(self, current: &ClusterConfig) -> Result<ClusterConfig, Problem> {
+        let mut document = json!(current);
+        for (name, value) in self.fields {
+            document[name] = value;
+        }
+        parse(document.to_string().as_bytes())
+    }
+}
+
 /// Returns the current configuration.
 pub(crate) fn get(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
     Ok(show(&context.service.config()))
 }
 
-/// Replaces the configuration, if the given version is still current.
+/// Changes the fields that the body names, if the given version is still current.
 pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
     let body = strip_unknown_fields(request.body, &context.service.config().later);
-    let (expected, mut document) = parse_put(&body)?;
+    let update = parse_put(&body)?;
+    let expected = update.expected_version;
 
+    // The omitted fields come from the expected version, even on a node that lags. If this node
+    // already has a later version, the compare-and-set fails.
     let current = context
         .service
         .config_at_least(expected)
         .await
         .map_err(|refusal| to_problem(expected, &refusal))?;
+    let mut document = update.apply_to(&current.document)?;
 
     // A body that omits or repeats the expiry hold keeps it. Only a new hold is validated.
-    let names_hold = parse::<UnknownFields>(&body)?.contains_key(HOLD);
-    if !names_hold || document.expiry_held_until == current.document.expiry_held_until {
+    if document.expiry_held_until == current.document.expiry_held_until {
         document = document.with_hold_of(&current.document, context.service.now());
     } else if document.expiry_held_until.is_some() {
         // A leader of an older version would ignore the hold.
@@ -184,10 +202,16 @@ fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u
     Value::Object(fields).to_string().into_bytes().into()
 }
 
-fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
-    let ConfigWithVersion { version, document } = parse(&with_plain_integers(body))?;
+fn parse_put(body: &[u8]) -> Result<Update, Problem> {
+    let body = with_plain_integers(body);
+
+    // No field's range depends on another field, so the body can be validated on its own.
+    let ConfigWithVersion { version, document } = parse(&body)?;
     document.validate().map_err(|invalid| invalid_field(&invalid))?;
-    Ok((version, document))
+
+    let mut fields: Map<String, Value> = parse(&body)?;
+    fields.remove(VERSION);
+    Ok(Update { expected_version: version, fields })
 }
 
 /// A configuration with an extra `version` field. It is deserialized by hand, because
@@ -257,10 +281,17 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutVersion<'_, A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+
+    const HOLD: &str = "expiry_held_until";
+
+    /// Applies a body to the default configuration.
+    fn put_bytes(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
+        let update = parse_put(body)?;
+        Ok((update.expected_version, update.apply_to(&ClusterConfig::default())?))
+    }
 
     fn put(body: &Value) -> Result<(u64, ClusterConfig), Problem> {
-        parse_put(body.to_string().as_bytes())
+        put_bytes(body.to_string().as_bytes())
     }
 
     #[test]
@@ -283,7 +314,7 @@ mod tests {
         let later = json!({"colour": "red"}).as_object().unwrap().clone();
         let put = |body: &Value| {
             let body = body.to_string().into_bytes();
-            parse_put(&strip_unknown_fields(&body, &later))
+            put_bytes(&strip_unknown_fields(&body, &later))
                 .map_err(|problem| problem.field().to_owned())
         };
         let as_shown = json!({"version": 1, "colour": "red"});
