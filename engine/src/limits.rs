@@ -95,6 +95,10 @@ pub const PURGE_SCAN_BUDGET: usize = 2048;
 /// shard's IP addresses both exceed it.
 pub const ORDERS_INDEXED_MAX: usize = 100_000;
 
+/// The IPv6 prefix length of a new limit per IP address, in bits. A household usually has a whole
+/// /64 network, and can send each grab from another address in it.
+pub const IPV6_PREFIX_DEFAULT: u8 = 64;
+
 /// Orders that one `FindHolders` command scans. This delays other commands by a few hundred
 /// microseconds.
 pub const HOLDERS_SCAN_BUDGET: usize = 4_096;

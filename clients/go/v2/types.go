@@ -160,8 +160,8 @@ type NewPromotion struct {
 	SkuIDs []string `json:"sku_ids,omitempty"`
 }
 
-// Omitted fields are unchanged. `limits` replaces all limits. Null removes `starts_at`, `ends_at`, `rate` and
-// `price`. Optional fields are not sent while they have their zero value.
+// Omitted fields are unchanged, also inside objects. Null removes `starts_at`, `ends_at`, `rate`, `price` or a
+// single limit. Optional fields are not sent while they have their zero value.
 type PromotionChange struct {
 	_ extensible
 
@@ -197,8 +197,9 @@ type Limits struct {
 	// A pin with this many orders that expired unpaid gets no further orders.
 	UnpaidPerPin int64 `json:"unpaid_per_pin,omitempty"`
 
-	// IPv6 addresses that share a prefix of this length count as one ip. Defaults to 128. A household usually has
-	// a /64.
+	// IPv6 addresses that share a prefix of this length count as one ip. It is set to 64, a household's network,
+	// when the promotion gets `limits.per_ip` or `rate.per_ip` without it. If it is absent, each address counts
+	// separately.
 	IPv6Prefix int `json:"ipv6_prefix,omitempty"`
 
 	// Maximum units for each value of a key, for up to four keys. A grab must carry every limited key.
@@ -497,9 +498,8 @@ type Promotion struct {
 	Kept *Kept `json:"kept"`
 
 	// Only in the response to a creation or a change: what is valid, but probably not meant. Later versions may
-	// add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `limit_removed`,
-	// `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed`, `idempotency_key_ignored` and
-	// `key_added`.
+	// add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `key_added` and
+	// `no_ipv6_prefix`.
 	Warnings []string `json:"warnings"`
 
 	// Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do.
@@ -773,6 +773,10 @@ type Change struct {
 
 	// Present and true in a call-off after `ends_at`. It stops late payments.
 	AfterEnd *bool `json:"after_end"`
+
+	// Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP
+	// address.
+	DefaultIPv6Prefix *bool `json:"default_ipv6_prefix"`
 }
 
 type AvailabilityList struct {

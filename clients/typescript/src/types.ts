@@ -214,8 +214,8 @@ export interface NewPromotion extends PromotionTerms {
 }
 
 /**
- * Omitted fields are unchanged. `limits` replaces all limits. Null removes `starts_at`, `ends_at`, `rate` and
- * `price`.
+ * Omitted fields are unchanged, also inside objects. Null removes `starts_at`, `ends_at`, `rate`, `price` or a
+ * single limit.
  */
 export interface PromotionChange extends PromotionTerms {
   /**
@@ -240,8 +240,9 @@ export interface Limits {
   /** A pin with this many orders that expired unpaid gets no further orders. */
   unpaid_per_pin?: number | null;
   /**
-   * IPv6 addresses that share a prefix of this length count as one ip. Defaults to 128. A household usually has
-   * a /64.
+   * IPv6 addresses that share a prefix of this length count as one ip. It is set to 64, a household's network,
+   * when the promotion gets `limits.per_ip` or `rate.per_ip` without it. If it is absent, each address counts
+   * separately.
    */
   ipv6_prefix?: number | null;
   /** Maximum units for each value of a key, for up to four keys. A grab must carry every limited key. */
@@ -486,9 +487,8 @@ export interface Promotion {
   kept?: Kept;
   /**
    * Only in the response to a creation or a change: what is valid, but probably not meant. Later versions may
-   * add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `limit_removed`,
-   * `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed`, `idempotency_key_ignored`
-   * and `key_added`.
+   * add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `key_added` and
+   * `no_ipv6_prefix`.
    */
   warnings?: string[];
   /** Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do. */
@@ -679,6 +679,11 @@ export interface Change {
   again?: boolean;
   /** Present and true in a call-off after `ends_at`. It stops late payments. */
   after_end?: boolean;
+  /**
+   * Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP
+   * address.
+   */
+  default_ipv6_prefix?: boolean;
   [field: string]: unknown;
 }
 

@@ -278,6 +278,7 @@ export const en = {
   "doubt.no_sku": "No SKU, so no product page finds it",
   "doubt.space_in_sku": "Two numbers in one SKU. Separate SKUs with a comma",
   "doubt.night_after_end_date": "The last night starts on the end date, which may be one night too many",
+  "doubt.no_ipv6_prefix": "No IPv6 prefix. The limit per IP address counts each address of a household separately",
   "doubt.key_added": "New key in the limits. Every checkout fails until your shop sends it",
   "doubt.overrides": "Overrides an edit by hand",
   "doubt.unplanned": "Its SKU has a coming sale outside the plan. Discard that one if this replaces it",

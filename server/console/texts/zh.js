@@ -277,6 +277,7 @@ export const zh = {
   "doubt.no_sku": "没有 SKU，商品页找不到这场活动",
   "doubt.space_in_sku": "一个 SKU 里有两串数字，多个 SKU 请用逗号分隔",
   "doubt.night_after_end_date": "最后一晚从结束日期当天开始，可能多排了一晚",
+  "doubt.no_ipv6_prefix": "没有 IPv6 前缀，同一户宽带的每个地址都单独计入 IP 限制",
   "doubt.key_added": "限购新增了标识，商城带上它之前所有抢购都会失败",
   "doubt.overrides": "会覆盖手动修改",
   "doubt.unplanned": "该 SKU 在计划之外还有未开始的活动，如果本场取代它，请将它作废",

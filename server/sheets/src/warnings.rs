@@ -75,17 +75,12 @@ pub enum Warning {
     NightAfterEndDate,
     #[error("limits a new key, so every grab fails until the shop sends that key")]
     KeyAdded,
-    // Only the response to a change has the following.
-    #[error("has lost a purchase limit that the change did not name")]
-    LimitRemoved,
-    #[error("has lost a rate limit that the change did not name")]
-    RateLimitRemoved,
-    #[error("has lost its original price, which the change did not name")]
-    OriginalPriceRemoved,
-    #[error("has lost an option of its waiting list that the change did not name")]
-    WaitingListOptionRemoved,
-    #[error("was changed without regard to the Idempotency-Key, so a retry applies again")]
-    IdempotencyKeyIgnored,
+    // Only the response to a write has the following.
+    #[error(
+        "has no IPv6 prefix, so its limit per IP address counts each address of a household \
+         separately"
+    )]
+    NoIpv6Prefix,
 }
 
 impl Warning {

@@ -258,13 +258,13 @@ impl PromotionHandle<'_> {
         self.view()["state"].as_str().expect("a promotion has a state").to_owned()
     }
 
-    /// Replaces the given fields.
+    /// Changes the given fields, with the content type of plain JSON.
     #[track_caller]
     pub fn patch(&self, change: &Value) -> Response {
         self.client.patch(&self.path(), change)
     }
 
-    /// Applies a JSON merge patch, which can also change nested fields.
+    /// Like [`Self::patch`], with the content type of a merge patch.
     #[track_caller]
     pub fn merge(&self, change: &Value) -> Response {
         self.client.merge(&self.path(), change)

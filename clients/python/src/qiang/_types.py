@@ -22,8 +22,9 @@ class Limits(Model):
     per_ip: int | None = None
     #: A pin with this many orders that expired unpaid gets no further orders.
     unpaid_per_pin: int | None = None
-    #: IPv6 addresses that share a prefix of this length count as one ip. Defaults to 128. A household usually
-    #: has a /64.
+    #: IPv6 addresses that share a prefix of this length count as one ip. It is set to 64, a household's
+    #: network, when the promotion gets `limits.per_ip` or `rate.per_ip` without it. If it is absent, each
+    #: address counts separately.
     ipv6_prefix: int | None = None
     #: Maximum units for each value of a key, for up to four keys. A grab must carry every limited key.
     per_key: Mapping[str, int] | None = None
@@ -268,9 +269,8 @@ class Promotion(Model):
     #: Only in reads, and only while units are kept.
     kept: Kept | None = dataclasses.field(default=None, compare=False)
     #: Only in the response to a creation or a change: what is valid, but probably not meant. Later versions may
-    #: add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`,
-    #: `limit_removed`, `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed`,
-    #: `idempotency_key_ignored` and `key_added`.
+    #: add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `key_added`
+    #: and `no_ipv6_prefix`.
     warnings: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: Only in the response to a creation or a change: the pools that keep the promotion from selling, if any
     #: do.
@@ -469,6 +469,9 @@ class Change(ChangeBase):
     again: bool | None = dataclasses.field(default=None, compare=False)
     #: Present and true in a call-off after `ends_at`. It stops late payments.
     after_end: bool | None = dataclasses.field(default=None, compare=False)
+    #: Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP
+    #: address.
+    default_ipv6_prefix: bool | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ use self::encoding::{EncodedLimits, EncodedPromotion, EncodedTerms, LimitTag, Te
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
-    PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX, TERMS_OVERHEAD_BYTES,
-    WINDOW_MS_DEFAULT,
+    IPV6_PREFIX_DEFAULT, PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX,
+    TERMS_OVERHEAD_BYTES, WINDOW_MS_DEFAULT,
 };
 use crate::model::money::Revenue;
 use crate::model::waiting_list::{Draw, Kept, WaitingList};
@@ -149,6 +149,23 @@ impl Terms {
             .max(list.min_protocol_version())
     }
 
+    /// These terms with the default IPv6 prefix, if they have no prefix and add a limit per IP
+    /// address to the terms `before`. A new promotion has no terms before.
+    pub fn with_default_prefix(&self, before: Option<&Terms>) -> Option<Terms> {
+        let purchase_limit = |terms: &Terms| terms.limits.per_ip;
+        let rate_limit = |terms: &Terms| terms.caller_rate?.per_ip;
+        let adds_limit = purchase_limit(self).is_some()
+            && before.and_then(purchase_limit).is_none()
+            || rate_limit(self).is_some() && before.and_then(rate_limit).is_none();
+        if !adds_limit || self.limits.ipv6_prefix.is_some() {
+            return None;
+        }
+
+        let mut terms = self.clone();
+        terms.limits.ipv6_prefix = Some(IPV6_PREFIX_DEFAULT);
+        Some(terms)
+    }
+
     /// Whether a pending draw is outside the sale. A draw before the start would have no orders,
     /// and a draw after the end would have no winners.
     pub fn has_draw_outside_sale(&self) -> bool {
@@ -278,7 +295,8 @@ pub struct Promotion {
     pub id: PromotionId,
     /// The current terms. They are shared, because readers hold copies of promotions.
     pub terms: Arc<Terms>,
-    /// The terms at creation. A second create with the same terms is a retry, not a conflict.
+    /// The terms that the creation requested, without a default IPv6 prefix. A second create with
+    /// the same terms is a retry, not a conflict.
     pub created_terms: Arc<Terms>,
     pub counters: Counters,
     /// Stopped by an administrator.
@@ -311,7 +329,10 @@ impl Promotion {
             terms.channels.clone_from(&self.created_terms.channels);
         }
 
-        self.counters.original == quantity && *self.created_terms == terms
+        // Terms that were rebuilt from the change feed may include the default prefix.
+        let is_same = *self.created_terms == terms
+            || terms.with_default_prefix(None).is_some_and(|terms| *self.created_terms == terms);
+        self.counters.original == quantity && is_same
     }
 
     /// Whether the promotion ended by reaching its end time. False if it was called off earlier.

@@ -17,7 +17,7 @@ use crate::model::command::{
 };
 use crate::model::money::Revenue;
 use crate::model::order::OrderState;
-use crate::model::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
+use crate::model::promotion::{CloseReason, Counters, Limits, Promotion, PromotionState, Terms};
 use crate::protocol;
 use crate::shard::state::buyers::Buyers;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
@@ -142,11 +142,13 @@ impl<'a> PromotionRules<'a> {
                 return reject(Code::InvalidDraw, Some(promotion_id));
             }
 
-            let terms = Arc::new(terms.clone());
+            let created_terms = Arc::new(terms.clone());
+            let terms =
+                terms.with_default_prefix(None).map_or_else(|| created_terms.clone(), Arc::new);
             let promotion = Promotion {
                 id: promotion_id.clone(),
-                terms: terms.clone(),
-                created_terms: terms,
+                terms,
+                created_terms,
                 counters: Counters::offered(quantity),
                 stopped: false,
                 closed: None,
@@ -193,18 +195,12 @@ impl<'a> PromotionRules<'a> {
             return Ok(PromotionDecision::Unchanged(number));
         }
 
-        // Some changes of limits visit the promotion's existing usage, so they are refused once it
-        // has too many orders.
-        let prefix = terms.limits.ipv6_prefix;
-        let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
-            && prefix.is_some()
-            && self.buyers.ip_count() > ORDERS_INDEXED_MAX;
-        let needs_index = terms.limits.reindexes_period(&promotion.terms.limits)
-            || terms.limits.ignores_waiting != promotion.terms.limits.ignores_waiting
-                && self.waiting.depends_on(number);
-        if (needs_recount || needs_index)
-            && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
-        {
+        // A new limit per IP address must still apply if it is too late for its default prefix.
+        let terms = terms
+            .with_default_prefix(Some(&promotion.terms))
+            .filter(|terms| !self.is_too_late_for(number, &terms.limits))
+            .unwrap_or(terms);
+        if self.is_too_late_for(number, &terms.limits) {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
 
@@ -224,6 +220,19 @@ impl<'a> PromotionRules<'a> {
             None => FlowRecord::PromotionChanged(changed),
             Some((_, ended_at)) => FlowRecord::PromotionReopened { changed, ended_at },
         }))
+    }
+
+    /// Whether it is too late to give a promotion these limits. Some changes of limits visit the
+    /// promotion's existing usage, so they are refused once it has too many orders.
+    fn is_too_late_for(&self, number: PromotionNumber, limits: &Limits) -> bool {
+        let before = &self.promotions[number].terms.limits;
+        let needs_recount = limits.ipv6_prefix != before.ipv6_prefix
+            && limits.ipv6_prefix.is_some()
+            && self.buyers.ip_count() > ORDERS_INDEXED_MAX;
+        let needs_index = limits.reindexes_period(before)
+            || limits.ignores_waiting != before.ignores_waiting && self.waiting.depends_on(number);
+
+        (needs_recount || needs_index) && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
     }
 
     fn decide_stop(
@@ -440,7 +449,7 @@ impl Promotion {
         let terms = changed_terms(&self.terms, change);
         check_change(self, change, &terms, self.counters.granted > 0, now)?;
         let added = units_to_add(self, change, &terms)?;
-        Ok((terms, added))
+        Ok((terms.with_default_prefix(Some(&self.terms)).unwrap_or(terms), added))
     }
 }
 

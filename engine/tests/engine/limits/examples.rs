@@ -97,7 +97,7 @@ fn a_grant_counts_for_exactly_one_period_also_after_a_transfer() {
 }
 
 #[test]
-fn a_period_cannot_be_started_on_too_many_orders_but_can_be_changed() {
+fn too_many_orders_prevent_a_new_period_or_prefix_but_not_a_new_length_or_limit() {
     let mut driven = DrivenShard::new(1);
     let period = |period_ms| {
         let limits = Limits { period_ms, ..Limits::default() };
@@ -112,6 +112,15 @@ fn a_period_cannot_be_started_on_too_many_orders_but_can_be_changed() {
         driven.at(1, &grab).unwrap();
     }
     driven.at(1, &period(Some(20))).unwrap();
+
+    // The period's index depends on the prefix, so the new limit applies without its default one.
+    let per_ip = Limits { per_ip: Some(1), period_ms: Some(20), ..Limits::default() };
+    let answer = driven.at(1, &sale::set_limits("A", per_ip.clone())).unwrap();
+    let Answer::Promotion { view, .. } = answer else { panic!("{answer:?}") };
+    assert_eq!(view.promotion.terms.limits, per_ip);
+    let stated = sale::set_limits("A", Limits { ipv6_prefix: Some(64), ..per_ip });
+    assert_eq!(driven.at(1, &stated).unwrap_err().code, Code::AlreadyStarted);
+
     driven.at(1, &period(None)).unwrap();
     let refused = driven.at(1, &period(Some(10))).unwrap_err();
     assert_eq!(refused.code, Code::AlreadyStarted);

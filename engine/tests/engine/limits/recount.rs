@@ -85,11 +85,20 @@ impl Run {
                 pools: Vec::from_iter((name == "C").then(|| promotion_id("D"))),
                 ..Terms::default()
             };
-            run.limits.insert(name.to_owned(), terms.limits.clone());
+            run.note_limits(name, terms.limits.clone());
             let quantity = if name == "B" { 3 } else { 100 };
             run.sale.create(name, quantity, terms);
         }
         run
+    }
+
+    /// Records the limits that a promotion was given. A new `per_ip` gets the default prefix.
+    fn note_limits(&mut self, name: &str, mut limits: Limits) {
+        let before = self.limits.get(name).and_then(|limits| limits.per_ip);
+        if before.is_none() && limits.per_ip.is_some() {
+            limits.ipv6_prefix.get_or_insert(64);
+        }
+        self.limits.insert(name.to_owned(), limits);
     }
 
     fn pick<T: Copy>(&mut self, values: &[T]) -> T {
@@ -205,8 +214,7 @@ impl Run {
                 (&change.order_id, targets, keys, change.restock)
             }
             Command::ChangePromotion { promotion_id, change } => {
-                let limits = change.limits.clone().unwrap();
-                self.limits.insert(promotion_id.to_string(), limits);
+                self.note_limits(promotion_id.as_str(), change.limits.clone().unwrap());
                 return;
             }
             _ => return,

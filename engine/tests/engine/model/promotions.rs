@@ -53,7 +53,8 @@ impl Model {
                 draw: terms.draw.map(|draw| Draw::new(draw.at, [0; 32])),
                 ..terms.clone()
             };
-            if sale.original != quantity || timed(&sale.created) != timed(terms) {
+            let requested = [timed(terms), timed(&with_prefix(&Terms::default(), terms.clone()))];
+            if sale.original != quantity || !requested.contains(&timed(&sale.created)) {
                 return refuse(Code::PromotionExists, Some(promotion_id));
             }
             return Ok(self.view_answer(promotion_id, false, context));
@@ -63,7 +64,7 @@ impl Model {
         self.check_pools(promotion_id, &terms.pools)?;
 
         let sale = Sale {
-            terms: terms.clone(),
+            terms: with_prefix(&Terms::default(), terms.clone()),
             created: terms.clone(),
             original: quantity,
             added: 0,
@@ -160,6 +161,7 @@ impl Model {
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
 
         let sale = self.sale(promotion_id)?;
+        let terms = with_prefix(&sale.terms, terms);
         let correction = if revision.caps_remaining.0.is_some() && imported < imported_before {
             i128::from(remaining.min(imported)) - i128::from(remaining)
         } else {
@@ -369,4 +371,14 @@ fn keeps(terms: &Terms, change: &PromotionChange) -> bool {
         && is_kept(revision.quantity.map(Some).as_ref(), &terms.imported_quantity)
         && is_kept(revision.sku_ids.as_ref(), &terms.sku_ids)
         && is_kept(revision.kind.as_ref(), &terms.kind)
+}
+
+/// A new limit per IP address counts /64 networks, unless the terms have a prefix.
+fn with_prefix(before: &Terms, mut terms: Terms) -> Terms {
+    let [old, new] = [before, &terms]
+        .map(|terms| [terms.limits.per_ip, terms.caller_rate.and_then(|rate| rate.per_ip)]);
+    if old.iter().zip(new).any(|(old, new)| old.is_none() && new.is_some()) {
+        terms.limits.ipv6_prefix.get_or_insert(64);
+    }
+    terms
 }

@@ -102,7 +102,7 @@ fields! {
     Ipv6Prefix: field("ipv6_prefix", "limits.ipv6_prefix", Code(1, 128), ["IPv6 prefix length", "IPv6 前缀长度"])
         .hints("Use 64 to count a household as one address", "64：同一户宽带算一个 IP")
         .flag("ipv6-prefix", "BITS", "Count IPv6 addresses that share this many leading bits as one \
-            address, 1 to 128, or none; 64 is usual")
+            address, 1 to 128, or none; a new limit per IP address sets 64")
         .column("IPv6前缀", "");
     RateAttempts: field("rate_attempts", "rate.attempts", Count(0, ATTEMPTS_MAX), ["Requests per window", "限流次数"])
         .flag("rate-attempts", "COUNT", "Rate limit: grab attempts accepted per window, or none")

@@ -88,6 +88,9 @@ pub(super) struct CreatedJson<'a> {
     quantity: u64,
     #[serde(flatten)]
     terms: CreatedTermsJson<'a>,
+    /// Whether the request had no `limits.ipv6_prefix`, and the leader has added it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    default_ipv6_prefix: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -267,6 +270,8 @@ pub(super) fn created(promotion: &Promotion) -> CreatedJson<'_> {
         promotion_id: &promotion.id,
         quantity: promotion.counters.original,
         terms: (&*promotion.terms).into(),
+        default_ipv6_prefix: promotion.terms.limits.ipv6_prefix.is_some()
+            && promotion.created_terms.limits.ipv6_prefix.is_none(),
     }
 }
 

@@ -13,8 +13,7 @@ use super::test_node::{send_redis, with_node};
 /// Only the check before forwarding gives this reason. The leader's own refusal has another.
 const REASON: &str = "needs peer protocol 14";
 
-/// A request is `METHOD PATH BODY`, or `REDIS` and a command. The method `MERGE` stands for a
-/// `PATCH` with a merge patch.
+/// A request is `METHOD PATH BODY`, or `REDIS` and a command.
 fn request(target: &str, body: &Value) -> String {
     format!("{target} {body}")
 }
@@ -64,7 +63,6 @@ fn newer_requests() -> Vec<String> {
     }
     for terms in &changeable {
         requests.push(request("PATCH /v1/promotions/B", terms));
-        requests.push(request("MERGE /v1/promotions/B", terms));
     }
     for options in [json!({"wait": true}), json!({"keys": {"card": "7"}})] {
         let [single, batched, mixed] =
@@ -102,7 +100,6 @@ fn list_option_requests() -> Vec<String> {
             requests.push(request(target, &merged(offer, &terms)));
         }
         requests.push(request("PATCH /v1/promotions/B", &terms));
-        requests.push(request("MERGE /v1/promotions/B", &terms));
     }
     let take = json!([{"promotion_id": "A", "quantity": 0}, {"promotion_id": "B", "quantity": 1}]);
     let swap = json!({"take": take, "refund": true, "keep_price": true});
@@ -119,8 +116,7 @@ fn older_requests() -> Vec<String> {
     vec![
         request("PATCH /v1/promotions/B", &rate),
         request("PATCH /v1/promotions/B", &json!({"rate": null})),
-        request("MERGE /v1/promotions/B", &rate),
-        request("MERGE /v1/promotions/B", &limits),
+        request("PATCH /v1/promotions/B", &limits),
         request("POST /v1/grabs", &grab("o-1", &defaults)),
         request("PATCH /v1/orders/held", &json!({"pin": "bob"})),
         r#"POST /v1/orders/paid/cancel {"reason":"user","refund":true}"#.to_owned(),
@@ -134,13 +130,9 @@ async fn send_http(address: SocketAddr, request: &str) -> String {
     let [method, path, body] = request.splitn(3, ' ').collect::<Vec<_>>()[..] else {
         panic!("not a request: {request}")
     };
-    let (method, media) = match method {
-        "MERGE" => ("PATCH", "application/merge-patch+json"),
-        _ => (method, "application/json"),
-    };
     let text = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
-         Content-Type: {media}\r\nContent-Length: {}\r\n\r\n{body}",
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
     let mut stream = TcpStream::connect(address).await.unwrap();

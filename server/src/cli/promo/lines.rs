@@ -22,7 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::import_report::{describe_changes, describe_differences, idle_state};
-use super::shown::print_warning;
+use super::shown::{print_warning, warning_text};
 use crate::cli::output::Output;
 
 /// What a node does with the lines.
@@ -82,6 +82,10 @@ pub(super) async fn send(
         for text in response.text()?.lines() {
             let result: LineResult = client.read_line(text)?;
             each(&result, text)?;
+            for code in &result.warnings {
+                let id = result.promotion_id.as_deref().unwrap_or_default();
+                print_warning(id, warning_text(code));
+            }
             tally.count(&result, text);
         }
     }
@@ -192,6 +196,8 @@ pub(super) struct LineResult {
     pub(super) overlaps: Vec<String>,
     #[serde(default)]
     pub(super) pool_warnings: Vec<PoolWarning>,
+    #[serde(default)]
+    warnings: Vec<Value>,
     pub(super) outcome: Option<Outcome>,
     #[serde(default)]
     pub(super) changes: Vec<Value>,

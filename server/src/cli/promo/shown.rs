@@ -91,20 +91,24 @@ pub(super) fn print(
     out.members(&json, &MEMBERS)
 }
 
+/// The text of a code in `warnings`.
+pub(super) fn warning_text(code: &Value) -> String {
+    match serde_json::from_value::<Warning>(code.clone()) {
+        Ok(warning) => warning.to_string(),
+        // A newer node may know more codes.
+        Err(_) => format!("has the warning {}", cell(code)),
+    }
+}
+
 /// Prints the node's warnings about a promotion that was just written, on stderr. A promotion
 /// without an end is valid for programs, so only the command line warns of it, if it `sets_end`.
 pub(super) fn print_warnings(written: &Value, sets_end: bool) {
     let codes = written["warnings"].as_array().into_iter().flatten();
-    let text = |code: &Value| match serde_json::from_value::<Warning>(code.clone()) {
-        Ok(warning) => warning.to_string(),
-        // A newer node may know more codes.
-        Err(_) => format!("has the warning {}", cell(code)),
-    };
 
     let has_no_end = sets_end && written["ends_at"].is_null();
     let no_end = has_no_end.then(|| "has no end: set one with --ends-at".to_owned());
     let id = cell(&written["promotion_id"]);
-    for text in codes.map(text).chain(no_end) {
+    for text in codes.map(warning_text).chain(no_end) {
         print_warning(&id, text);
     }
 

@@ -38,7 +38,7 @@ fn the_command_line_sets_every_term_waits_and_exchanges() {
     let terms = "--waiting-list 5 --pool hall --per-key card=1 --limit-period-ms 60000 \
         --unpaid-counts-cancels --rate-window-ms 1000 --rate-per-pin 9 --rate-per-ip 99";
     let created = cli(&node, &format!("promo create A --quantity 1 {terms} -o json")).json();
-    let limits = json!({"per_order": null, "per_pin": null, "per_ip": null,
+    let limits = json!({"per_order": null, "per_pin": null, "per_ip": null, "ipv6_prefix": 64,
         "per_key": {"card": 1}, "period_ms": 60000, "unpaid_counts_cancels": true});
     let expected =
         json!([{"max": 5}, ["hall"], limits, {"window_ms": 1000, "per_pin": 9, "per_ip": 99}]);
@@ -55,7 +55,7 @@ fn the_command_line_sets_every_term_waits_and_exchanges() {
     assert_eq!(states(&node, "o-1 o-2"), "held held");
 
     let removals = "--waiting-list none --per-key card=none --limit-period-ms none \
-        --unpaid-counts-cancels=false --rate-per-pin none --rate-per-ip none";
+        --unpaid-counts-cancels=false --rate-per-pin none --rate-per-ip none --ipv6-prefix none";
     let changed = cli(&node, &format!("promo update A {removals} -o json")).json();
     let limits = json!({"per_order": null, "per_pin": null, "per_ip": null});
     assert_eq!(fields(&changed, "waiting_list limits rate"), json!([null, limits, null]));

@@ -65,7 +65,8 @@ fn one_caller_cannot_use_up_the_shared_rate_limit() {
     assert_eq!(statuses, [200, 200, 429, 429]);
     node.grab("o-5", "alice").of("A", 1).granted();
     let shared = json!({"window_ms": HOUR_MS, "attempts": 9});
-    assert_eq!(sale.patch(&json!({"rate": shared})).expect(200)["rate"], shared);
+    let change = json!({"rate": {"attempts": 9, "per_pin": null}});
+    assert_eq!(sale.merge(&change).expect(200)["rate"], shared);
     let merged = |patch| sale.merge(&json!({"rate": patch})).expect(200)["rate"].clone();
     assert_eq!(
         merged(json!({"attempts": null, "per_ip": 1})),

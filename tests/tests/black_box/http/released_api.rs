@@ -221,7 +221,8 @@ impl<'a> Comparison<'a> {
                 self.breaks.insert(format!("{name} {verb} {values}"));
             }
         };
-        if !after.is_empty() {
+        // A warning disappears with its cause, and no client waits for one.
+        if !after.is_empty() && name != "Promotion.warnings[]" {
             report("loses", &before - &after);
         }
         if must_not_grow && after.is_empty() {

@@ -14,6 +14,7 @@ mod expiry_in_bulk;
 mod flows;
 mod grabs;
 mod ids;
+mod ipv6_prefix;
 pub(crate) mod money;
 mod one_path;
 mod order_changes;

@@ -1,7 +1,10 @@
 //! Changes to a running promotion: its start, its end, a single limit, and a retried change. An
 //! order keeps the price of its grab.
 
-use qiang_tests::{Node, audit, id_on_another_shard, rfc3339};
+use std::thread;
+use std::time::Duration;
+
+use qiang_tests::{Node, RawConnection, audit, id_on_another_shard, rfc3339};
 use serde_json::{Value, json};
 
 #[test]
@@ -71,6 +74,68 @@ fn a_change_with_an_expected_version_is_applied_once() {
     let refused = sale.patch(&change).refused(409, "version_conflict");
     assert_eq!(refused["version"], sale.number("version"));
     assert_eq!(sale.remaining(), 150);
+}
+
+#[test]
+fn a_restock_with_an_idempotency_key_needs_an_expected_version() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    let send = |body: &str| {
+        let request = format!(
+            "PATCH /v1/promotions/A HTTP/1.1\r\nhost: test\r\nIdempotency-Key: restock-1\r\n\
+             content-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut connection = RawConnection::connect(&node.http_address());
+        connection.send(request).read(Duration::from_mins(1)).response()
+    };
+
+    send(r#"{"add_quantity":50}"#).invalid_field("expected_version");
+    let restock = r#"{"add_quantity":50,"expected_version":1}"#;
+    assert_eq!([restock; 2].map(|body| send(body).status), [200, 409]);
+    assert_eq!(send(r#"{"title":"Tea"}"#).expect(200).get("warnings"), None);
+    assert_eq!(sale.remaining(), 150);
+}
+
+#[test]
+fn concurrent_restocks_all_count() {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(0).create();
+    let restock = || node.promotion_by_id("A").patch(&json!({"add_quantity": 1})).expect(200);
+    thread::scope(|scope| {
+        for _ in 0..32 {
+            scope.spawn(|| [restock(), restock()]);
+        }
+    });
+    assert_eq!(sale.remaining(), 64);
+}
+
+#[test]
+fn a_change_as_plain_json_keeps_the_fields_that_it_does_not_name() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    let terms = json!({
+        "limits": {"per_pin": 1, "per_key": {"card": 1}},
+        "rate": {"window_ms": 1000, "attempts": 9, "per_pin": 2},
+        "price": {"original_cents": 900, "promotion_cents": 500, "currency": "EUR"},
+        "waiting_list": {"max": 5, "payment_timeout_ms": 60_000},
+    });
+    let mut expected = sale.patch(&terms).expect(200);
+
+    let mut change = json!({});
+    for (object, field) in [
+        ("limits", "per_order"),
+        ("rate", "attempts"),
+        ("price", "promotion_cents"),
+        ("waiting_list", "max"),
+    ] {
+        change[object] = json!({field: 400});
+        expected[object][field] = 400.into();
+    }
+    let changed = sale.patch(&change).expect(200);
+    for object in ["limits", "rate", "price", "waiting_list"] {
+        assert_eq!(changed[object], expected[object]);
+    }
 }
 
 #[test]

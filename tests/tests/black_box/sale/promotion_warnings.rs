@@ -1,46 +1,7 @@
 //! A change of a promotion that is valid, but probably not meant, takes effect with a warning.
 
-use std::time::Duration;
-
-use qiang_tests::{Node, RawConnection};
+use qiang_tests::Node;
 use serde_json::{Value, json};
-
-fn terms() -> Value {
-    json!({
-        "limits": {"per_pin": 1, "per_order": 1, "per_key": {"card": 1, "device": 1}},
-        "rate": {"window_ms": 1000, "attempts": 9, "per_ip": 2},
-        "price": {"original_cents": 900, "promotion_cents": 500, "currency": "EUR"},
-        "waiting_list": {"max": 5, "payment_timeout_ms": 60_000},
-    })
-}
-
-#[test]
-fn a_change_warns_of_what_it_removes_without_naming_it() {
-    let node = Node::start();
-    let sale = node.promotion("A").create();
-    let limits = |keys| json!({"limits": {"per_pin": 1, "per_order": 1, "per_key": keys}});
-    for (change, warning) in [
-        (json!({"limits": {"per_ip": 5}}), "limit_removed"),
-        (limits(json!({"device": 1})), "limit_removed"),
-        (json!({"rate": {"window_ms": 1000, "attempts": 5}}), "rate_limit_removed"),
-        (json!({"price": {"promotion_cents": 400, "currency": "EUR"}}), "original_price_removed"),
-        (json!({"waiting_list": {"max": 6}}), "waiting_list_option_removed"),
-    ] {
-        sale.patch(&terms()).expect(200);
-        assert_eq!(sale.merge(&change).expect(200).get("warnings"), None, "{change}");
-        let replaced = sale.patch(&change).expect(200);
-        assert_eq!(replaced["warnings"], json!([warning]), "{change}");
-        assert_eq!(sale.patch(&change).expect(200).get("warnings"), None, "{change}");
-    }
-    for named in [
-        limits(Value::Null),
-        json!({"rate": null, "price": null, "waiting_list": null}),
-        json!({"price": {"promotion_cents": 400, "original_cents": null, "currency": "EUR"}}),
-    ] {
-        sale.patch(&terms()).expect(200);
-        assert_eq!(sale.patch(&named).expect(200).get("warnings"), None, "{named}");
-    }
-}
 
 #[test]
 fn only_the_change_that_adds_a_key_warns_of_it() {
@@ -54,10 +15,6 @@ fn only_the_change_that_adds_a_key_warns_of_it() {
     assert_eq!(merged(json!({"card": 2})), Value::Null);
     assert_eq!(merged(json!({"device": 1})), json!(["key_added"]));
     assert_eq!(merged(json!({"card": null, "device": null, "phone": null})), Value::Null);
-
-    let replaced = |change| sale.patch(&keys(change)).expect(200)["warnings"].clone();
-    assert_eq!(replaced(json!({"card": 1})), json!(["key_added"]));
-    assert_eq!(replaced(json!({"card": 2})), Value::Null);
 }
 
 #[test]
@@ -93,24 +50,6 @@ fn the_request_that_sets_an_implausible_price_gets_a_warning() {
         [901, 900, 0].map(price),
         [json!(["price_above_original"]), Value::Null, json!(["price_near_zero"])]
     );
-}
-
-#[test]
-fn an_idempotency_key_is_ignored_with_a_warning() {
-    let node = Node::start();
-    node.promotion("A").quantity(0).create();
-    let body = r#"{"add_quantity":50}"#;
-    for (media, remaining) in [("json", 50), ("merge-patch+json", 100)] {
-        let request = format!(
-            "PATCH /v1/promotions/A HTTP/1.1\r\nhost: test\r\nIdempotency-Key: restock-1\r\n\
-             content-type: application/{media}\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let mut connection = RawConnection::connect(&node.http_address());
-        let changed = connection.send(request).read(Duration::from_mins(1)).response().json();
-        assert_eq!(changed["warnings"], json!(["idempotency_key_ignored"]));
-        assert_eq!(changed["remaining"], remaining);
-    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn whole_promotion() -> Value {
     json!({
         "promotion_id": "A", "kind": 1, "title": "Phone −500", "sku_ids": ["100012043978"],
         "quantity": 100, "starts_at": rfc3339(-60_000), "ends_at": rfc3339(3_600_000),
-        "limits": {"per_order": 2, "per_pin": 2, "per_ip": 10},
+        "limits": {"per_order": 2, "per_pin": 2, "per_ip": 10, "ipv6_prefix": 56},
         "rate": {"window_ms": 60_000, "attempts": 60_000},
         "payment_timeout_ms": 1_200_000, "channels": ["app", "wechat", "qq", "web"],
         "price": {"original_cents": 499_900, "promotion_cents": 449_900, "currency": "CNY"}

@@ -169,7 +169,7 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
     let hours = "--starts-at 2127-11-11T20:00:00+08:00 --ends-at 2127-11-11T22:00:00+08:00";
     qiang(&format!("create A --quantity 5 --per-pin 2 --skus 1，2 {hours}"));
     let copy = qiang(&format!("create B --like A --per-ip 3 --starts-at {MIDNIGHT}"));
-    let limits = json!({"per_order": null, "per_pin": 2, "per_ip": 3});
+    let limits = json!({"per_order": null, "per_pin": 2, "per_ip": 3, "ipv6_prefix": 64});
     assert_eq!(
         json!(["quantity", "sku_ids", "limits", "ends_at"].map(|member| &copy[member])),
         json!([5, ["1", "2"], limits, "2127-11-10T18:00:00.000Z"])
@@ -209,7 +209,7 @@ fn a_promotion_with_one_price_keeps_one_price() {
     assert_eq!(prices("update A --original-price 99"), json!([5900, 9900]));
     let cents = "update A --promotion-cents 100 --currency CNY";
     assert_eq!(prices(cents), json!([100, 9900]));
-    let one = json!({"price": {"promotion_cents": 7, "currency": "CNY"}});
+    let one = json!({"price": {"promotion_cents": 7, "original_cents": null}});
     let changed = node.promotion_by_id("A").patch(&one).expect(200);
     assert_eq!(changed["price"]["original_cents"], 7);
 }

@@ -72,6 +72,7 @@ fn collect_keys(node: &Node) {
     create(node, "keyed", 9, limits("a"));
     let grab = node.grab("keyed", "kim").of("keyed", 1);
     grab.with("keys", keys("a", json!("x"))).granted();
+    node.patch("/v1/promotions/keyed", &json!({"limits": {"per_key": null}})).expect(200);
     node.patch("/v1/promotions/keyed", &limits("b")).expect(200);
     let take = json!([{"promotion_id": "keyed", "quantity": 2}]);
     let change = json!({"take": take, "keys": keys("b", json!("x"))});

@@ -118,12 +118,20 @@ fn rebuilds_the_state_at_its_cursor(database: &Database) {
         json!([result["outcome"], result["adopts"]])
     };
     assert_eq!(import_plan(&node), json!(["created", null]));
+    let household = json!({"promotion_id": "household", "quantity": 5, "limits": {"per_ip": 1}});
+    node.post("/v1/promotions", &household).expect(201);
     let rebuilt = assert_rebuilds_exactly(database, &node);
     SalesState::at(&node, u64::MAX).assert_is_served_by(&node, &[]);
     // The rebuilt node knows the corrected quantity, so the same row adds no stock again.
     assert_eq!(import(&rebuilt.node, 150)["outcome"], "exists");
     let view = rebuilt.node.promotion_by_id("imported").view();
     assert_eq!([&view["imported_quantity"], &view["remaining"]], [150, 150]);
+    // It has the default prefix, and knows that the creation did not state it.
+    let mut stated = household.clone();
+    stated["limits"]["ipv6_prefix"] = 64.into();
+    let repeated = rebuilt.node.post("/v1/promotions", &household).expect(200);
+    assert_eq!(repeated["limits"]["ipv6_prefix"], 64);
+    rebuilt.node.post("/v1/promotions", &stated).refused(409, "promotion_exists");
     // The tables have no plans. The import adopts again, and then keeps an edit by hand.
     assert_eq!(import_plan(&rebuilt.node), json!(["exists", true]));
     let planned = rebuilt.node.promotion_by_id("planned");

@@ -36,8 +36,12 @@ const TERMS: [&str; 14] = [
 /// A field of `created_terms` only. It is true if the creation request listed no channels.
 pub(super) const DEFAULT_CHANNELS: &str = "default_channels";
 
-/// The column `created_terms`, from the fields of an object.
+/// The column `created_terms`, from the fields of an object. It has what the request has sent.
 pub(super) fn created_terms(mut terms: Value) -> Option<String> {
+    if terms["default_ipv6_prefix"] == true {
+        terms.get_mut("limits")?.as_object_mut()?.remove("ipv6_prefix");
+    }
+
     let fields = terms.as_object_mut()?;
     fields.retain(|name, _| TERMS.contains(&name.as_str()) || name == DEFAULT_CHANNELS);
     Some(terms.to_string())

@@ -13,12 +13,12 @@ use qiang_api::request::promotion_body::{parse_change, read_offer};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, PromotionChange, Revision};
 use qiang_engine::promotion::{Promotion, PromotionState, Terms};
-use qiang_engine::{Command, Refusal, Rejection};
+use qiang_engine::{Answer, Command, Refusal, Rejection};
 use serde_json::{Map, Value, json};
 
 use super::import::{LineOutcome, LineResult, Relations, Rules, create};
-use super::merge_patch::merged;
-use super::{live, plan_rule};
+use super::merge_patch::{keep_ipv6_prefix, merged};
+use super::{live, plan_rule, warnings};
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
 use crate::service::import::PoolOrder;
@@ -89,7 +89,13 @@ pub(super) async fn import(
 
         // After a version conflict, the next attempt reads and compares the promotion again.
         for (at, result) in changed.into_iter().zip(change_results) {
-            let Err(refusal) = result else { continue };
+            let refusal = match result {
+                Ok(answer) => {
+                    note_missing_prefix(&answer, &mut results[at]);
+                    continue;
+                }
+                Err(refusal) => refusal,
+            };
             if matches!(&refusal, Refusal::Rejected(rejection)
                 if matches!(rejection.code, Code::VersionConflict { .. }))
             {
@@ -104,6 +110,19 @@ pub(super) async fn import(
     }
 
     results
+}
+
+/// Corrects a line's result if the leader has not added the IPv6 prefix that it lists as a change.
+fn note_missing_prefix(answer: &Answer, (result, relations): &mut (LineResult, Relations)) {
+    let is_new_prefix =
+        |change: &FieldChange| change.field == "limits.ipv6_prefix" && !change.new.is_null();
+    if let (Answer::Promotion { view, .. }, Ok(LineOutcome::Updated(changes))) = (answer, result)
+        && let Some(at) = changes.iter().position(is_new_prefix)
+        && let Some(warning) = warnings::of_ip_limits(&view.promotion.terms)
+    {
+        changes.remove(at);
+        relations.warnings.push(warning);
+    }
 }
 
 /// Reads the promotion of each line, and compares the two.
@@ -205,7 +224,7 @@ pub(super) fn update(
     wanted: Offer,
     rules: &Rules,
 ) -> Result<Step, Problem> {
-    let changes = changes_to(known, &wanted);
+    let mut changes = changes_to(known, &wanted);
     if changes.is_empty() {
         return Ok((LineOutcome::Exists, None));
     }
@@ -227,6 +246,11 @@ pub(super) fn update(
             how_to_remove_slots(rules)
         );
         return Err(Problem::invalid("pools", &reason));
+    }
+
+    // The leader adds the default prefix, so the command does not state it.
+    if let Some(terms) = wanted.terms.with_default_prefix(Some(&known.terms)) {
+        changes = changes_to(known, &Offer { terms: Box::new(terms), ..wanted.clone() });
     }
 
     // The revision takes its fields out of `fields`. The rest is parsed as a change request.
@@ -320,7 +344,7 @@ pub(super) fn view(terms: &Terms, quantity: u64) -> Value {
 }
 
 /// Whether a separate original price is set. Without one, both price fields hold the same value.
-pub(super) fn has_original_price(promotion: &Value) -> bool {
+fn has_original_price(promotion: &Value) -> bool {
     promotion["price"]["original_cents"] != promotion["price"]["promotion_cents"]
 }
 
@@ -338,5 +362,8 @@ pub(super) fn corrected(mut old: Value, body: &Value) -> Value {
     if body.get("price").is_some() && !keeps_original {
         old["price"] = Value::Null;
     }
-    merged(&old, body)
+
+    let mut new = merged(&old, body);
+    keep_ipv6_prefix(&old, body, &mut new);
+    new
 }

@@ -21,6 +21,7 @@ use qiang_engine::ids::PlanName;
 use qiang_engine::promotion::Promotion;
 use qiang_engine::{PromotionId, Refusal, protocol};
 use qiang_sheets::file::BYTE_ORDER_MARK;
+use qiang_sheets::warnings::Warning;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -76,6 +77,8 @@ pub(super) struct Relations {
     pub live: Option<LiveJson>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pool_warnings: Vec<PoolWarning>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// The promotion after the import, if it exists already and the import has read it.
     #[serde(skip)]
     pub after: Option<Promotion>,

@@ -12,39 +12,41 @@ use qiang_api::request::channels::DeclaredChannels;
 use qiang_api::request::json::{Object, parse};
 use qiang_api::request::promotion_body::parse_change;
 use qiang_engine::command::{Code, PromotionChange};
+use qiang_engine::limits::IPV6_PREFIX_DEFAULT;
 use qiang_engine::promotion::PromotionView;
-use qiang_engine::{Command, PromotionId, Refusal};
+use qiang_engine::{Command, PromotionId, Refusal, Rejection};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::frontend::ServerContext;
 
-/// The media type of a merge patch.
-pub(super) const MEDIA_TYPE: &str = "application/merge-patch+json";
+/// The objects that a patch merges into, and for which the promotion must be read first.
+const MERGED_OBJECTS: [&str; 4] = ["limits", "rate", "price", "waiting_list"];
 
 /// Maximum number of read-merge-write attempts under concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
 
-/// Applies the merge patch in `body` to a promotion. Returns the promotion before and after.
+/// Applies a merge patch to a promotion. Returns the promotion before the change, if the patch had
+/// to read it, and after the change.
 pub(super) async fn change(
     context: &ServerContext,
     promotion_id: &PromotionId,
-    body: &[u8],
+    patch: &Value,
     by: Option<&str>,
-) -> Result<(PromotionView, PromotionView), Problem> {
-    let patch = parse_patch(body)?;
+) -> Result<(Option<PromotionView>, PromotionView), Problem> {
+    // A patch with nothing to merge, such as a restock, never conflicts with another change.
+    let must_read = MERGED_OBJECTS.iter().any(|name| patch[name].is_object());
     // If the client sent its own expected version, a conflict is not retried.
-    let is_expected = patch.contains_key("expected_version");
+    let is_expected = patch.get("expected_version").is_some();
 
     for tries in 1.. {
-        let get = Command::GetPromotion { promotion_id: promotion_id.clone() };
-        let (view, _) = context.service.promotion(promotion_id, get).await?;
-        let present = PromotionJson::new(&view, context.service.now());
-        let present = serde_json::to_value(&present).unwrap_or_default();
+        let before = if must_read { Some(read(context, promotion_id).await?) } else { None };
+        let now = context.service.now();
+        let present = json!(before.as_ref().map(|view| PromotionJson::new(view, now)));
 
-        let mut change = merged_change(&present, &patch, &context.service)?;
+        let mut change = merged_change(&present, patch, &context.service)?;
         if !is_expected {
-            change.expected_version = Some(view.promotion.version);
+            change.expected_version = before.as_ref().map(|view| view.promotion.version);
         }
 
         let command = Command::ChangePromotion {
@@ -55,7 +57,7 @@ pub(super) async fn change(
 
         let command = command.audited(by);
         match context.service.promotion(promotion_id, command).await {
-            Ok((changed, _)) => return Ok((view, changed)),
+            Ok((changed, _)) => return Ok((before, changed)),
             Err(Refusal::Rejected(rejection))
                 if matches!(rejection.code, Code::VersionConflict { .. })
                     && !is_expected
@@ -66,11 +68,15 @@ pub(super) async fn change(
     unreachable!("the last try returns")
 }
 
-fn parse_patch(body: &[u8]) -> Result<Map<String, Value>, Problem> {
-    match parse::<Object<UniqueKeys>>(body)? {
-        Object(UniqueKeys(Value::Object(patch))) => Ok(patch),
-        _ => unreachable!("an object was read"),
-    }
+async fn read(context: &ServerContext, id: &PromotionId) -> Result<PromotionView, Problem> {
+    let unknown = || Rejection::new(Code::PromotionNotFound, Some(id.clone()));
+    Ok(context.service.read_promotion(id).await?.ok_or_else(unknown)?)
+}
+
+/// Parses a merge patch, which is always an object.
+pub(super) fn parse_patch(body: &[u8]) -> Result<Value, Problem> {
+    let Object(UniqueKeys(patch)) = parse(body)?;
+    Ok(patch)
 }
 
 /// A JSON value without duplicate keys. A plain [`Value`] would silently keep the last duplicate.
@@ -139,7 +145,7 @@ impl<'de> Visitor<'de> for UniqueKeysVisitor {
 /// Converts a merge patch into a promotion change.
 fn merged_change(
     present: &Value,
-    patch: &Map<String, Value>,
+    patch: &Value,
     declared: &dyn DeclaredChannels,
 ) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
@@ -155,8 +161,26 @@ fn merged_change(
         (name.clone(), new)
     };
 
-    let change: Map<String, Value> = patch.iter().map(merge).collect();
-    parse_change(Value::Object(change).to_string().as_bytes(), declared)
+    let mut change: Value = patch.as_object().into_iter().flatten().map(merge).collect();
+    keep_ipv6_prefix(present, patch, &mut change);
+    parse_change(change.to_string().as_bytes(), declared)
+}
+
+/// Whether a request body sets a purchase limit or a rate limit per IP address.
+pub(super) fn sets_ip_limit(body: &Value) -> bool {
+    body["limits"]["per_ip"].is_number() || body["rate"]["per_ip"].is_number()
+}
+
+/// In a `body` that sets a limit per IP address, a null prefix means the default. Otherwise a
+/// repeated request would remove the prefix that the first one has added.
+pub(super) fn keep_ipv6_prefix(present: &Value, body: &Value, result: &mut Value) {
+    if sets_ip_limit(body)
+        && present["limits"]["ipv6_prefix"].is_number()
+        && let Some(limits) = result.get_mut("limits").filter(|limits| limits.is_object())
+        && limits["ipv6_prefix"].is_null()
+    {
+        limits["ipv6_prefix"] = IPV6_PREFIX_DEFAULT.into();
+    }
 }
 
 /// Returns null if the patch has removed every limit from the merged `rate`.
@@ -198,7 +222,6 @@ pub(super) fn names(body: &Value, field: &str) -> bool {
 mod tests {
     use super::*;
     use qiang_engine::promotion::Limits;
-    use serde_json::json;
 
     fn change(patch: &Value) -> Result<PromotionChange, Problem> {
         let present = json!({
@@ -206,7 +229,7 @@ mod tests {
             "limits": {"per_order": null, "per_pin": 1, "per_ip": 2},
             "price": {"original_cents": 5, "promotion_cents": 4, "currency": "CNY"},
         });
-        merged_change(&present, patch.as_object().unwrap(), &Vec::new())
+        merged_change(&present, patch, &Vec::new())
     }
 
     #[test]
@@ -250,6 +273,6 @@ mod tests {
         }
         let whole = r#"{"a":[1,-1,1.5,"x",null,true,{}]}"#;
         let patch = parse_patch(whole.as_bytes()).unwrap();
-        assert_eq!(Value::Object(patch).to_string(), whole);
+        assert_eq!(patch.to_string(), whole);
     }
 }

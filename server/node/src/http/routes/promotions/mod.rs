@@ -14,13 +14,13 @@ pub(crate) mod same_sku;
 pub(crate) mod sheets;
 mod warnings;
 
-use hyper::header::CONTENT_TYPE;
+use hyper::header::HeaderMap;
 use qiang_api::Problem;
 use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson, PromotionsPage};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
-use qiang_api::request::promotion_body::{parse_change, parse_create};
+use qiang_api::request::promotion_body::parse_create;
 use qiang_api::request::query::{Query, path_id};
 use qiang_engine::command::{Code, PromotionSearch};
 use qiang_engine::ids::check_id;
@@ -104,7 +104,9 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
         .await?;
 
     let status = if created { 201 } else { 200 };
-    let warnings = warnings::of_terms(&view.promotion.terms, true);
+    let terms = &view.promotion.terms;
+    let mut warnings = warnings::of_terms(terms, true);
+    warnings.extend(warnings::of_ip_limits(terms));
     Ok(show_written(context, status, &view, warnings).await)
 }
 
@@ -155,59 +157,42 @@ pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&
     Ok(Reply::json(200, &shape))
 }
 
-/// Changes a promotion.
+/// Changes a promotion. The body is a merge patch, whatever its content type.
 pub(crate) async fn change(
     context: &ServerContext,
     id: &str,
     request: ApiRequest<'_>,
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
-    let by = request.identity.name();
+    let patch = merge_patch::parse_patch(request.body)?;
+    check_idempotency_key(request.headers, &patch)?;
 
-    let content_type =
-        request.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-    let media = content_type.split(';').next().unwrap_or("").trim();
+    let (before, view) = merge_patch::change(context, &promotion_id, &patch, request.by()).await?;
 
-    let is_merge_patch = media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE);
-    let (view, before) = if is_merge_patch {
-        let (before, view) = merge_patch::change(context, &promotion_id, request.body, by).await?;
-        (view, Some(before))
-    } else {
-        replace_fields(context, &promotion_id, request.body, by).await?
-    };
-
-    let body: Value = serde_json::from_slice(request.body).unwrap_or_default();
     let terms = &view.promotion.terms;
-    let mut warnings = warnings::of_terms(terms, body["price"].is_object());
+    let mut warnings = warnings::of_terms(terms, patch["price"].is_object());
     if let Some(before) = before {
-        let before = &before.promotion.terms;
-        if !is_merge_patch {
-            warnings.extend(warnings::of_removals(before, terms, &body));
-        }
-        warnings.extend(warnings::of_keys(before, terms));
+        warnings.extend(warnings::of_keys(&before.promotion.terms, terms));
     }
-    warnings.extend(warnings::of_headers(request.headers));
+    if merge_patch::sets_ip_limit(&patch) {
+        warnings.extend(warnings::of_ip_limits(terms));
+    }
     Ok(show_written(context, 200, &view, warnings).await)
 }
 
-/// Applies a change whose objects replace the current ones. Returns the changed promotion, and the
-/// promotion just before the change if it may have lost a field or gained a key.
-async fn replace_fields(
-    context: &ServerContext,
-    promotion_id: &PromotionId,
-    body: &[u8],
-    by: Option<&str>,
-) -> Result<(PromotionView, Option<PromotionView>), Problem> {
-    let change = context.fit_to_protocol(parse_change(body, &context.service)?);
-    let may_remove = warnings::replaces_object(&change);
-    let command = Command::ChangePromotion { promotion_id: promotion_id.clone(), change };
-    context.check_protocol(&command)?;
-
-    // The read is only for a warning, so the change does not depend on the version that it finds.
-    let before =
-        if may_remove { context.service.read_promotion(promotion_id).await? } else { None };
-    let (view, _) = context.service.promotion(promotion_id, command.audited(by)).await?;
-    Ok((view, before))
+/// A client that sends an `Idempotency-Key` expects that a retry is harmless. qiang does not store
+/// such keys, so only `expected_version` keeps a retry from adding the units again.
+fn check_idempotency_key(headers: &HeaderMap, patch: &Value) -> Result<(), Problem> {
+    if headers.contains_key("idempotency-key")
+        && patch.get("add_quantity").is_some()
+        && patch.get("expected_version").is_none()
+    {
+        let detail = "is missing, and an Idempotency-Key does not keep a retry of add_quantity \
+                      from counting twice: read the promotion, and send its version as \
+                      expected_version; nothing was changed";
+        return Err(Problem::invalid("expected_version", detail));
+    }
+    Ok(())
 }
 
 /// Stops a promotion, or resumes it.

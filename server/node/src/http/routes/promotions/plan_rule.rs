@@ -13,6 +13,7 @@ use qiang_api::request::offer::Offer;
 use qiang_engine::UnixMs;
 use qiang_engine::command::{Code, PlanCommand};
 use qiang_engine::ids::PlanName;
+use qiang_engine::limits::IPV6_PREFIX_DEFAULT;
 use qiang_engine::plan::{PlannedPromotion, Statement};
 use qiang_engine::promotion::{Promotion, PromotionState, Terms};
 use serde_json::Value;
@@ -131,9 +132,14 @@ fn overridden_fields(
     known: &Promotion,
     changes: &[FieldChange],
 ) -> Vec<String> {
+    let is_default_prefix = |edit: &FieldChange| {
+        edit.field == "limits.ipv6_prefix" && edit.old.is_null() && edit.new == IPV6_PREFIX_DEFAULT
+    };
+
     let live = view(&known.terms, known.imported_quantity());
     changes_between(last_statement, &live)
         .into_iter()
+        .filter(|edit| !is_default_prefix(edit))
         .map(|edit| edit.field)
         .filter(|field| changes.iter().any(|change| change.field == *field))
         .collect()

@@ -76,8 +76,9 @@ public final class Details {
         }
 
         /**
-         * IPv6 addresses that share a prefix of this length count as one ip. Defaults to 128. A household
-         * usually has a /64.
+         * IPv6 addresses that share a prefix of this length count as one ip. It is set to 64, a household's
+         * network, when the promotion gets <code>limits.per_ip</code> or <code>rate.per_ip</code> without it.
+         * If it is absent, each address counts separately.
          */
         public Long ipv6Prefix() {
             return json.longOrNull("ipv6_prefix");
@@ -1229,9 +1230,7 @@ public final class Details {
         /**
          * Only in the response to a creation or a change: what is valid, but probably not meant. Later versions
          * may add codes to these: <code>price_above_original</code>, <code>price_near_zero</code>,
-         * <code>strict_without_per_order</code>, <code>limit_removed</code>, <code>rate_limit_removed</code>,
-         * <code>original_price_removed</code>, <code>waiting_list_option_removed</code>,
-         * <code>idempotency_key_ignored</code> and <code>key_added</code>.
+         * <code>strict_without_per_order</code>, <code>key_added</code> and <code>no_ipv6_prefix</code>.
          */
         public List<String> warnings() {
             return json.strings("warnings");
@@ -2018,6 +2017,18 @@ public final class Details {
 
         public Boolean getDefaultChannels() {
             return defaultChannels();
+        }
+
+        /**
+         * Present and true if a new promotion has <code>limits.ipv6_prefix</code> only because its request set
+         * a limit per IP address.
+         */
+        public Boolean defaultIpv6Prefix() {
+            return json.flagOrNull("default_ipv6_prefix");
+        }
+
+        public Boolean getDefaultIpv6Prefix() {
+            return defaultIpv6Prefix();
         }
 
         public List<String> channels() {
