@@ -64,7 +64,7 @@ async def test_an_order_is_changed_and_listed(t: Fixture) -> None:
     async def listed(**filters: str) -> list[str]:
         return [found["order_id"] for found in await c("list_orders", None, None, promotion_id=promotion, **filters)]
 
-    assert await listed() == [order, other]
+    assert sorted(await listed()) == sorted([order, other])
     assert await listed(pin="alice") == [other]
     assert await listed(pay_before=(soon + timedelta(minutes=1)).isoformat()) == [order]
     await c("confirm", other)

@@ -24,11 +24,11 @@ pub(crate) enum OrderCommand {
     /// Show an order
     #[command(after_help = "Example:\n  qiang order get o-1")]
     Get(OrderArgs),
-    /// List orders; held (reserved, unpaid) orders come first, sorted by payment deadline
+    /// List orders, newest first
     #[command(after_help = "Example:\n  qiang order list --pin alice\n  \
         qiang order list --promotion A -o csv > orders.csv\n  \
         qiang order list --promotion A --state held --pay-before +5m\n\n\
-        Without --state, waiting, confirmed and returned orders follow, unsorted. The waiting \
+        With --pay-before, the earliest payment deadline comes first. The waiting \
         orders of one promotion are listed by position.")]
     List(ListOrdersArgs),
     /// Confirm that an order was paid

@@ -1,6 +1,8 @@
-//! Order search: pagination returns each matching order once, sorted by payment deadline.
+//! Order search: pagination returns each matching order once, newest first or by payment deadline.
 
-use qiang_tests::{Client, Node, id_on_another_shard, parse_rfc3339_ms, rfc3339, url_encode};
+use qiang_tests::{
+    Client, Cluster, Node, id_on_another_shard, parse_rfc3339_ms, rfc3339, url_encode,
+};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
@@ -34,8 +36,8 @@ fn held_orders_are_sorted_by_payment_deadline() {
             expected.push(order);
         }
     }
-    assert_eq!(found(&node, "state=held"), (expected.clone(), 1));
-    let (paged, pages) = found(&node, "state=held&limit=3");
+    assert_eq!(found(&node, "sort=pay_by&state=held"), (expected.clone(), 1));
+    let (paged, pages) = found(&node, "sort=pay_by&state=held&limit=3");
     assert_eq!(paged, expected);
     assert!(pages >= 4, "{pages} pages");
     let before = url_encode(&rfc3339(550_000));
@@ -112,15 +114,14 @@ fn orders_are_found_by_promotion_account_and_state() {
         (format!("pin={}", url_encode("李雷")), vec!["both"]),
         ("pin=alice&state=confirmed".to_owned(), vec!["paid"]),
         ("promotion_id=A&state=held".to_owned(), vec!["both", "one"]),
-        ("state=returned&limit=1".to_owned(), vec!["back"]),
+        ("state=returned".to_owned(), vec!["back"]),
         ("pin=nobody".to_owned(), vec![]),
     ] {
-        let (mut ids, _) = found(&node, &query);
-        ids.sort();
-        assert_eq!(ids, expected, "{query}");
-        let (mut ids, _) = found(&node, &format!("{}&limit=1", query.replace("&limit=1", "")));
-        ids.sort();
-        assert_eq!(ids, expected, "{query}, one by one");
+        for options in ["", "limit=1", "sort=pay_by", "sort=pay_by&limit=1"] {
+            let (mut ids, _) = found(&node, &format!("{query}&{options}"));
+            ids.sort();
+            assert_eq!(ids, expected, "{query}&{options}");
+        }
     }
     let whole = node.get("/v1/orders?pin=%E6%9D%8E%E9%9B%B7").expect(200);
     assert_eq!(whole["orders"][0], node.order("both").view());
@@ -162,6 +163,23 @@ fn ids_from(node: &Client, query: &str, mut page: Value) -> Vec<String> {
 }
 
 #[test]
+fn by_default_pages_from_different_nodes_list_each_order_once() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.settle();
+    let (one, other) = (cluster.node(1), cluster.node(2));
+    let ids = sale(one, 6);
+    let queries = ["limit=3", "limit=3&state=held"];
+    let [all, held] = queries.map(|query| one.get(&format!("/v1/orders?{query}")).expect(200));
+    let listed = ids_of(&all);
+
+    one.order(&listed[0]).confirm().expect(200);
+    one.order(&listed[1]).change(&json!({"pay_by": rfc3339(7_200_000)})).expect(200);
+    assert_eq!(ids_from(other, queries[0], all), ids);
+    assert_eq!(ids_from(other, queries[1], held), ids);
+}
+
+#[test]
 fn an_order_that_changes_between_pages_is_listed_once() {
     let node = Node::start();
     let ids = sale(&node, 2_000);
@@ -173,7 +191,7 @@ fn an_order_that_changes_between_pages_is_listed_once() {
     for (number, id) in (0..).zip(&ids[1_000..1_400]) {
         move_deadline(id, 3_600_000 + number * 1_000);
     }
-    let queries = ["limit=300", "limit=300&state=held"];
+    let queries = ["sort=pay_by&limit=300", "sort=pay_by&limit=300&state=held"];
     let [all, held] = queries.map(|query| node.get(&format!("/v1/orders?{query}")).expect(200));
     let listed = ids_of(&all);
     let closed = [&listed[0], &listed[1], &ids[1_399], &ids[1_999]];
@@ -213,20 +231,20 @@ fn a_download_has_each_order_once_while_orders_are_paid() {
 fn a_page_can_be_retried_and_an_earlier_cursor_still_works() {
     let node = Node::start();
     let ids = sale(&node, 8);
-    let first = node.get("/v1/orders?limit=2").expect(200);
-    let second = next_page(&node, "limit=2", &first);
+    let first = node.get("/v1/orders?sort=pay_by&limit=2").expect(200);
+    let second = next_page(&node, "sort=pay_by&limit=2", &first);
     assert_eq!(ids_of(&second), ids[2..4]);
-    assert_eq!(next_page(&node, "limit=2", &first), second);
+    assert_eq!(next_page(&node, "sort=pay_by&limit=2", &first), second);
     assert_eq!(second.get("may_repeat"), None);
-    next_page(&node, "limit=2", &second);
-    assert_eq!(ids_from(&node, "limit=2", first), ids);
+    next_page(&node, "sort=pay_by&limit=2", &second);
+    assert_eq!(ids_from(&node, "sort=pay_by&limit=2", first), ids);
 }
 
 #[test]
 fn a_node_that_lacks_the_earlier_pages_continues_the_list_and_reports_it() {
     let mut node = Node::start();
     let ids = sale(&node, 6);
-    let first = node.get("/v1/orders?limit=2").expect(200);
+    let first = node.get("/v1/orders?sort=pay_by&limit=2").expect(200);
     node.kill();
     node.restart();
     // Released versions wrote cursors in this form.
@@ -234,8 +252,8 @@ fn a_node_that_lacks_the_earlier_pages_continues_the_list_and_reports_it() {
     let mut released = first.clone();
     released["next"] = format!("{pay_by}.{}", ids[1]).into();
     for first in [first, released] {
-        assert_eq!(next_page(&node, "limit=2", &first)["may_repeat"], true);
-        assert_eq!(ids_from(&node, "limit=2", first), ids);
+        assert_eq!(next_page(&node, "sort=pay_by&limit=2", &first)["may_repeat"], true);
+        assert_eq!(ids_from(&node, "sort=pay_by&limit=2", first), ids);
     }
 }
 
@@ -246,7 +264,7 @@ fn every_cursor_has_the_form_that_released_nodes_accept() {
     for id in &ids[3..] {
         node.order(id).confirm().expect(200);
     }
-    let (mut page, mut held) = (node.get("/v1/orders?limit=1").expect(200), 0);
+    let (mut page, mut held) = (node.get("/v1/orders?sort=pay_by&limit=1").expect(200), 0);
     while let Some(next) = page["next"].as_str() {
         if let Some(closed) = next.strip_prefix('~') {
             let parts = closed.split('.').map(|part| part.parse::<u32>().is_ok());
@@ -259,7 +277,7 @@ fn every_cursor_has_the_form_that_released_nodes_accept() {
             assert!(is_between, "{next}");
             held += 1;
         }
-        page = next_page(&node, "limit=1", &page);
+        page = next_page(&node, "sort=pay_by&limit=1", &page);
     }
     assert_eq!(held, 3);
 }
@@ -268,14 +286,14 @@ fn every_cursor_has_the_form_that_released_nodes_accept() {
 fn two_lists_with_the_same_filter_each_have_every_order_once() {
     let node = Node::start();
     let ids = sale(&node, 8);
-    let mut pages = [(); 2].map(|()| node.get("/v1/orders?limit=2").expect(200));
+    let mut pages = [(); 2].map(|()| node.get("/v1/orders?sort=pay_by&limit=2").expect(200));
     let mut lists = pages.each_ref().map(ids_of);
     for id in [&ids[0], &ids[7]] {
         node.order(id).confirm().expect(200);
     }
     for (page, listed) in pages.iter_mut().zip(&mut lists) {
         while !page["next"].is_null() {
-            *page = next_page(&node, "limit=2", page);
+            *page = next_page(&node, "sort=pay_by&limit=2", page);
             assert_eq!(page.get("may_repeat"), None);
             listed.extend(ids_of(page));
         }
@@ -303,6 +321,6 @@ fn later_pages_do_not_scan_the_orders_of_one_deadline_again() {
     };
     // The orders of a batch share a deadline bucket. Scanning it for every page would make the
     // small pages about ten times as expensive.
-    let (large, small) = (cost("limit=1000"), cost("limit=40"));
+    let (large, small) = (cost("sort=pay_by&limit=1000"), cost("sort=pay_by&limit=40"));
     assert!(small < 5 * large, "{small} ns against {large} ns");
 }

@@ -1,8 +1,6 @@
 //! `/v1/orders`: list orders, and change one. Reading, confirming and cancelling one order are
 //! [sale requests](crate::frontend::sale).
 
-use std::str::FromStr;
-
 use qiang_api::Problem;
 use qiang_api::reply::order_view::{OrderJson, OrdersPage};
 use qiang_api::reply::response::{ApiResult, Reply};
@@ -32,7 +30,8 @@ enum Start {
 
 /// Lists orders.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let (filter, start, limit) = parse_list(query)?;
+    let can_sort_newest = context.service.node().protocol_version() >= protocol::NEWEST_ORDERS;
+    let (filter, start, limit) = parse_list(query, can_sort_newest)?;
     context.check_order_filter(&filter)?;
 
     let (orders, next, may_repeat) = match start {
@@ -82,26 +81,41 @@ pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem>
     })
 }
 
-fn take_cursor<T: FromStr<Err = ()>>(query: &mut Query<'_>) -> Result<Option<T>, Problem> {
-    query
-        .take("after")
-        .map(|text| text.parse())
-        .transpose()
-        .map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
-}
-
-fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Problem> {
-    let mut query = Query::parse(query)?;
-    let filter = take_filter(&mut query)?;
+/// Takes the sort order and the cursor from the query.
+///
+/// The default is `newest`, because only that list needs no state on the node that serves a page.
+/// Waiting orders keep the order of their list, and overdue ones that of their deadlines.
+fn take_start(
+    query: &mut Query<'_>,
+    filter: &OrderFilter,
+    can_sort_newest: bool,
+) -> Result<Start, Problem> {
+    let after = query.take("after");
+    let newest = || after.as_deref().map(str::parse).transpose().map(Start::Newest);
+    let held_first = || after.as_deref().map(str::parse).transpose().map(Start::HeldFirst);
+    let has_own_order = filter.state == Some(OrderStage::Waiting) || filter.pay_before.is_some();
 
     let start = match query.take("sort").as_deref() {
-        None => Start::HeldFirst(take_cursor(&mut query)?),
-        Some("newest") => Start::Newest(take_cursor(&mut query)?),
+        Some("newest") => newest(),
+        Some("pay_by") => held_first(),
         Some(other) => {
-            let detail = format!("{other:?} is not known: omit it, or use newest");
+            let detail = format!("{other:?} is not known: omit it, or use newest or pay_by");
             return Err(Problem::invalid("sort", &detail));
         }
+        None if has_own_order || !can_sort_newest && after.is_none() => held_first(),
+        // During an upgrade, the first page may have had the other order. Its cursor shows which.
+        None => newest().or_else(|()| held_first()),
     };
+    start.map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
+}
+
+fn parse_list(
+    query: Option<&str>,
+    can_sort_newest: bool,
+) -> Result<(OrderFilter, Start, usize), Problem> {
+    let mut query = Query::parse(query)?;
+    let filter = take_filter(&mut query)?;
+    let start = take_start(&mut query, &filter, can_sort_newest)?;
 
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
@@ -135,20 +149,36 @@ mod tests {
     }
 
     #[test]
+    fn the_newest_orders_come_first_unless_the_query_or_the_cluster_needs_another_order() {
+        let is_newest = |query, can_sort_newest| {
+            matches!(parse_list(Some(query), can_sort_newest).unwrap().1, Start::Newest(_))
+        };
+        for query in ["", "state=held", "after=n5", "state=waiting&sort=newest"] {
+            assert!(is_newest(query, true), "{query}");
+        }
+        for query in ["sort=pay_by", "state=waiting", "pay_before=2030-01-01T00:00:00Z", "after=5"]
+        {
+            assert!(!is_newest(query, true), "{query}");
+        }
+        assert!(!is_newest("", false));
+    }
+
+    #[test]
     fn invalid_list_parameters_are_named() {
-        let all = (OrderFilter::default(), Start::HeldFirst(None), 100);
-        assert_eq!(parse_list(None).unwrap(), all);
+        let all = (OrderFilter::default(), Start::Newest(None), 100);
+        assert_eq!(parse_list(None, true).unwrap(), all);
         for (field, query) in [
             ("state", "state=paid"),
             ("pay_before", "pay_before=soon"),
             ("after", "after=o-1"),
             ("after", "sort=newest&after=5"),
+            ("after", "sort=pay_by&after=n5"),
             ("sort", "sort=oldest"),
             ("limit", "limit=1001"),
             ("pin", "pin="),
             ("order_id", "order_id=o-1"),
         ] {
-            let problem = parse_list(Some(query)).unwrap_err();
+            let problem = parse_list(Some(query), true).unwrap_err();
             assert_eq!(problem.field(), field, "{query}");
         }
     }

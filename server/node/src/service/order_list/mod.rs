@@ -5,7 +5,8 @@
 //! cursor position alone therefore cannot show whether the client has already received the order.
 //! So the node remembers which orders each list has found (`listing`), and caches that state
 //! between requests (`cache`). Without that state, any node can still continue from the position in
-//! the `cursor`. `newest` has the list by the time of the grant, which needs no such state.
+//! the `cursor`. `newest` has the default list, by the time of the grant, which needs no such
+//! state.
 //!
 //! Invariant: an order that matches the filter from the first page to the last appears exactly
 //! once, unless a page reports `may_repeat`.
