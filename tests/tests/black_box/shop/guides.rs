@@ -93,14 +93,19 @@ fn the_remedy_for_a_wrong_price_releases_the_unpaid_orders_and_keeps_the_paid_on
     assert!(sold("paid"));
 
     let correction = remedy("A price or a limit is wrong");
-    let (resume, before) = correction.split_last().expect("commands");
+    let (_resume, before) = correction.split_last().expect("commands");
     let release = remedy("Unpaid orders have the wrong price");
-    for command in before.iter().chain(&release).chain([resume]) {
+    for command in before.iter().chain(&release) {
         apply(&node, command);
     }
-    assert_eq!(["paid", "unpaid", "expired"].map(sold), [true, false, true]);
+    let replacement = &remedy("You replace a sale")[0];
+    apply(&node, &replacement.replace("REST", &sale.remaining().to_string()));
+
+    assert_eq!(["paid", "unpaid", "expired"].map(sold), [true, false, false]);
     assert_eq!(node.order("waiting").state(), "returned");
-    assert_eq!(reserve("next")["items"][0]["price_cents"], 3990);
+    let next = node.grab("next", "next").of("NEW", 2).replace(1).granted();
+    assert_eq!(next["items"][0]["price_cents"], 3990);
+    assert_eq!(node.promotion_by_id("NEW").remaining(), 0);
 }
 
 #[test]
