@@ -19,7 +19,9 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use qiang_engine::UnixMs;
@@ -36,7 +38,7 @@ use super::resume::Tail;
 use super::retry::{RETRY_AFTER, Retries};
 use super::verdicts::record_verdicts;
 use super::verify::verify_end;
-use super::{blocking, now};
+use super::{FILE_TIMEOUT, blocking, now};
 use crate::client::Client;
 use crate::client::backup::{fetch_segment, rejected, save_backup};
 use crate::program::terminal::{print_stderr, print_warning};
@@ -68,13 +70,33 @@ pub struct ArchiveOptions {
     pub metrics: Option<SocketAddr>,
 }
 
+/// What outlasts an archiver that starts over.
+pub(super) struct Context {
+    pub(super) options: ArchiveOptions,
+    pub(super) client: Client,
+    pub(super) metrics: Arc<ArchiveMetrics>,
+    pub(super) retries: Retries,
+    /// The highest series number that this process has seen. A deleted series may still exist in a
+    /// copy of the archive, so its number is not used again.
+    last_series: AtomicU64,
+}
+
+impl Context {
+    pub(super) fn new(options: ArchiveOptions, client: Client) -> Self {
+        let metrics = Arc::new(ArchiveMetrics::new(options.base_interval));
+        let retries = Retries::new(metrics.clone());
+        Context { options, client, metrics, retries, last_series: AtomicU64::new(0) }
+    }
+}
+
 /// Writes to the archive that was locked as `dir`.
 pub(super) struct Archiver<'a> {
     dir: Arc<ArchiveDir>,
     options: &'a ArchiveOptions,
     client: &'a Client,
     metrics: &'a ArchiveMetrics,
-    retries: &'a Retries<'a>,
+    retries: &'a Retries,
+    last_series: &'a AtomicU64,
     /// Requests a base backup before it is due.
     base_wanted: Notify,
 }
@@ -90,14 +112,9 @@ struct NewBase {
 struct SeriesEnd(String);
 
 impl<'a> Archiver<'a> {
-    pub(super) fn new(
-        dir: Arc<ArchiveDir>,
-        options: &'a ArchiveOptions,
-        client: &'a Client,
-        metrics: &'a ArchiveMetrics,
-        retries: &'a Retries<'a>,
-    ) -> Self {
-        Archiver { dir, options, client, metrics, retries, base_wanted: Notify::new() }
+    pub(super) fn new(dir: Arc<ArchiveDir>, context: &'a Context) -> Self {
+        let Context { options, client, metrics, retries, last_series } = context;
+        Archiver { dir, options, client, metrics, retries, last_series, base_wanted: Notify::new() }
     }
 
     /// Archives until a failure that a retry cannot help.
@@ -110,20 +127,20 @@ impl<'a> Archiver<'a> {
 
     async fn resume_and_archive(&self) -> Result<Infallible, Failure> {
         let dir = self.dir.clone();
-        let all_series = blocking(move || list_series(dir.path())).await?;
+        let all_series =
+            blocking(move || dir.clean_up().and_then(|()| list_series(dir.path()))).await?;
 
         if let [.., _, newest] = &all_series[..]
             && let Some(first) = newest.bases.first()
         {
             self.metrics.on_gap(first.at);
         }
-        if all_series.last().is_some_and(|series| series.bases.is_empty()) {
-            self.metrics.on_loss();
-        }
 
         // Continue the newest series, unless it is damaged.
-        let mut number = all_series.last().map_or(0, |series| series.dir.number);
         if let Some(series) = all_series.into_iter().next_back() {
+            let number = series.dir.number;
+            self.last_series.fetch_max(number, Ordering::Relaxed);
+
             match self.resume(series).await {
                 Ok(tail) => {
                     if self.options.base_now {
@@ -131,29 +148,27 @@ impl<'a> Archiver<'a> {
                     }
                     self.extend(tail).await?;
                 }
-                Err(Failure::Check(damage)) => report_end(number, &SeriesEnd(damage)),
+                Err(Failure::Check(damage)) => {
+                    self.metrics.on_loss();
+                    report_end(number, &SeriesEnd(damage));
+                }
                 Err(failure) => return Err(failure),
             }
         }
 
         // Whenever a series cannot be continued, start the next one.
         loop {
-            number += 1;
-            let tail = self.start_series(number).await?;
+            let tail = self.start_series().await?;
             self.extend(tail).await?;
         }
     }
 
+    /// Verifies the files that a restore of the end of `series` reads. New segments would be
+    /// useless behind a gap or a damaged file.
     async fn resume(&self, series: ArchiveSeries) -> Result<Tail, Failure> {
         let dir = self.dir.clone();
-        let has_loss = self.metrics.has_loss();
-
         blocking(move || {
-            // A loss may have taken older files too, and a restore could not pass their gap.
-            if has_loss {
-                verify_end(&series)?;
-            }
-
+            verify_end(&series)?;
             let tail = Tail::of(&series)?;
             dir.resume(&series);
             Ok(tail)
@@ -161,7 +176,8 @@ impl<'a> Archiver<'a> {
         .await
     }
 
-    async fn start_series(&self, number: u64) -> Result<Tail, Failure> {
+    async fn start_series(&self) -> Result<Tail, Failure> {
+        let number = self.last_series.load(Ordering::Relaxed) + 1;
         let base = self.take_base().await?;
         let tail = Tail {
             series: SeriesDir::new(self.dir.path(), number, &base.history),
@@ -172,6 +188,7 @@ impl<'a> Archiver<'a> {
         };
 
         self.store_base(&tail.series, base).await?;
+        self.last_series.fetch_max(number, Ordering::Relaxed);
         if number > 1 {
             self.metrics.on_gap(tail.base_at);
         }
@@ -243,7 +260,7 @@ impl<'a> Archiver<'a> {
             if has_changes {
                 let end = segment.end();
                 let file = SegmentFile { end, path: tail.series.segment_path(end) };
-                self.store(move |dir| dir.store_segment(file.clone(), &bytes)).await?;
+                self.store(move |dir| dir.store_segment(&file, &bytes)).await?;
 
                 tail.position = segment.end();
                 tail.last_change_set = last_change_set;
@@ -262,8 +279,7 @@ impl<'a> Archiver<'a> {
             // fetch the next one at once.
             if segment.current_at.is_some() {
                 stalled_since = None;
-                self.metrics.on_caught_up(started_at);
-                self.retries.report_recovery();
+                self.note_progress(started_at);
             } else if has_changes {
                 stalled_since = None;
                 continue;
@@ -273,6 +289,15 @@ impl<'a> Archiver<'a> {
             }
 
             sleep_until(started + self.options.interval).await;
+        }
+    }
+
+    /// Records that the archive has the whole log, as it was at `at`.
+    fn note_progress(&self, at: UnixMs) {
+        // After a loss, this archiver may run for a moment until it is cancelled.
+        if self.dir.check_no_loss().is_ok() {
+            self.metrics.on_caught_up(at);
+            self.retries.report_recovery();
         }
     }
 
@@ -300,7 +325,18 @@ impl<'a> Archiver<'a> {
         loop {
             let dir = self.dir.clone();
             let write = write.clone();
-            match blocking(move || write(&dir)).await {
+            let mut writing = pin!(blocking(move || write(&dir)));
+
+            // Look-ups can be served from a cache, so only a write may show that the volume hangs.
+            let written = if let Ok(written) = timeout(FILE_TIMEOUT, &mut writing).await {
+                written
+            } else {
+                self.metrics.on_stalled_write();
+                self.retries.report_unresponsive(self.dir.path());
+                writing.await
+            };
+
+            match written {
                 Ok(()) => return Ok(()),
                 Err(failure) => self.retries.tolerate(failure, RETRY_AFTER).await?,
             }
@@ -395,7 +431,7 @@ impl<'a> Archiver<'a> {
     async fn prune(&self) {
         let dir = self.dir.clone();
         let keep = self.options.keep;
-        match blocking(move || dir.check_no_loss().and_then(|()| prune(dir.path(), keep))).await {
+        match blocking(move || prune(&dir, keep)).await {
             Ok(0) => {}
             Ok(files) => print_stderr(format_args!("deleted {files} files older than --keep")),
             Err(failure) => {

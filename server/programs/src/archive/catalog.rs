@@ -100,6 +100,11 @@ impl SeriesDir {
         self.path.join(IDLE_MARKS).join(name)
     }
 
+    /// The series' segments, in no particular order.
+    pub(super) fn segments(&self) -> Result<Vec<SegmentFile>, Failure> {
+        list(&self.path.join(SEGMENTS), SegmentFile::parse)
+    }
+
     /// The series' idle marks, in no particular order.
     pub(super) fn idle_marks(&self) -> Result<Vec<IdleMark>, Failure> {
         list(&self.path.join(IDLE_MARKS), IdleMark::parse)
@@ -145,9 +150,8 @@ impl SeriesDir {
 
         // If files are created during a listing, it may miss one file but include a newer one. So
         // list twice. The second listing has no gap up to the newest file of the first listing.
-        let dir = self.path.join(SEGMENTS);
-        let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
-        let mut segments = list(&dir, SegmentFile::parse)?;
+        let newest = self.segments()?.into_iter().max();
+        let mut segments = self.segments()?;
         segments.retain(|segment| Some(segment) <= newest.as_ref());
 
         let mut series = ArchiveSeries { dir: self, bases, segments };

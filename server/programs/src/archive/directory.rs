@@ -4,20 +4,22 @@
 //! - One process writes to an archive at a time.
 //! - A file is written in `incomplete/`, and moved into its series when it is synced. An existing
 //!   file is never replaced.
-//! - After a loss, no file is added to a series, because it could follow a gap.
+//! - After a loss, an `ArchiveDir` changes nothing. A new file could follow a gap, and an operation
+//!   that a hung volume has delayed could reach the next volume.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::catalog::{ArchiveSeries, BaseFile, SegmentFile, SeriesDir, is_absent, series_dirs};
-use super::loss::{LockedFile, Loss, NewestFiles};
+use super::loss::{Loss, NeededFiles, look_up};
 use crate::program::{AtomicFile, Failure};
 
 /// The directory of unfinished files and of the lock. A copy of the archive does not need it.
 const INCOMPLETE: &str = "incomplete";
+const LOCK: &str = "lock";
 
 /// Owner-only access, because the files contain buyers' account ids and IP addresses.
 const DIR_MODE: u32 = 0o700;
@@ -28,10 +30,13 @@ const FINISHED_FILE_MODE: u32 = 0o400;
 pub(super) struct ArchiveDir {
     path: PathBuf,
     /// The kernel releases the lock when the process ends, however it ends.
-    _lock: File,
-    /// The directory and its lock file. They show a new volume even before a file is stored.
-    locked_files: [LockedFile; 2],
-    newest_files: Mutex<NewestFiles>,
+    lock: File,
+    /// The device and the inode of `lock`. Another volume has another lock, even if it is a copy.
+    lock_id: (u64, u64),
+    /// `None` until a series is resumed or started. A check works on a shared copy, so that the
+    /// mutex is never held while the file system may hang.
+    needed_files: Mutex<Option<Arc<NeededFiles>>>,
+    loss: OnceLock<Loss>,
 }
 
 impl ArchiveDir {
@@ -42,18 +47,9 @@ impl ArchiveDir {
         Self::lock(path)
     }
 
-    /// Locks an existing archive, and removes any unfinished files.
+    /// Locks an existing archive.
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
-        let incomplete = path.join(INCOMPLETE);
-        if fs::metadata(&incomplete).is_err_and(|error| is_absent(&error)) {
-            return Err(Failure::Server(format!(
-                "{} is missing, so nothing is archived. Mount the archive's volume, or restart the \
-                 archiver to write here",
-                incomplete.display()
-            )));
-        }
-
-        let lock_path = incomplete.join("lock");
+        let lock_path = path.join(INCOMPLETE).join(LOCK);
         let lock = OpenOptions::new()
             .write(true)
             .create(true)
@@ -68,62 +64,95 @@ impl ArchiveDir {
             TryLockError::Error(error) => cannot("lock", &lock_path, &error),
         })?;
 
-        let dir_metadata = fs::metadata(path).map_err(|error| cannot("read", path, &error))?;
-        let lock_metadata = lock.metadata().map_err(|error| cannot("read", &lock_path, &error))?;
-        let locked_files = [
-            LockedFile::new(path.to_owned(), &dir_metadata),
-            LockedFile::new(lock_path, &lock_metadata),
-        ];
+        let metadata = lock.metadata().map_err(|error| cannot("read", &lock_path, &error))?;
+        Ok(ArchiveDir {
+            path: path.to_owned(),
+            lock,
+            lock_id: (metadata.dev(), metadata.ino()),
+            needed_files: Mutex::default(),
+            loss: OnceLock::new(),
+        })
+    }
 
+    /// Releases the lock after a loss, although blocked operations may still refer to `self`.
+    pub(super) fn unlock(&self) -> Result<(), Failure> {
+        self.lock.unlock().map_err(|error| cannot("unlock", &self.path, &error))
+    }
+
+    /// Removes unfinished files and empty series. A delayed write of an earlier archiver can then
+    /// no longer add a file, so a later listing is complete.
+    pub(super) fn clean_up(&self) -> Result<(), Failure> {
+        let incomplete = self.path.join(INCOMPLETE);
         let entries =
             fs::read_dir(&incomplete).map_err(|error| cannot("list", &incomplete, &error))?;
         for file in entries.flatten().map(|entry| entry.path()) {
             if file.extension().is_some_and(|ending| ending == "part") {
-                remove(&file)?;
+                self.remove(&file)?;
             }
         }
-        for series in series_dirs(path)? {
+
+        for series in series_dirs(&self.path)? {
             series.remove_if_empty();
         }
-
-        Ok(ArchiveDir {
-            path: path.to_owned(),
-            _lock: lock,
-            locked_files,
-            newest_files: Mutex::default(),
-        })
+        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Relies on the newest files of `series` from now on.
+    /// Relies on the newest base backup of `series` and on its later segments from now on. The
+    /// caller has verified them.
     pub(super) fn resume(&self, series: &ArchiveSeries) {
-        *self.newest_files() = NewestFiles::of(series);
+        *self.needed_files() = NeededFiles::of(series).map(Arc::new);
     }
 
-    pub(super) fn find_loss(&self) -> Option<Loss> {
-        if let Some(loss) = self.locked_files.iter().find_map(LockedFile::find_loss) {
-            return Some(loss);
-        }
-
-        // The mutex is held while the files are looked up. Otherwise a new base backup could be
-        // stored meanwhile, and pruning could delete them.
-        self.newest_files().find_loss()
+    /// Checks that the path leads to the lock, the newest base backup and the last segment.
+    pub(super) fn check_newest(&self) -> Result<(), Loss> {
+        self.check_lock().map_err(|loss| self.on_loss(loss))?;
+        self.check_files(NeededFiles::look_up_newest)
     }
 
-    /// Fails after a loss.
-    pub(super) fn check_no_loss(&self) -> Result<(), Failure> {
-        match self.find_loss() {
-            Some(loss) => Err(Failure::Server(format!("cannot change the archive: {loss}"))),
-            None => Ok(()),
+    /// Checks that the path leads to every segment after the newest base backup.
+    pub(super) fn check_segments(&self) -> Result<(), Loss> {
+        self.check_files(NeededFiles::list_segments)
+    }
+
+    fn check_lock(&self) -> Result<(), Loss> {
+        let found = look_up(&self.path.join(INCOMPLETE).join(LOCK))?;
+        if (found.dev(), found.ino()) == self.lock_id {
+            Ok(())
+        } else {
+            Err(Loss::Replaced(self.path.clone()))
         }
+    }
+
+    fn check_files(&self, look_for: fn(&NeededFiles) -> Result<(), Loss>) -> Result<(), Loss> {
+        let files = self.needed_files().clone();
+
+        // If a newer base backup was stored meanwhile, pruning may have deleted the missing file.
+        if let Some(files) = files
+            && let Err(loss) = look_for(&files)
+            && self.needed_files().as_ref().is_some_and(|latest| latest.base() == files.base())
+        {
+            self.on_loss(loss);
+        }
+        self.check_no_loss()
+    }
+
+    /// Fails if a loss was found. It does not access the file system.
+    pub(super) fn check_no_loss(&self) -> Result<(), Loss> {
+        self.loss.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Records a loss for good. Returns the first one that was found.
+    pub(super) fn on_loss(&self, loss: Loss) -> Loss {
+        self.loss.get_or_init(|| loss).clone()
     }
 
     /// Creates an unfinished file.
     pub(super) fn create(&self) -> Result<AtomicFile, Failure> {
-        self.check_no_loss()?;
+        self.check_newest()?;
 
         // Report a server error, which is retried. A usage error would stop the archiver.
         AtomicFile::create(&self.path.join(INCOMPLETE).join("file"))
@@ -138,13 +167,20 @@ impl ArchiveDir {
         base: BaseFile,
     ) -> Result<(), Failure> {
         self.publish(file, &base.path)?;
-        self.newest_files().on_base(series, base);
+
+        match &mut *self.needed_files() {
+            Some(files) if files.series() == series => Arc::make_mut(files).on_base(base),
+            files => *files = Some(Arc::new(NeededFiles::new(series.clone(), base))),
+        }
         Ok(())
     }
 
-    pub(super) fn store_segment(&self, segment: SegmentFile, bytes: &[u8]) -> Result<(), Failure> {
+    pub(super) fn store_segment(&self, segment: &SegmentFile, bytes: &[u8]) -> Result<(), Failure> {
         self.write(&segment.path, bytes)?;
-        self.newest_files().on_segment(segment);
+
+        if let Some(files) = &mut *self.needed_files() {
+            Arc::make_mut(files).on_segment(segment.end);
+        }
         Ok(())
     }
 
@@ -166,28 +202,50 @@ impl ArchiveDir {
     /// Makes `file` read-only, and durably gives it the name `target`.
     fn publish(&self, file: AtomicFile, target: &Path) -> Result<(), Failure> {
         // A volume that is mounted after this check lacks `file`, so it cannot receive `target`.
-        self.check_no_loss()?;
+        self.check_newest()?;
 
         let dir = target.parent().expect("a file of a series has a directory");
         create_dir(dir).map_err(|error| cannot("create", dir, &error))?;
 
-        // Errors are ignored, because a mounted object storage bucket has no file permissions.
+        // Errors are ignored, because some file systems have no file permissions.
         let _ = fs::set_permissions(file.path(), Permissions::from_mode(FINISHED_FILE_MODE));
         file.finish(target)
     }
 
-    fn newest_files(&self) -> MutexGuard<'_, NewestFiles> {
-        self.newest_files.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Removes a file, unless it is already gone.
+    pub(super) fn remove(&self, file: &Path) -> Result<(), Failure> {
+        self.check_no_loss()?;
+
+        match fs::remove_file(file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(cannot("delete", file, &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn needed_files(&self) -> MutexGuard<'_, Option<Arc<NeededFiles>>> {
+        self.needed_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Removes a file, unless it is already gone.
-pub(super) fn remove(file: &Path) -> Result<(), Failure> {
-    match fs::remove_file(file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(cannot("delete", file, &error))
-        }
-        _ => Ok(()),
+impl From<Loss> for Failure {
+    fn from(loss: Loss) -> Self {
+        Failure::Server(format!("cannot change the archive: {loss}"))
+    }
+}
+
+/// Fails unless `path` has the directory of unfinished files. An empty mount point lacks it.
+pub(super) fn check_mounted(path: &Path) -> Result<(), Failure> {
+    let incomplete = path.join(INCOMPLETE);
+    match fs::metadata(&incomplete) {
+        Ok(_) => Ok(()),
+        Err(error) if is_absent(&error) => Err(Failure::Server(format!(
+            "{} is missing, so nothing is archived. Mount the archive's volume, or restart the \
+             archiver to write here",
+            incomplete.display()
+        ))),
+        Err(error) => Err(cannot("read", &incomplete, &error)),
     }
 }
 

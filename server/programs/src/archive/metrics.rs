@@ -18,7 +18,7 @@ pub(super) struct ArchiveMetrics {
     complete_until: AtomicU64,
     log_index: AtomicU64,
     base_at: AtomicU64,
-    has_loss: AtomicBool,
+    is_failing: AtomicBool,
     gap_at: AtomicU64,
     failures: AtomicU64,
     base_interval: Duration,
@@ -31,7 +31,7 @@ impl ArchiveMetrics {
             complete_until: AtomicU64::new(0),
             log_index: AtomicU64::new(0),
             base_at: AtomicU64::new(0),
-            has_loss: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
             gap_at: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             base_interval,
@@ -58,22 +58,25 @@ impl ArchiveMetrics {
         self.base_at.store(at.0, Ordering::Relaxed);
     }
 
-    /// The archive has lost files. Its base backups and its series are unknown for now.
+    /// The archive may have lost files, so its newest base backup is unknown for now.
     pub(super) fn on_loss(&self) {
         self.base_at.store(0, Ordering::Relaxed);
-        self.gap_at.store(0, Ordering::Relaxed);
-        self.has_loss.store(true, Ordering::Relaxed);
+        self.is_failing.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_stalled_write(&self) {
+        self.is_failing.store(true, Ordering::Relaxed);
     }
 
     /// The archive has the cluster's whole log, as it was at `at`.
     pub(super) fn on_caught_up(&self, at: UnixMs) {
         self.on_complete_until(at);
-        self.has_loss.store(false, Ordering::Relaxed);
+        self.is_failing.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the archive has lost files, and has not caught up since.
-    pub(super) fn has_loss(&self) -> bool {
-        self.has_loss.load(Ordering::Relaxed)
+    /// Whether the archive has had a loss or a stalled write, and has not caught up since.
+    pub(super) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Records that a new series started at `at`, so the archive has a gap before that time.
@@ -114,7 +117,7 @@ impl ArchiveMetrics {
             ),
             (
                 "gap_timestamp_seconds",
-                "Time at which the archive last had to start a new series; 0 if it has only one.",
+                "Time at which the archive last had to start a new series; 0 if none is known.",
                 seconds(read(&self.gap_at)),
             ),
         ];

@@ -1,8 +1,10 @@
 //! The continuous archive: base backups and the log segments after them, in one directory.
 //!
 //! `archiver` writes the archive and `prune` deletes its oldest files. `run` starts the archiver,
-//! and starts over when `loss` finds that files are gone. `verify` checks the archive, and
-//! `restore` builds a node from it. `catalog` defines the file names, which are the only index.
+//! and starts over when `watch` misses one of the files that `loss` names. `verify` checks the
+//! archive, and `restore` builds a node from it. `catalog` defines the file names, which are the
+//! only index.
+//!
 //! `lineage` tells whether a series continues an earlier one, and `call_off` finds a call-off.
 //! `verdicts` marks the series of a generation that has lost to another.
 //!
@@ -25,10 +27,14 @@ mod retry;
 mod run;
 mod verdicts;
 mod verify;
+mod watch;
+
+use std::time::Duration;
 
 use jiff::Timestamp;
 use qiang_api::reply::cursor::Cursor;
 use qiang_engine::UnixMs;
+use tokio::sync::oneshot;
 
 pub use self::archiver::ArchiveOptions;
 pub use self::call_off::{ArchiveEnd, ArchivedCallOff, find_call_off};
@@ -37,13 +43,21 @@ pub use self::run::run;
 pub use self::verify::{SeriesReport, verify};
 use crate::program::Failure;
 
-/// Runs file operations on another thread, so that the metrics are served while the disk stalls.
+/// A file system counts as unresponsive if a look-up or a small write takes longer than this.
+const FILE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs file operations on a new thread, so that a stalled disk blocks nothing else. A hung file
+/// system may keep the thread forever. Tokio's pool would run out of threads, and would wait for
+/// them when the process stops.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
+    let (sender, result) = oneshot::channel();
+    std::thread::Builder::new()
+        .spawn(move || drop(sender.send(work())))
+        .map_err(|error| Failure::Server(format!("cannot start a file operation: {error}")))?;
+
+    result.await.map_err(|_| Failure::Server("a file operation has panicked".to_owned()))?
 }
 
 /// This machine's time.

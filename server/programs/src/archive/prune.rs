@@ -14,7 +14,7 @@ use std::time::Duration;
 use qiang_engine::UnixMs;
 
 use super::catalog::{ArchiveSeries, list_series};
-use super::directory::remove;
+use super::directory::ArchiveDir;
 use super::lineage::is_abandoned;
 use crate::program::Failure;
 use crate::program::terminal::print_warning;
@@ -22,8 +22,9 @@ use crate::program::terminal::print_warning;
 /// Deletes old files, and returns their number. Every point in the retention period `keep` stays
 /// restorable. That period ends at the newest base backup, not at the current time. So a stopped
 /// archiver or a wrong local clock causes no deletion.
-pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
-    let all = list_series(archive)?;
+pub(super) fn prune(archive: &ArchiveDir, keep: Duration) -> Result<usize, Failure> {
+    archive.check_newest()?;
+    let all = list_series(archive.path())?;
     let Some((series, base)) = anchor(&all, keep) else {
         return Ok(0);
     };
@@ -48,11 +49,11 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     if !files.is_empty() {
         all[series].bases[base].verify()?;
     }
-    files.iter().try_for_each(|file| remove(file))?;
+    files.iter().try_for_each(|file| archive.remove(file))?;
 
     let anchor_at = all[series].bases[base].at;
     for pruned in &all[..=series] {
-        remove_idle_marks(pruned, anchor_at)?;
+        remove_idle_marks(archive, pruned, anchor_at)?;
     }
     for older in &all[..series] {
         older.dir.remove_if_empty();
@@ -62,10 +63,14 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
 }
 
 /// Deletes the idle marks before the oldest base backup that `series` keeps.
-fn remove_idle_marks(series: &ArchiveSeries, anchor_at: UnixMs) -> Result<(), Failure> {
+fn remove_idle_marks(
+    archive: &ArchiveDir,
+    series: &ArchiveSeries,
+    anchor_at: UnixMs,
+) -> Result<(), Failure> {
     let kept_from = series.bases.last().map_or(anchor_at, |newest| newest.at.min(anchor_at));
     let marks = series.dir.idle_marks()?;
-    marks.iter().filter(|mark| mark.at < kept_from).try_for_each(|mark| remove(&mark.path))
+    marks.iter().filter(|mark| mark.at < kept_from).try_for_each(|mark| archive.remove(&mark.path))
 }
 
 /// Finds the anchor. Returns the index of its series in `all`, and its index in that series.

@@ -3,7 +3,8 @@
 //! Invariant: the restored state is exactly the state at the target. The restore fails and creates
 //! nothing if there is a gap or a damaged file, or if the archive does not cover the target. A
 //! series that lacks the sales of the previous series is restored only if `--series` names it. So
-//! is the end of a generation that has lost to another.
+//! is the end of a generation that has lost to another, and the end of a series that is older than
+//! the end of another.
 //!
 //! If the target is a time and the archive has later changes, the first of them must also be in an
 //! intact segment. That change proves that no earlier change is missing.
@@ -46,6 +47,9 @@ pub fn restore(
     let (mut series, mut base) = choose(numbered(&all, number)?, target)?;
     if number.is_none() {
         (series, base) = skip_losers(&all, (series, base), target)?;
+    }
+    if number.is_none() && target == RestoreTarget::End {
+        check_ends_last(&all, series)?;
     }
 
     if number.is_none()
@@ -110,6 +114,11 @@ fn choose(
     for series in all {
         let base = series.bases.iter().rfind(|base| is_usable(series, base));
         candidates.extend(base.map(|base| (series, base)));
+    }
+
+    // Prefer the newest series that reaches the time. If none does, prefer the one that ends last.
+    if let RestoreTarget::Time(time) = target {
+        candidates.sort_by_cached_key(|(series, _)| end_time(series).min(time));
     }
 
     match (target, all.last(), &candidates[..]) {
@@ -180,6 +189,50 @@ fn skip_losers<'a>(
          lacks. Back up that generation, or choose --series {number} to restore without them{}",
         describe(all.iter())
     )))
+}
+
+/// Fails if another series ends later than `chosen`, and has lost no verdict. An archiver that
+/// starts on an emptied directory counts from 1 again, so a copy that has kept the deleted series
+/// has the latest orders under a lower number.
+fn check_ends_last(all: &[ArchiveSeries], chosen: &ArchiveSeries) -> Result<(), Failure> {
+    let latest_other = all
+        .iter()
+        .filter(|series| series.dir != chosen.dir && series.dir.lost_to().is_empty())
+        .map(|series| (end_time(series), series.dir.number))
+        .max();
+    let Some((other_end, other)) = latest_other else {
+        return Ok(());
+    };
+
+    let chosen_end = end_time(chosen);
+    if other_end <= chosen_end {
+        return Ok(());
+    }
+
+    let number = chosen.dir.number;
+    Err(Failure::Usage(format!(
+        "series {number} ends at {}, but series {other} continues until {}. Choose --series {other} \
+         for the latest orders, or --series {number} to restore without them{}",
+        time_text(chosen_end),
+        time_text(other_end),
+        describe(all.iter())
+    )))
+}
+
+/// The latest time in the readable files of a series. Damage is ignored here, because it must not
+/// prevent the restore of another series.
+fn end_time(series: &ArchiveSeries) -> UnixMs {
+    let base = series.bases.last();
+    let of_segments = series
+        .segments
+        .iter()
+        .rev()
+        .find_map(|file| series.read(file).ok()?.complete_until().ok()?);
+
+    let reached = series.segments.last().map(|file| file.end).max(base.map(|base| base.position));
+    let of_idle_marks = reached.and_then(|reached| series.dir.idle_until(reached).ok()?);
+
+    base.map(|base| base.at).max(of_segments).max(of_idle_marks).unwrap_or(UnixMs(0))
 }
 
 /// One line for each series, each after a line break.

@@ -3,7 +3,8 @@
 //! Invariant: only a usage error, a rejected token or a cluster that is too new for this binary
 //! stops the archiver. It retries everything else.
 
-use std::sync::{Mutex, PoisonError};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -16,14 +17,14 @@ use crate::program::terminal::{print_stderr, print_warning};
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Counts and logs the archiver's failures.
-pub(super) struct Retries<'a> {
-    metrics: &'a ArchiveMetrics,
+pub(super) struct Retries {
+    metrics: Arc<ArchiveMetrics>,
     /// The last reported failure. It is kept so that a repeated failure is reported only once.
     last_failure: Mutex<Option<String>>,
 }
 
-impl<'a> Retries<'a> {
-    pub(super) fn new(metrics: &'a ArchiveMetrics) -> Self {
+impl Retries {
+    pub(super) fn new(metrics: Arc<ArchiveMetrics>) -> Self {
         Retries { metrics, last_failure: Mutex::default() }
     }
 
@@ -43,6 +44,14 @@ impl<'a> Retries<'a> {
         if self.replace_last_failure(Some(failure.to_owned())).as_deref() != Some(failure) {
             print_warning(failure);
         }
+    }
+
+    pub(super) fn report_unresponsive(&self, archive: &Path) {
+        self.report(&format!(
+            "the file system of {} does not respond, so nothing is archived. The archiver waits \
+             until it responds, or until another volume is mounted there",
+            archive.display()
+        ));
     }
 
     pub(super) fn report_recovery(&self) {

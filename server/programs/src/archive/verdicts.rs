@@ -10,7 +10,7 @@ use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::StandingView;
 
 use super::catalog::{SeriesDir, is_history, series_dirs};
-use super::directory::{ArchiveDir, remove};
+use super::directory::ArchiveDir;
 use crate::program::Failure;
 
 const LOST_TO: &str = "lost-to-";
@@ -50,7 +50,7 @@ pub(super) fn record_verdicts(archive: &ArchiveDir, view: &ClusterView) -> Resul
 
         for series in series_dirs(archive.path())? {
             if series.history == *winner {
-                remove(&series.lost_to_path(loser))?;
+                archive.remove(&series.lost_to_path(loser))?;
             } else if series.history == *loser && !series.lost_to().contains(winner) {
                 archive.write(&series.lost_to_path(winner), &[])?;
             }

@@ -1,11 +1,14 @@
-//! The archiver starts over when its files are deleted, or when a volume is mounted over them.
+//! The archiver starts over when its files are deleted, or when its volume is replaced or hangs.
 
-use super::{Archive, WITHIN, has_order, name_of, sell};
-use qiang_tests::{Node, run, wait_until};
+use super::{Archive, WITHIN, feed_end, has_order, name_of, sell, text};
+use qiang_tests::{Node, binary, run, skip, succeeds, wait_until};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const STARTS_OVER: &str = "The archiver starts over";
+const CHECK_FAILS: &str = "has lost files, or its volume does not respond";
+const GAP_METRIC: &str = "qiang_archive_gap_timestamp_seconds";
 
 fn node_with_sale() -> Node {
     let node = Node::start();
@@ -38,6 +41,14 @@ fn unmount(archive: &mut Archive, number: u32) -> PathBuf {
 fn mount(archive: &Archive, volume: &Path) {
     fs::rename(archive.dir(), archive.home.path().join("hidden")).expect("the mount point");
     fs::rename(volume, archive.dir()).expect("the volume");
+}
+
+/// A command that runs in the archiver's mount namespace.
+fn beside_archiver(archive: &Archive, words: &[&str]) -> Command {
+    let pid = archive.process.as_ref().expect("the archiver runs").id();
+    let mut command = Command::new("nsenter");
+    command.args(["--mount", "--target", &pid.to_string()]).args(words).arg(archive.dir());
+    command
 }
 
 #[track_caller]
@@ -87,6 +98,58 @@ fn a_volume_that_is_mounted_late_gets_every_order_and_the_lock() {
 }
 
 #[test]
+fn a_relative_path_does_not_hide_a_volume_that_is_mounted_late() {
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    let volume = unmount(&mut archive, 1);
+    fs::create_dir(archive.dir()).expect("the mount point");
+    let mut relative = Command::new(binary());
+    relative.args(["archive", "."]).current_dir(archive.dir());
+    archive.start_command(relative, &node.http_address(), &[]);
+    archive_orders(&archive, &node, &["hidden"]);
+
+    mount(&archive, &volume);
+    archive_orders(&archive, &node, &["after"]);
+
+    assert_restores(&archive, &["hidden", "after"]);
+}
+
+#[test]
+fn a_hung_file_system_fails_the_check_until_a_good_one_replaces_it() {
+    let device = fs::File::options().read(true).write(true).open("/dev/fuse");
+    let (Ok(device), true) = (device, succeeds("unshare", &["--mount", "true"])) else {
+        return skip("a hung file system needs /dev/fuse and a mount namespace");
+    };
+
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    archive.kill();
+    let mut isolated = Command::new("unshare");
+    isolated.arg("--mount").arg(binary()).arg("archive").arg(archive.dir());
+    archive.start_command(isolated, &node.http_address(), &[]);
+    archive_orders(&archive, &node, &["before"]);
+
+    // Nobody serves this FUSE device, so every call blocks for as long as the device is open.
+    let options = "fd=0,rootmode=40000,user_id=0,group_id=0";
+    let mounted = beside_archiver(&archive, &["mount", "-i", "-t", "fuse", "-o", options, "hung"])
+        .stdin(device.try_clone().expect("a file descriptor"))
+        .status();
+    if !mounted.is_ok_and(|status| status.success()) {
+        return skip("a FUSE file system cannot be mounted");
+    }
+
+    sell(&node, "meanwhile");
+    wait_for_log(&archive, &format!("does not respond. {STARTS_OVER}"));
+    wait_for_check(&node, CHECK_FAILS);
+
+    // The calls that are blocked stay blocked.
+    run(&mut beside_archiver(&archive, &["umount", "-i", "--lazy", "--no-canonicalize"])).ok();
+    wait_for_check(&node, "ok       backup");
+    assert_eq!(archive.series().len(), 1);
+    assert_restores(&archive, &["before", "meanwhile"]);
+}
+
+#[test]
 fn a_volume_that_is_mounted_before_the_first_base_backup_is_resumed() {
     let mut node = node_with_sale();
     let mut archive = Archive::of(&node, &[]);
@@ -114,7 +177,7 @@ fn an_empty_mount_point_stays_empty_and_fails_the_check_until_the_volume_returns
 
     sell(&node, "meanwhile");
     wait_for_log(&archive, "is missing, so nothing is archived");
-    wait_for_check(&node, "has lost its base backup");
+    wait_for_check(&node, CHECK_FAILS);
     assert_eq!(fs::read_dir(archive.dir()).expect("the mount point").count(), 0);
 
     mount(&archive, &volume);
@@ -136,7 +199,7 @@ fn a_volume_that_another_archiver_has_locked_fails_the_check() {
     mount(&archive, &volume);
 
     wait_for_log(&archive, "another `qiang archive` is writing");
-    wait_for_check(&node, "has lost its base backup");
+    wait_for_check(&node, CHECK_FAILS);
     assert_eq!(archive.all_files(), Vec::<PathBuf>::new());
 }
 
@@ -171,6 +234,63 @@ fn a_series_with_a_gap_is_not_resumed_after_a_loss() {
 }
 
 #[test]
+fn a_restart_does_not_resume_behind_a_gap() {
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["o-1", "o-2", "o-3"]);
+    archive.kill();
+    fs::remove_file(&archive.files_ending_in("segment")[1]).expect("a segment");
+    let kept = archive.files();
+
+    archive.start(&node.http_address(), &[]);
+    archive_orders(&archive, &node, &["after"]);
+
+    assert_restores(&archive, &["o-1", "o-2", "o-3", "after"]);
+    assert!(kept.iter().all(|file| file.exists()));
+    archive.wait_for_metric(GAP_METRIC, |at| at > 0.0);
+}
+
+#[test]
+fn deleted_series_are_reported_as_a_gap_and_keep_their_numbers() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["before"]);
+
+    let first = archive.dir().join(format!("0001-{}", feed_end(&node).0));
+    fs::rename(first, archive.home.path().join("deleted")).expect("the series");
+    archive_orders(&archive, &node, &["after"]);
+
+    let series = archive.series();
+    assert_eq!((series.len(), &series[0]["number"]), (1, &2.into()), "{series:?}");
+    archive.wait_for_metric(GAP_METRIC, |at| at > 0.0);
+    assert_restores(&archive, &["before", "after"]);
+}
+
+#[test]
+fn a_restore_asks_for_a_series_if_a_lower_number_ends_later() {
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["early"]);
+    let copy = unmount(&mut archive, 2);
+
+    // The archiver counts from 1 again, and a copy receives the series of both archives.
+    archive.start(&node.http_address(), &[]);
+    archive.wait_for(&node);
+    archive_orders(&archive, &node, &["late"]);
+    archive.kill();
+    let old = format!("0002-{}", feed_end(&node).0);
+    fs::rename(copy.join(&old), archive.dir().join(&old)).expect("the old series");
+
+    let refused = archive.restore("refused", &["--copy"]);
+    refused.fails_naming(2, &["--series 1 for the latest orders", "--series 2"]);
+    assert!(has_order(&archive.restored("chosen", &["--copy", "--series", "1"]), "late"));
+
+    let last_change = node.changes("").pop().expect("the last grant");
+    let by_time = archive.restore("by-time", &["--copy", "--until", &text(&last_change["at"])]);
+    assert_eq!(by_time.json()["series"], 1);
+}
+
+#[test]
 fn pruning_the_newest_segment_is_no_loss() {
     let node = node_with_sale();
     let archive = Archive::of(&node, &["--base-interval", "50ms", "--keep", "1ms"]);
@@ -196,7 +316,7 @@ fn a_deleted_base_backup_fails_the_check_until_the_archiver_has_replaced_it() {
     let (incomplete, away) = (archive.dir().join("incomplete"), node.scratch("away"));
     fs::rename(&incomplete, &away).expect("the folder");
     fs::remove_file(&bases[0]).expect("the base backup");
-    wait_for_check(&node, "has lost its base backup");
+    wait_for_check(&node, CHECK_FAILS);
     archive.wait_for_metric("qiang_archive_base_timestamp_seconds", |at| at < 1.0);
 
     fs::rename(&away, &incomplete).expect("the folder");

@@ -49,8 +49,12 @@ impl Archive {
     }
 
     fn start(&mut self, servers: &str, flags: &[&str]) {
+        self.start_command(self.command(&["archive"]), servers, flags);
+    }
+
+    /// Like `start`, for a `command` that runs `qiang archive DIRECTORY`.
+    fn start_command(&mut self, mut command: Command, servers: &str, flags: &[&str]) {
         assert!(self.process.is_none(), "the archiver is running");
-        let mut command = self.command(&["archive"]);
         command.args(["--server", servers, "--interval", "20ms"]);
         command.args(["--metrics", &self.metrics_address]).args(flags);
         let mut options = File::options();

@@ -43,8 +43,8 @@ fn named<'a>(
     readers
 }
 
-/// Whether the archiver has reported a loss of files after its last progress.
-fn has_lost_files(archive: &ReaderView, reports: &Reports<'_>) -> bool {
+/// Whether the archiver has reported lost files or an unresponsive volume after its last progress.
+fn is_failing(archive: &ReaderView, reports: &Reports<'_>) -> bool {
     reports
         .iter()
         .filter_map(|(_, check)| *check)
@@ -75,10 +75,13 @@ pub(super) fn backup(
     };
     for archive in archives {
         let remedy = "Start its archiver, or read its log";
-        if has_lost_files(archive, reports) {
+        if is_failing(archive, reports) {
             found.fail(
-                format!("the archive {} has lost its base backup or other files", archive.name),
-                "Its archiver starts over. If this persists, read its log, and check its volume",
+                format!(
+                    "the archive {} has lost files, or its volume does not respond",
+                    archive.name
+                ),
+                "If this persists, read its archiver's log, and check its volume",
             );
         } else if archive.is_stalled(now) {
             found.fail(describe(archive), remedy);
