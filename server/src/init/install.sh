@@ -87,6 +87,27 @@ action_for() {
     fi
 }
 
+# Makes the archiver's unit require the mount of its directory. Otherwise a machine that boots without that volume would
+# start a new archive in the empty mount point.
+require_archive_mount() {
+    local drop_in=/etc/systemd/system/qiang-archive.service.d/require-mount.conf directory
+    if [[ -f $new/archive.env ]]; then
+        # As in systemd, the last assignment counts, and its value may be quoted.
+        directory=$(sed -nE 's/\s+$//; s/^\s*ARCHIVE_DIRECTORY\s*=\s*//p' "$new/archive.env" | tail -n 1)
+        directory=${directory#[\"\']}
+        directory=${directory%[\"\']}
+        directory=${directory//%/%%}
+        printf '# install.sh writes this file from archive.env.\n[Unit]\nRequiresMountsFor="/%s"\n' "${directory#/}" |
+            install -D -m 644 /dev/stdin "$drop_in"
+    elif [[ -f $drop_in ]]; then
+        rm "$drop_in"
+    else
+        return 0
+    fi
+    # This also makes systemd read a new line in /etc/fstab.
+    systemctl daemon-reload
+}
+
 replace_files() {
     local name replaced=()
     for name in "${files[@]}"; do
@@ -125,6 +146,7 @@ install_files() {
     if [[ ${actions[qiang]} == reload && ! $restart && $(checksum "$new/node.toml") != "$(checksum /etc/qiang/node.toml)" ]]; then
         say "$host: its new node.toml takes effect at the next restart, for example with --restart"
     fi
+    require_archive_mount
     replace_files
     # A second run would find the files in place and do nothing, so one unit's failure must not skip the others.
     for unit in "${units[@]}"; do
@@ -149,7 +171,7 @@ call() {
     on "$host" "set -euo pipefail
         $(declare -p host overwrite restart CHANGED_THERE)
         $(declare -f say die install_package checksum file_of is_in_use changed_here)
-        $(declare -f check_node_files action_for replace_files install_files)
+        $(declare -f check_node_files action_for require_archive_mount replace_files install_files)
         $2"
 }
 

@@ -295,13 +295,13 @@ fn a_unit_that_fails_does_not_keep_the_script_from_starting_the_next() {
     // The machine is the folder `$root`, and its archiver cannot start.
     let script = r#"
         export root=$1/machine
-        ssh() { bash -c "${6//\/etc\/qiang/$root}"; }
-        systemctl() { [[ $2 == enable && $4 != qiang-archive ]]; }
+        ssh() { bash -c "${6//\/etc\//$root/}"; }
+        systemctl() { [[ $1 == daemon-reload || $2 == enable && $4 != qiang-archive ]]; }
         install() { if [[ $1 == -g ]]; then shift 2; fi; command install "$@"; }
         getent() { :; }
         sync() { :; }
         export -f ssh systemctl install getent sync
-        mkdir "$root" && "$1/cluster/install.sh" spare
+        mkdir -p "$root/qiang" && "$1/cluster/install.sh" spare
     "#;
     let home = tempfile::tempdir().expect("a temporary directory");
     let dir = home.path().join("cluster");
@@ -313,4 +313,36 @@ fn a_unit_that_fails_does_not_keep_the_script_from_starting_the_next() {
     for line in ["spare: enable qiang-sink", "failed: enable qiang-archive"] {
         assert!(done.stderr.contains(line), "{done}");
     }
+}
+
+#[test]
+fn the_script_makes_the_archiver_require_the_mount_of_its_directory() {
+    // The machine's /etc is the folder `$root`.
+    let script = r#"
+        export root=$1/machine
+        ssh() { bash -c "${6//\/etc\//$root/}"; }
+        systemctl() { echo "$*" >>"$root/calls"; [[ $* != *is-* ]]; }
+        install() { if [[ $1 == -g ]]; then shift 2; fi; command install "$@"; }
+        getent() { :; }
+        sync() { :; }
+        export -f ssh systemctl install getent sync
+        mkdir -p "$root/qiang" && "$1/cluster/install.sh" spare
+    "#;
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    let machine = home.path().join("machine");
+    init(&dir, "--node a=one --archiver spare").ok();
+    edit(&dir, "/^expect/d", "one/node.toml");
+
+    for (value, required) in [("/mnt/a", "/mnt/a"), ("'/mnt/100% b' ", "/mnt/100%% b")] {
+        let assignment = format!("s|^ARCHIVE_DIRECTORY=.*|ARCHIVE_DIRECTORY={value}|");
+        edit(&dir, &assignment, "spare/archive.env");
+        run(Command::new("bash").args(["-c", script, "bash"]).arg(home.path())).ok();
+
+        let drop_in = text(&machine, "systemd/system/qiang-archive.service.d/require-mount.conf");
+        assert!(drop_in.ends_with(&format!("RequiresMountsFor=\"{required}\"\n")), "{drop_in}");
+    }
+
+    let calls = text(&machine, "calls");
+    assert!(calls.contains("daemon-reload\n--quiet enable --now qiang-archive\n"), "{calls}");
 }
