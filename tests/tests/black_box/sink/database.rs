@@ -316,8 +316,10 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         reconciling.arg(home.path().join("lost.ndjson"));
         let _sink = Sink::of(reconciling);
         wait_for_all(&database, &node);
-        let counters = "SELECT promotion_id, remaining, confirmed FROM promotions ORDER BY 1";
-        assert_eq!(database.query(counters), [["again", "1", "0"], ["gone", "2", "3"]]);
+        let counters =
+            "SELECT LEFT(promotion_id, 7), remaining, confirmed FROM promotions ORDER BY 1";
+        let expected = [[" again@", "2", "3"], ["again", "1", "0"], ["gone", "2", "3"]];
+        assert_eq!(database.query(counters), expected);
 
         let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL ORDER BY 1";
         assert_eq!(database.query(purged), [["again"], ["gone"]]);

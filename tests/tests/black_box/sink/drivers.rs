@@ -262,3 +262,23 @@ fn an_encoding_that_lacks_a_character_is_named() {
     run(&mut Database::sink_to(&url, &node.http_address(), &["--create-tables"]))
         .fails_naming(2, &["has the encoding LATIN1", "ENCODING 'UTF8'"]);
 }
+
+#[test]
+fn a_new_connection_uses_the_rotated_password() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").create();
+    let file = node.scratch("password");
+    fs::write(&file, qiang_tests::DATABASE_PASSWORD).expect("a file");
+    let flags = ["--create-tables", "--password-file", file.to_str().expect("UTF-8")];
+    let _sink = Sink::of(database.sink(&node.http_address(), &flags));
+    wait_for_all(&database, &node);
+
+    fs::write(&file, "rotated").expect("a file");
+    database.query("ALTER ROLE shop PASSWORD 'rotated'");
+    database.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'");
+    node.grab("o-1", "alice").of("A", 1).granted();
+    wait_for_all(&database, &node);
+}

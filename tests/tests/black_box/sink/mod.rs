@@ -10,4 +10,5 @@ mod migration;
 mod money;
 mod pools;
 mod recovery;
+mod reuse;
 mod webhook;

@@ -3,6 +3,7 @@
 //! Invariant: a batch advances the cursors over exactly the flows that it contains.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 
 use qiang_api::reply::flow_kind::FlowKind;
 
@@ -13,10 +14,11 @@ use super::dialect::{Statement, Statements};
 use super::erasure::BatchBuyers;
 use super::line_changes::LineChanges;
 use super::position::TablePosition;
+use super::reuse::Renamer;
 use super::rows::{merged_keys, time};
 use super::schema::SqlSchema;
 use super::stocks::Stocks;
-use super::tables::{CursorMove, KeyRow, LineRow, OrderRow};
+use super::tables::{CursorMove, KeyRow, LineRow, OrderRow, PromotionRow};
 use super::writer::SessionEnd;
 use crate::sink::flow::SinkFlow;
 
@@ -25,17 +27,27 @@ use crate::sink::flow::SinkFlow;
 pub(super) struct SqlBatch<'a> {
     /// The compare-and-set updates of the cursors. If one matches no row, another sink wrote first.
     moves: [(&'a Statement, Vec<RowParams>); 2],
+    /// The changes, in order. There are several parts only if an id is purged and reused.
+    parts: Vec<BatchPart<'a>>,
+    statements: &'a Statements,
+    /// The feed's cursor after the batch.
+    pub(super) cursor: u64,
+    pub(super) flows: u64,
+    pub(super) last_at: Option<String>,
+}
+
+/// The changes of complete log entries, in which an id names only one order or promotion.
+#[derive(Debug)]
+struct BatchPart<'a> {
+    /// The orders and promotions that begin here. Earlier rows with their ids are renamed first.
+    new_orders: Vec<KeyRow>,
+    new_promotions: Vec<KeyRow>,
     /// The statements to run afterwards, in order.
     steps: Vec<(&'a Statement, Vec<RowParams>)>,
     /// The lines that get new keys. They are merged with their stored keys after the steps.
     rekeyed: Vec<LineRow>,
     /// The accounts to index or to overwrite after the steps.
     buyers: BatchBuyers,
-    statements: &'a Statements,
-    /// The feed's cursor after the batch.
-    pub(super) cursor: u64,
-    pub(super) flows: u64,
-    pub(super) last_at: Option<String>,
 }
 
 /// Builds consecutive batches.
@@ -65,9 +77,20 @@ impl<'a> BatchBuilder<'a> {
 
         let mut moves: BTreeMap<u16, CursorMove> = BTreeMap::new();
         let mut changes = Changes::default();
+        let mut parts = Vec::new();
+        let mut entry = None;
         let mut count = 0;
         let last_at = flows.last().map(|flow| flow.at.clone());
-        for mut flow in flows {
+        let mut flows = flows.into_iter();
+        while let Some(mut flow) = flows.next() {
+            // A part ends between two entries, because the flows of a cart complete each other.
+            if entry.replace(flow.index) != Some(flow.index) {
+                let rest = flows.as_slice().iter().take_while(|later| later.index == flow.index);
+                if once(&flow).chain(rest).any(|flow| changes.has_predecessor_of(flow)) {
+                    parts.push(std::mem::take(&mut changes));
+                }
+            }
+
             // With `--promotion`, the tables may have no cursor for this flow's shard.
             if position.only_promotion_id.is_some() && flow.kind == FlowKind::PinErased {
                 changes.apply_erasure(&mut flow);
@@ -89,10 +112,14 @@ impl<'a> BatchBuilder<'a> {
             changes.apply(flow, is_kept, &mut self.stocks);
         }
 
+        parts.push(changes);
+
         // `unpaid` clears payments that were recorded in a history that the cluster has lost. Such
         // payments can exist only while the tables are waiting for a snapshot copy.
         if position.pending.is_none() {
-            changes.unpaid.clear();
+            for changes in &mut parts {
+                changes.unpaid.clear();
+            }
         }
 
         SqlBatch {
@@ -100,10 +127,11 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_feed_cursor, params([feed_move])),
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
-            buyers: std::mem::take(&mut changes.buyers),
-            rekeyed: changes.lines.values_mut().flat_map(LineChanges::take_rekeyed).collect(),
+            parts: parts
+                .into_iter()
+                .map(|changes| BatchPart::of(changes, self.statements))
+                .collect(),
             statements: self.statements,
-            steps: steps(changes, self.statements),
             cursor: next,
             flows: count,
             last_at,
@@ -114,7 +142,7 @@ impl<'a> BatchBuilder<'a> {
 fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowParams>)> {
     let (new, changed): (Vec<OrderRow>, _) =
         changes.orders.into_values().partition(|row| row.began_at().is_some());
-    let begun = new.iter().map(|row| KeyRow::of(&row.order_id, row.began_at()));
+    let begun = new.iter().map(OrderRow::key);
     let purged = changes.purged.iter().map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
 
@@ -166,13 +194,42 @@ impl SqlBatch<'_> {
             }
         }
 
+        for part in self.parts {
+            part.write(database, schema, self.statements)?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> BatchPart<'a> {
+    fn of(mut changes: Changes, statements: &'a Statements) -> Self {
+        let new_orders = changes.orders.values().filter(|row| row.began_at().is_some());
+        BatchPart {
+            new_orders: new_orders.map(OrderRow::key).collect(),
+            new_promotions: changes.new_promotions.values().map(PromotionRow::key).collect(),
+            buyers: std::mem::take(&mut changes.buyers),
+            rekeyed: changes.lines.values_mut().flat_map(LineChanges::take_rekeyed).collect(),
+            steps: steps(changes, statements),
+        }
+    }
+
+    fn write(
+        self,
+        database: &mut dyn Database,
+        schema: &SqlSchema,
+        statements: &Statements,
+    ) -> Result<(), DatabaseError> {
+        let mut renamer = Renamer { database, schema, statements };
+        renamer.free_promotion_ids(&self.new_promotions)?;
+        renamer.free_order_ids(&self.new_orders)?;
+
         for (statement, rows) in self.steps {
             database.run(statement, rows)?;
         }
 
         let rekeyed = with_stored_keys(self.rekeyed, database, schema)?;
-        database.run(&self.statements.put_lines, params(rekeyed))?;
-        Ok(self.buyers.write(database, schema, self.statements)?)
+        database.run(&statements.put_lines, params(rekeyed))?;
+        self.buyers.write(database, schema, statements)
     }
 }
 

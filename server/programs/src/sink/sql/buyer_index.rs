@@ -14,7 +14,7 @@ use super::columns::params;
 use super::database::{Database, DatabaseError};
 use super::dialect::Statements;
 use super::schema::{PAGE_ROWS, SqlSchema};
-use super::tables::{BuyerRow, OrderRow};
+use super::tables::{BuyerRow, FlowRow, OrderRow};
 use crate::program::terminal::print_stderr;
 use crate::sink::flow::SinkFlow;
 
@@ -30,6 +30,17 @@ impl BuyerRow {
     /// The entry for a flow that names an order and an account.
     pub(super) fn of_flow(flow: &SinkFlow) -> Option<Self> {
         Self::of(flow.pin.as_deref()?, flow.order_id.as_deref()?)
+    }
+
+    /// The same for a stored flow. Its column has the order's id after a rename.
+    pub(super) fn of_flow_row(row: &FlowRow) -> Option<Self> {
+        let order_id = row.order_id.as_deref()?;
+        Self::of(&SinkFlow::read(&row.flow).ok()?.pin?, order_id)
+    }
+
+    /// The entries for an order's owner and its original buyer.
+    pub(super) fn of_order(row: &OrderRow) -> impl Iterator<Item = Self> {
+        row.pin.iter().chain(&row.granted_pin).filter_map(|pin| Self::of(pin, &row.order_id))
     }
 
     fn of(pin: &str, order_id: &str) -> Option<Self> {
@@ -88,12 +99,7 @@ fn complete(
         "1 = 1",
         |row: &OrderRow| &row.order_id,
         |database, rows| {
-            let entries = rows.iter().flat_map(|row| {
-                row.pin
-                    .iter()
-                    .chain(&row.granted_pin)
-                    .filter_map(|pin| BuyerRow::of(pin, &row.order_id))
-            });
+            let entries = rows.iter().flat_map(BuyerRow::of_order);
             add(database, statements, entries.collect())
         },
     )?;
@@ -101,11 +107,7 @@ fn complete(
     for shard in 0..SHARDS {
         let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
         while let Some(after) = page.last().map(|last| last.flow_cursor) {
-            let entries = page
-                .iter()
-                .filter_map(|row| SinkFlow::read(&row.flow).ok())
-                .filter_map(|flow| BuyerRow::of_flow(&flow))
-                .collect();
+            let entries = page.iter().filter_map(BuyerRow::of_flow_row).collect();
             add(database, statements, entries)?;
 
             page = schema.flows_after(database, shard, after, PAGE_ROWS)?;

@@ -17,7 +17,7 @@ use super::stocks::{PromotionStock, Stocks};
 use super::tables::{ErasureRow, FlowRow, OrderRow, PromotionRow};
 use crate::sink::flow::SinkFlow;
 
-/// The rows of one transaction.
+/// The rows of consecutive log entries.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub(super) flows: Vec<FlowRow>,
@@ -55,6 +55,21 @@ impl Changes {
 
         if is_kept {
             self.flows.push(FlowRow::from(flow));
+        }
+    }
+
+    /// Whether the flow reuses an id whose earlier order or promotion has changes here. They must
+    /// be written first, so that its rows are complete when they are renamed.
+    pub(super) fn has_predecessor_of(&self, flow: &SinkFlow) -> bool {
+        match (&flow.order_id, &flow.promotion_id) {
+            (Some(id), _) => {
+                self.purged.contains_key(id)
+                    || self.orders.get(id).is_some_and(|row| row.order_purged_at.is_some())
+            }
+            (None, Some(id)) if flow.kind == FlowKind::PromotionCreated => {
+                self.promotions.contains_key(id) || self.new_promotions.contains_key(id)
+            }
+            _ => false,
         }
     }
 
@@ -190,7 +205,7 @@ impl Changes {
     /// Applies a grant, a waiting entry, or a cancel that arrived before its grab.
     fn begin_order(&mut self, row: OrderRow, flow: &SinkFlow, at: &str, stocks: &Stocks) {
         let lines = self.lines.entry(row.order_id.clone()).or_default();
-        // The id may have been reused. Discard what is still queued for the earlier order.
+        // The order may be held again. Discard what is still queued for its earlier hold.
         lines.given_back.clear();
         lines.granted.retain(|line| !is_former(&line.granted_at, at));
 
@@ -229,7 +244,6 @@ impl Changes {
             },
 
             FlowKind::RevenueCounted => delta().with_revenue(revenue_in(flow).as_ref()),
-            // The row remains until a new promotion with the same id replaces it.
             FlowKind::PromotionForgotten => {
                 PromotionRow { promotion_purged_at: Some(at.to_owned()), ..delta() }
             }
@@ -276,7 +290,7 @@ impl Changes {
             ..terms.with_revenue(revenue_in(flow).as_ref())
         };
 
-        // The id may have been reused. Discard what is still queued for the earlier promotion.
+        // One log entry can discard a promotion and reuse its id. Drop the changes of the old one.
         self.promotions.remove(promotion_id);
         stocks.insert(promotion_id.to_owned(), PromotionStock::from(&row));
         self.new_promotions.insert(promotion_id.to_owned(), row);

@@ -7,11 +7,12 @@ use std::fmt::Write as _;
 
 use super::tables::{
     BUYER_INDEX, CURSORS, ColumnType, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS,
-    SINK_STATE, SqlColumn, SqlTable,
+    RENAMES, SINK_STATE, SqlColumn, SqlTable,
 };
 
-/// Detects reused order ids. If a stored order line was granted more than this many seconds before
-/// a new order with the same id, it belongs to an earlier order.
+/// Detects the lines of an order that is replaced without a rename, as one that a restore has lost.
+/// If a stored order line was granted more than this many seconds before a new order with the same
+/// id, it belongs to an earlier order.
 ///
 /// The threshold is safe because all parts of one order are granted together, and an id cannot be
 /// reused until a minute after its order closed. An order that is held again rewrites all its
@@ -21,6 +22,10 @@ pub(super) const FORMER_AFTER_S: u32 = 30;
 /// Joins `order_lines` with given lines.
 const IS_LINE: &str =
     "order_lines.order_id = given.order_id AND order_lines.promotion_id = given.promotion_id";
+
+/// Joins `buyer_index` with given entries.
+const IS_BUYER_ENTRY: &str =
+    "buyer_index.buyer_key = given.buyer_key AND buyer_index.buyer_order_id = given.buyer_order_id";
 
 /// An SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +92,20 @@ pub(super) struct Statements {
     pub(super) put_promotions: Statement,
     /// Adds to the counters of existing promotions, and updates their terms.
     pub(super) change_promotions: Statement,
+    pub(super) remove_promotions: Statement,
+    pub(super) remove_buyers: Statement,
+    /// A query for those of the given ids whose order is marked as purged.
+    pub(super) purged_orders: Statement,
+    pub(super) rename_orders: Statement,
+    /// Also clears `key_hashes`, which only a live order needs. With `--types`, no row may name the
+    /// account that added a key, so its erasure would not find the renamed order.
+    pub(super) rename_order_lines: Statement,
+    /// Sets the column `order_id`. The JSON stays as the node sent it.
+    pub(super) rename_flows: Statement,
+    /// Also marks each promotion as purged at the given time, unless it is marked.
+    pub(super) rename_promotions: Statement,
+    /// Renames a promotion's lines that were granted up to the given time.
+    pub(super) rename_promotion_lines: Statement,
 }
 
 impl Statement {
@@ -305,6 +324,25 @@ impl Dialect {
         self.remove("order_lines", &KEYS, &is_former)
     }
 
+    fn purged_orders(self) -> Statement {
+        let given = self.given(&KEYS);
+        let query = format!(
+            "SELECT orders.order_id FROM {given} JOIN orders ON orders.order_id = given.id \
+             WHERE orders.order_purged_at IS NOT NULL"
+        );
+        Statement::of_array(&KEYS, query)
+    }
+
+    /// Replaces the id in `column`, and makes the assignments `others`.
+    fn rename(self, table: &str, column: &str, others: &[(&str, &str)]) -> Statement {
+        let columns: Vec<(&str, String)> = [(column, "given.new_id")]
+            .iter()
+            .chain(others)
+            .map(|(column, value)| (*column, (*value).to_owned()))
+            .collect();
+        self.update(table, &RENAMES, &format!("{table}.{column} = given.id"), &columns)
+    }
+
     /// All statements.
     pub(super) fn statements(self) -> Statements {
         let is_order = "orders.order_id = given.id";
@@ -370,6 +408,23 @@ impl Dialect {
             ),
             remove_orders: self.remove("orders", &KEYS, is_order),
             remove_lines: self.remove("order_lines", &KEYS, "order_lines.order_id = given.id"),
+            remove_promotions: self.remove("promotions", &KEYS, "promotions.promotion_id = given.id"),
+            remove_buyers: self.remove("buyer_index", &BUYER_INDEX, IS_BUYER_ENTRY),
+            purged_orders: self.purged_orders(),
+            rename_orders: self.rename("orders", "order_id", &[]),
+            rename_order_lines: self.rename("order_lines", "order_id", &[("key_hashes", "NULL")]),
+            rename_flows: self.rename("flows", "order_id", &[]),
+            rename_promotions: self.rename(
+                "promotions",
+                "promotion_id",
+                &[("promotion_purged_at", "COALESCE(promotions.promotion_purged_at, given.at)")],
+            ),
+            rename_promotion_lines: self.update(
+                "order_lines",
+                &RENAMES,
+                "order_lines.promotion_id = given.id AND order_lines.granted_at <= given.at",
+                &[("promotion_id", "given.new_id".to_owned())],
+            ),
         }
     }
 }

@@ -8,6 +8,7 @@
 //!   compares them with a `snapshot` of the cluster. `reconcile` does the same after a restore or a
 //!   gap in the feed, once the checks in `safeguards` have passed.
 //! - `erasure` overwrites an erased buyer in the rows that `buyer_index` finds.
+//! - `reuse` renames the rows of a purged order or promotion before its id is used again.
 //! - `money` and `pools` compute the columns for revenue, refunds and the units in pools.
 //! - `rebuild` reconstructs a cluster's state from the tables.
 //!
@@ -31,6 +32,7 @@ mod position;
 mod rebuild;
 mod reconcile;
 mod repair;
+mod reuse;
 mod rows;
 mod safeguards;
 mod schema;
@@ -53,6 +55,7 @@ use qiang_api::secret_file;
 use self::database::{Database, DatabaseError, mysql, postgres};
 use self::dialect::Dialect;
 use crate::program::Failure;
+use crate::program::terminal::print_warning;
 
 pub(super) use rebuild::{RebuiltState, read};
 pub(super) use writer::{SqlWriter, WriterOptions};
@@ -88,7 +91,11 @@ impl FromStr for DatabaseUrl {
 
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
         let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
-        if user.contains(':') {
+        // A `/` or a `?` in a password ends the authority early, so the password looks like a port.
+        let port = authority.rsplit_once(':').map(|(_, port)| port);
+        let has_cut_password = rest[authority.len()..].contains('@')
+            && port.is_some_and(|port| port.parse::<u16>().is_err() && !port.ends_with(']'));
+        if user.contains(':') || has_cut_password {
             return Err(format!(
                 "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file"
             ));
@@ -156,7 +163,8 @@ impl DatabaseUrl {
     }
 
     fn connect(&self, login: &DatabaseLogin) -> Result<Box<dyn Database>, DatabaseError> {
-        let password = login.password.as_deref();
+        let password = login.current_password();
+        let password = password.as_deref();
         let timeout = login.timeout;
         let connected: Result<Box<dyn Database>, DatabaseError> = match self.dialect {
             Dialect::MySql => mysql::MySql::connect(&self.url, password, timeout)
@@ -174,7 +182,9 @@ impl DatabaseUrl {
 
 /// How to connect to a database, apart from its URL.
 pub struct DatabaseLogin {
+    /// The password at the start.
     password: Option<String>,
+    password_file: Option<PathBuf>,
     /// A call fails if the database does not respond within this time.
     timeout: Duration,
 }
@@ -184,7 +194,21 @@ impl DatabaseLogin {
     pub fn new(password_file: Option<&PathBuf>, timeout_s: u32) -> Result<Self, Failure> {
         let timeout = Duration::from_secs(timeout_s.into());
         let password = password(password_file)?;
-        Ok(DatabaseLogin { password, timeout })
+        Ok(DatabaseLogin { password, password_file: password_file.cloned(), timeout })
+    }
+
+    /// The password for a new connection. The file is read again, because the password may have been
+    /// rotated since the start.
+    fn current_password(&self) -> Option<String> {
+        // A pipe, as in `<(command)`, can be read only once.
+        let Some(path) = self.password_file.as_ref().filter(|path| path.is_file()) else {
+            return self.password.clone();
+        };
+
+        password(Some(path)).unwrap_or_else(|failure| {
+            print_warning(format_args!("{failure}; using the password from the start"));
+            self.password.clone()
+        })
     }
 }
 
@@ -207,7 +231,13 @@ mod tests {
     fn an_address_names_a_database_and_no_password() {
         let address: DatabaseUrl = "mariadb://shop@db:3306/shop".parse().unwrap();
         assert_eq!(address.url, "mysql://shop@db:3306/shop");
-        for wrong in ["redis://db", "shop", "mysql://shop:secret@db/shop"] {
+        for wrong in [
+            "redis://db",
+            "shop",
+            "mysql://shop:secret@db/shop",
+            "mysql://shop:secret/1@db/shop",
+            "postgres://shop:secret?@db/shop",
+        ] {
             let command = clap::Command::new("sink");
             let why = DatabaseUrlParser.parse_ref(&command, None, OsStr::new(wrong));
             let why = why.unwrap_err().to_string();

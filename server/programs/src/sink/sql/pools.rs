@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use super::columns::params;
 use super::database::DatabaseError;
 use super::repair::with_lines;
+use super::reuse::is_renamed;
 use super::stocks::Stocks;
 use super::tables::{LineRow, OrderRow, PromotionRow};
 use super::writer::{SessionEnd, SqlSession};
@@ -93,8 +94,9 @@ impl AllPromotions {
                 .is_some_and(|at| at.as_ref() > Some(&line.granted_at))
         };
 
-        // The row of a later promotion does not say which pools the earlier one had.
-        if lines.iter().any(is_id_reused) {
+        // The row of a later promotion does not say which pools the earlier one had. And terms name
+        // a pool by the id that it had before a rename.
+        if lines.iter().any(|line| is_id_reused(line) || is_renamed(&line.promotion_id)) {
             return Vec::new();
         }
 

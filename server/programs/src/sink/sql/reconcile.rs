@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::position::{CopyScope, TablePosition};
 use super::repair::LOST_INDEX;
 use super::schema::PAGE_ROWS;
-use super::tables::FlowRow;
+use super::tables::{FlowRow, OrderRow};
 use super::writer::{SessionEnd, SqlSession};
 use crate::client::flow_reader::HttpFlowReader;
 use crate::program::Failure;
@@ -73,8 +73,10 @@ impl SqlSession<'_> {
 
         let flows = self.save_lost_flows(&catch_up.position, lost)?;
         self.begin_at(&catch_up.position, true)?;
+        let lost_successors = self.remove_lost_successors(&catch_up.position)?;
         self.rewind(&catch_up.position, last)?;
-        let (position, repairs) = self.catch_up(catch_up)?;
+        let (position, mut repairs) = self.catch_up(catch_up)?;
+        repairs.removed += lost_successors;
 
         print_stderr(format_args!(
             "the tables follow history {} from log entry {last} on: {repairs}; {flows} flows were put into {}",
@@ -163,6 +165,32 @@ impl SqlSession<'_> {
         file.flush().map_err(cannot_write)?;
         file.get_ref().sync_all().map_err(cannot_write)?;
         Ok(flows)
+    }
+
+    /// Removes the orders that reused an id after a purge that the cluster has lost, and returns
+    /// their number. The cluster repeats that purge, which would otherwise preserve them as purged.
+    fn remove_lost_successors(&mut self, common: &TablePosition) -> Result<usize, SessionEnd> {
+        let mut removed = 0;
+        for (shard, cursor) in &common.shards {
+            let lost_purges =
+                format!("WHERE shard = {shard} AND flow_cursor > {cursor} AND type = 'forgotten'");
+            let purges: Vec<FlowRow> = self.schema.select(&mut *self.database, &lost_purges)?;
+            let order_ids: Vec<String> = purges
+                .iter()
+                .filter_map(|row| SinkFlow::read(&row.flow).ok())
+                .flat_map(|flow| flow.order_ids)
+                .collect();
+
+            for page in order_ids.chunks(PAGE_ROWS) {
+                let ids = page.iter().map(String::as_str);
+                let mut rows: Vec<OrderRow> =
+                    self.schema.select_by_key(&mut *self.database, ids)?;
+                rows.retain(|row| row.order_purged_at.is_none());
+                removed += rows.len();
+                self.renamer().remove_orders(rows.iter().map(OrderRow::key).collect())?;
+            }
+        }
+        Ok(removed)
     }
 
     /// Removes the flows and promotions that came after log entry `last`. Orders that changed after

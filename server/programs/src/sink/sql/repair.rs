@@ -1,7 +1,7 @@
 //! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
 //!
 //! Invariant: a repair keeps these facts, which exist only in the tables:
-//! - the rows of purged orders and promotions;
+//! - the rows of purged orders and promotions, under a new id if theirs was reused;
 //! - the time at which a served order had joined its waiting list;
 //! - an order's payment time, if an earlier version refunded the order.
 
@@ -27,7 +27,7 @@ pub(super) const LOST_INDEX: u64 = 0;
 pub(super) struct Repairs {
     added: usize,
     corrected: usize,
-    removed: usize,
+    pub(super) removed: usize,
     /// Orders that are still held or waiting in the tables, but that the cluster has purged. The
     /// sink never read the flows that closed them.
     unresolved: usize,
@@ -78,7 +78,7 @@ impl SqlSession<'_> {
     }
 
     /// Collects the next page of the snapshot. `None` at its end.
-    fn next_page<T>(
+    pub(super) fn next_page<T>(
         &self,
         mut next: impl FnMut() -> Result<Option<T>, Failure>,
     ) -> Result<Option<Vec<T>>, SessionEnd> {
@@ -102,6 +102,9 @@ impl SqlSession<'_> {
             page.retain(|row| {
                 only_promotion.as_ref().is_none_or(|(id, _)| *id == row.promotion_id)
             });
+
+            let keys: Vec<KeyRow> = page.iter().map(PromotionRow::key).collect();
+            self.renamer().free_promotion_ids(&keys)?;
             self.database.run(&statements.put_promotions, params(page))?;
         }
 
@@ -127,6 +130,9 @@ impl SqlSession<'_> {
         stocks: &Stocks,
         repairs: &mut Repairs,
     ) -> Result<(), DatabaseError> {
+        let keys: Vec<KeyRow> = page.iter().map(|rows| rows.order.key()).collect();
+        self.renamer().free_order_ids(&keys)?;
+
         let database = &mut *self.database;
         let statements = &self.writer.statements;
 

@@ -86,6 +86,11 @@ impl OrderRow {
         placed_at.or(cancelled_at)
     }
 
+    /// The id and the time that tell this order from others with its id.
+    pub(super) fn key(&self) -> KeyRow {
+        KeyRow::of(&self.order_id, self.began_at())
+    }
+
     /// Merges an update into the row, like the upsert of orders.
     pub(super) fn merge(&mut self, new: OrderRow) {
         self.state = new.state;
@@ -202,6 +207,11 @@ impl PromotionRow {
             terms: Some(terms.to_string()),
             ..Self::default()
         }
+    }
+
+    /// The id and the time that tell this promotion from others with its id.
+    pub(super) fn key(&self) -> KeyRow {
+        KeyRow::of(&self.promotion_id, self.created_at.as_deref())
     }
 
     /// The column `terms`. `None` if it is null or invalid.

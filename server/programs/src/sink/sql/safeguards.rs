@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::database::DatabaseError;
 use super::position::TablePosition;
 use super::rebuild;
+use super::reuse::{is_renamed, renamed_id};
 use super::tables::PromotionRow;
 use super::writer::{SessionEnd, SqlSession};
 use crate::program::terminal::{print_stderr, print_warning};
@@ -24,8 +25,12 @@ impl SqlSession<'_> {
     /// Whether the tables have promotions, but the cluster has none of them. A restored, rebuilt or
     /// recovered cluster would have at least one. So this case fails unless `--force` is given.
     pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
-        // The time distinguishes a promotion from a later promotion with the same id.
-        let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
+        // The time distinguishes a promotion from a later promotion with the same id. A renamed
+        // id has that form already.
+        let identity = |row: &PromotionRow| match &row.promotion_id {
+            id if is_renamed(id) => id.clone(),
+            id => renamed_id(id, row.created_at.as_deref().unwrap_or_default()),
+        };
         let in_cluster: HashSet<_> = cluster.iter().map(identity).collect();
 
         let mut promotions = 0;

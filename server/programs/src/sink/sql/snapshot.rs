@@ -3,7 +3,7 @@
 //! It is kept in a temporary file, so that a slow database does not keep the node waiting.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Lines, Seek};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::time::Duration;
 
 use hyper::Method;
@@ -29,7 +29,9 @@ pub(super) struct DownloadedSnapshot {
     pub(super) at: String,
     pub(super) promotions: Vec<PromotionRow>,
     /// The orders that are left to read.
-    lines: Lines<BufReader<File>>,
+    lines: BufReader<File>,
+    /// The position of the first order in the file.
+    orders_at: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +60,7 @@ impl DownloadedSnapshot {
             ))
         })?;
 
-        let mut lines = BufReader::new(file).lines();
+        let mut lines = BufReader::new(file);
         let head: SnapshotHeadJson = next(&mut lines)?.ok_or_else(|| unreadable(&"it is empty"))?;
 
         let promotion = |_| {
@@ -72,6 +74,7 @@ impl DownloadedSnapshot {
             cursor: head.cursor.0,
             at: time_column(head.at),
             promotions,
+            orders_at: lines.stream_position().map_err(|error| unreadable(&error))?,
             lines,
         })
     }
@@ -80,14 +83,22 @@ impl DownloadedSnapshot {
         let line = next(&mut self.lines)?;
         Ok(line.map(|line| order_rows(line, Cursor(self.cursor).index())))
     }
+
+    /// Makes [`Self::next_order`] start at the first order again.
+    pub(super) fn rewind_orders(&mut self) -> Result<(), Failure> {
+        self.lines
+            .seek(SeekFrom::Start(self.orders_at))
+            .map(drop)
+            .map_err(|error| unreadable(&error))
+    }
 }
 
 fn unreadable(why: &dyn std::fmt::Display) -> Failure {
     Failure::Server(format!("cannot read the cluster's snapshot: {why}"))
 }
 
-fn next<T: DeserializeOwned>(lines: &mut Lines<BufReader<File>>) -> Result<Option<T>, Failure> {
-    let line = lines.next().transpose().map_err(|error| unreadable(&error))?;
+fn next<T: DeserializeOwned>(lines: &mut BufReader<File>) -> Result<Option<T>, Failure> {
+    let line = lines.lines().next().transpose().map_err(|error| unreadable(&error))?;
     line.map(|line| serde_json::from_str(&line)).transpose().map_err(|error| unreadable(&error))
 }
 

@@ -16,6 +16,7 @@ use super::dialect::Dialect;
 use super::feed::read_config;
 use super::position::{CopyScope, TablePosition};
 use super::repair::Repairs;
+use super::rows::time_column;
 use super::snapshot::DownloadedSnapshot;
 use super::writer::{SessionEnd, SqlSession};
 use crate::client::change_reader::feed_end;
@@ -29,6 +30,8 @@ pub(super) struct CatchUp {
     pub(super) snapshot: DownloadedSnapshot,
     /// The position from which to read the feed.
     pub(super) position: TablePosition,
+    /// The time of the first flow after that position, if there was one before the snapshot.
+    flows_from: Option<String>,
 }
 
 impl SqlSession<'_> {
@@ -130,6 +133,7 @@ impl SqlSession<'_> {
         // Do not simply start at the lowest shard cursor. It may belong to an idle shard, and
         // retention may have deleted the entries after it.
         let (_, mut start) = self.request(feed_end(client))?;
+        let mut times = Vec::new();
         for shard in (0..SHARDS).filter(|shard| only_shard.is_none_or(|only| only == *shard)) {
             let filter =
                 FlowFilter { history: Some(position.history.clone()), ..FlowFilter::default() };
@@ -138,6 +142,7 @@ impl SqlSession<'_> {
                 .filtered(filter);
             if let Some(next) = self.request(reader.next(Duration::ZERO))?.last {
                 start = start.min(next.cursor.end_of_previous_entry().0);
+                times.push(time_column(next.at));
             }
         }
 
@@ -146,7 +151,7 @@ impl SqlSession<'_> {
         position.config = Some(self.request(read_config(client))?);
         let history = &position.history;
         let snapshot = self.request(DownloadedSnapshot::download(client, history))?;
-        Ok(CatchUp { snapshot, position })
+        Ok(CatchUp { snapshot, position, flows_from: times.into_iter().min() })
     }
 
     /// Opens a transaction and stores `position` in it. The shards' cursors are written only if
@@ -179,8 +184,11 @@ impl SqlSession<'_> {
     /// open transaction.
     pub(super) fn catch_up(
         &mut self,
-        CatchUp { snapshot, mut position }: CatchUp,
+        CatchUp { mut snapshot, mut position, flows_from }: CatchUp,
     ) -> Result<(TablePosition, Repairs), SessionEnd> {
+        if self.began_at.is_some() {
+            self.prepare_reused_ids(&mut snapshot, flows_from.as_deref())?;
+        }
         self.copy_flows(&mut position, Some(snapshot.cursor))?;
 
         let scope = position.pending.take().unwrap_or(CopyScope::AllOrders);

@@ -291,6 +291,15 @@ table! {
 }
 
 table! {
+    /// Not a real table: the parameter rows that give orders or promotions another id.
+    RenameRow of RENAMES "renames", key "", indexes [] {
+        id: String = is(Id),
+        new_id: String = is(Id),
+        at: Option<String> = may(Time),
+    }
+}
+
+table! {
     /// Not a real table: the parameter rows that say what to erase from orders.
     ErasureRow of ERASURES "erasures", key "", indexes [] {
         id: String = is(Id),

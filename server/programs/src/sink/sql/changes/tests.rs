@@ -157,7 +157,7 @@ fn forgotten(index: u64) -> SinkFlow {
 }
 
 #[test]
-fn a_new_promotion_replaces_the_row_of_a_purged_one_with_its_id() {
+fn a_new_promotion_gets_none_of_the_changes_of_a_purged_one_with_its_id() {
     // In the second case, a restarted sink has not seen the old promotion being purged.
     for before in [vec![granted(2, "o-1"), forgotten(3)], Vec::new()] {
         let flows = before.into_iter().chain([created(4), granted(5, "o-2")]);

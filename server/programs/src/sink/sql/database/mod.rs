@@ -145,6 +145,13 @@ pub(super) trait Database: Send {
     /// Runs a query and returns its rows.
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError>;
 
+    /// Runs a query that takes rows as parameters and returns one column of ids.
+    fn read_ids(
+        &mut self,
+        statement: &Statement,
+        rows: Vec<RowParams>,
+    ) -> Result<Vec<String>, DatabaseError>;
+
     /// Tries to take the lock that excludes other sinks until this connection is closed.
     fn try_lock(&mut self) -> Result<bool, DatabaseError>;
 

@@ -159,6 +159,19 @@ impl Database for MySql {
         Ok(changed)
     }
 
+    fn read_ids(
+        &mut self,
+        statement: &Statement,
+        rows: Vec<RowParams>,
+    ) -> Result<Vec<String>, DatabaseError> {
+        let StatementText::OfArray(text) = &statement.text else {
+            unreachable!("only an INSERT takes separate values: see Dialect::add");
+        };
+
+        let rows = in_json(statement.columns, &rows);
+        self.connection.exec(text, (rows,)).map_err(|error| classify(&error, self.timeout))
+    }
+
     fn try_lock(&mut self) -> Result<bool, DatabaseError> {
         self.is_true("SELECT GET_LOCK(CONCAT('qiang ', SHA2(DATABASE(), 224)), 0) = 1")
     }

@@ -13,7 +13,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
-use super::postgres_arrays::column_arrays;
+use super::postgres_arrays::{ColumnArray, column_arrays};
 use super::postgres_tls::{MakeTls, TlsPolicy};
 use super::{
     CONNECT_TIMEOUT, Database, DatabaseError, ENCODING_ADVICE, ErrorCause, ResultRow, RowParams,
@@ -150,16 +150,24 @@ impl Database for Postgres {
         statement: &Statement,
         rows: Vec<RowParams>,
     ) -> Result<u64, DatabaseError> {
-        let StatementText::OfArray(text) = &statement.text else {
-            unreachable!("PostgreSQL takes rows as arrays: see Dialect::add");
-        };
-
         let arrays = column_arrays(statement.columns, &rows)?;
-        let params: Vec<(&(dyn ToSql + Sync), Type)> =
-            arrays.iter().map(|(array, array_type)| (&**array as _, array_type.clone())).collect();
+        let params = typed_params(&arrays);
 
-        let run = self.client.execute_typed(text, &params);
+        let run = self.client.execute_typed(text_of(statement), &params);
         call(&self.runtime, self.timeout, run)
+    }
+
+    fn read_ids(
+        &mut self,
+        statement: &Statement,
+        rows: Vec<RowParams>,
+    ) -> Result<Vec<String>, DatabaseError> {
+        let arrays = column_arrays(statement.columns, &rows)?;
+        let params = typed_params(&arrays);
+
+        let query = self.client.query_typed(text_of(statement), &params);
+        let found = call(&self.runtime, self.timeout, query)?;
+        found.iter().map(|row| row.try_get(0).map_err(|error| classify(&error))).collect()
     }
 
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
@@ -186,6 +194,17 @@ impl Database for Postgres {
             "SELECT pg_try_advisory_lock(hashtext('qiang sink'), hashtext(current_schema()))::int",
         )
     }
+}
+
+fn text_of(statement: &Statement) -> &str {
+    let StatementText::OfArray(text) = &statement.text else {
+        unreachable!("PostgreSQL takes rows as arrays: see Dialect::add");
+    };
+    text
+}
+
+fn typed_params<'a>(arrays: &'a [ColumnArray<'_>]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
+    arrays.iter().map(|(array, array_type)| (&**array as _, array_type.clone())).collect()
 }
 
 /// Classifies an error by its SQLSTATE.
