@@ -273,12 +273,18 @@ groups:
         annotations:
           summary: "{{ $labels.promotion }} has kept units for a waiting order for 30 minutes, so nobody can buy them"
 
-      # The next two rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
+      # The next three rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
       - alert: QiangSinkStalled
         expr: qiang_sink_stalled_seconds > 300
         labels: {severity: warning}
         annotations:
           summary: "the sink {{ $labels.instance }} has made no progress for five minutes"
+
+      - alert: QiangSinkDeadLetters
+        expr: increase(qiang_sink_dead_letters_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the sink {{ $labels.instance }} has given up changes that its webhook did not accept"
 
       # A sink that keeps exiting never reports a stall.
       - alert: QiangSinkDown

@@ -514,6 +514,19 @@ tests:
           - exp_labels: {severity: warning, job: sink, instance: s1}
             exp_annotations: {summary: "the sink s1 has made no progress for five minutes"}
 
+  - name: a dead letter is reported at once, and also after a restart of the sink
+    interval: 1m
+    input_series:
+      - {series: 'qiang_sink_dead_letters_total{job="sink", instance="s1"}', values: 0x4 1x4 0x5}
+      - {series: 'qiang_sink_dead_letters_total{job="sink", instance="s2"}', values: 0x15}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QiangSinkDeadLetters}
+      - eval_time: 15m
+        alertname: QiangSinkDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sink, instance: s1}
+            exp_annotations: {summary: "the sink s1 has given up changes that its webhook did not accept"}
+
   - name: deleted log files are reported at once, and also after a restart of the node
     interval: 1m
     input_series:

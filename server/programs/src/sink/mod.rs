@@ -165,7 +165,7 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
 
         // Use only the host, because the rest of the URL may contain a secret.
         Destination::Webhook(options) => {
-            let host = options.url.host().unwrap_or_default();
+            let host = options.url.host();
             let name = format!("webhook {host} ({})", options.state.display());
             (name, options.feed, &mut options.flows)
         }

@@ -55,6 +55,8 @@ struct ProgressState {
     written: u64,
     /// The flows that the database lacks, or the changes that a webhook sink holds back.
     backlog: WaitingFlows,
+    /// Since when a webhook sink has been stuck on a change of the backlog.
+    backlog_stalled_since: Option<Instant>,
     /// The last known log index.
     log_ends_at: u64,
     /// When the sink last delivered a flow, or last found that there was nothing more to read.
@@ -88,6 +90,7 @@ impl SinkProgress {
                 shards: vec![ShardProgress::default(); usize::from(SHARDS)],
                 written: 0,
                 backlog: WaitingFlows::default(),
+                backlog_stalled_since: None,
                 log_ends_at: 0,
                 advanced_at: Instant::now(),
                 dead_letters: 0,
@@ -147,6 +150,11 @@ impl SinkProgress {
         self.show();
     }
 
+    /// Records since when the sink has been stuck on a change of the backlog, if it is.
+    pub(super) fn on_backlog_stalled(&self, since: Option<Instant>) {
+        self.state().backlog_stalled_since = since;
+    }
+
     /// Records that flows of the backlog were delivered, and the time of the last.
     pub(super) fn on_written(&self, flows: u64, last_at: Option<&str>) {
         let mut state = self.state();
@@ -177,14 +185,16 @@ impl SinkProgress {
         shard.stalled_since = (shard.queued.flows > 0).then(Instant::now);
     }
 
-    /// When the sink last made progress. If one shard has been stalled for longer, returns the
-    /// start of that stall. Unlike the lag, this also reveals a sink that cannot reach the cluster.
+    /// When the sink last made progress. If one shard or the backlog has been stalled for longer,
+    /// returns the start of that stall. Unlike the lag, this also reveals a sink that cannot reach
+    /// the cluster.
     pub(super) fn stalled_since(&self) -> Instant {
         let state = self.state();
         state
             .shards
             .iter()
             .filter_map(|shard| shard.stalled_since)
+            .chain(state.backlog_stalled_since)
             .fold(state.advanced_at, Instant::min)
     }
 

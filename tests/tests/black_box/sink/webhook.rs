@@ -1,9 +1,9 @@
 //! The webhook sink, against a local HTTP service.
 
 use crate::sale::erasure::{ERASED_ORDERS, LEAVER, erase, has_leaver, sell_to_leaver};
-use qiang_tests::{Node, binary, free_port, run, wait_until};
+use qiang_tests::{Client, Node, binary, free_port, run, wait_until};
 use serde_json::{Value, json};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -21,6 +21,8 @@ struct Received {
     headers: HashMap<String, String>,
     body: String,
     at: Instant,
+    /// The sink's port, which identifies the connection.
+    from_port: u16,
 }
 
 /// A service that rejects its first requests and accepts the rest.
@@ -79,6 +81,7 @@ fn serve(
     text: &str,
     refusal: &str,
 ) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
     let mut reader = BufReader::new(stream.try_clone()?);
     loop {
         let mut headers = HashMap::new();
@@ -107,10 +110,15 @@ fn serve(
                 headers,
                 body,
                 at: Instant::now(),
+                from_port: stream.peer_addr()?.port(),
             });
-            "HTTP/1.1 204 Taken\r\n\r\n"
+            "HTTP/1.1 200 Taken\r\ncontent-length: 100000\r\n\r\n"
         };
         (&*stream).write_all(response.as_bytes())?;
+        if response != refusal {
+            // The body is too large to arrive with the head.
+            (&*stream).write_all(&vec![b' '; 100_000])?;
+        }
     }
 }
 
@@ -125,8 +133,12 @@ impl Drop for Hook {
 }
 
 fn hook(node: &Node, service: &Service, state: &Path) -> Command {
+    hook_to(&format!("http://127.0.0.1:{}/flows", service.port), node, state)
+}
+
+fn hook_to(url: &str, node: &Node, state: &Path) -> Command {
     let mut command = Command::new(binary());
-    command.args(["sink", "webhook", &format!("http://127.0.0.1:{}/flows", service.port)]);
+    command.args(["sink", "webhook", url]);
     command.arg("--state").arg(state);
     command.env("QIANG_SERVER", node.http_address());
     command.env("QIANG_WEBHOOK_SECRET", SECRET).stdin(Stdio::null());
@@ -175,23 +187,125 @@ fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
     assert_eq!(first.headers["user-agent"], agent);
 }
 
+/// Waits until a file, such as the sink's log, has `count` times `text`. Returns its content.
+#[track_caller]
+fn wait_for_text(path: &Path, text: &str, count: usize) -> String {
+    wait_until(WITHIN, text, || {
+        let content = std::fs::read_to_string(path).unwrap_or_default();
+        (content.matches(text).count() >= count).then(|| content.clone()).ok_or(content)
+    })
+}
+
+const BROKEN: &str = "HTTP/1.1 500 Broken\r\ncontent-length: 0\r\n\r\n";
+
 #[test]
 fn an_undeliverable_flow_goes_to_the_dead_letter_file_and_delivery_continues() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     node.grab("o-1", "alice").of("A", 1).granted();
-    let service = Service::start(1);
+    let service = Service::refusing_only("promotion_created", usize::MAX, BROKEN);
     let letters = node.scratch("letters.ndjson");
+    let metrics = format!("127.0.0.1:{}", free_port());
     let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
-    hook.args(["--give-up-after", "0", "--dead-letters"]).arg(&letters);
-    let running = Hook(hook.spawn().expect("a webhook"));
-    wait_until(WITHIN, "the second flow comes", || {
-        let bodies = service.bodies();
-        (bodies.len() == 1).then_some(()).ok_or(format!("{bodies:?}"))
+    hook.args(["--metrics", &metrics, "--give-up-after", "0", "--dead-letters"]).arg(&letters);
+    let _running = Hook(hook.spawn().expect("a webhook"));
+
+    let kept = wait_for_text(&letters, "promotion_created", 1);
+    assert_eq!((kept.lines().count(), service.bodies().len()), (1, 1));
+    // The alert `QiangSinkDeadLetters` reads this metric.
+    wait_until(WITHIN, "the dead letter is counted", || {
+        let page = Client::new(&metrics).get("/metrics").text;
+        page.contains("\nqiang_sink_dead_letters_total 1\n").then_some(()).ok_or(page)
     });
-    drop(running);
-    let kept = std::fs::read_to_string(letters).expect("the first flow");
-    assert!(kept.contains("promotion_created"), "{kept}");
+}
+
+#[test]
+fn an_outage_beyond_the_deadline_loses_no_change_and_keeps_their_order() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.promotion("C").create();
+    sell_and_cancel(&node, 0..5);
+    let service = Service::refusing(usize::MAX, BROKEN);
+    let (letters, log) = (node.scratch("letters.ndjson"), node.scratch("stderr"));
+    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    hook.args(["--feed=changes", "--types=order.*", "--give-up-after=0", "--dead-letters"]);
+    hook.arg(&letters).stderr(std::fs::File::create(&log).expect("a file"));
+    let _running = Hook(hook.spawn().expect("a webhook"));
+
+    // The first order fails twice, and so the second is tried. The next retry is a second later.
+    wait_until(WITHIN, "a later change has failed too", || {
+        let mut left = service.refusals.lock().expect("the lock is not poisoned");
+        let failures = usize::MAX - *left;
+        if failures < 3 {
+            return Err(failures.to_string());
+        }
+        *left = 0;
+        Ok(())
+    });
+    assert_eq!(json_of(&service.wait_for(10)), node.changes("&type=order.*"));
+    wait_for_text(&log, "--give-up-after has passed", 1);
+    assert!(!letters.exists());
+}
+
+#[test]
+fn a_rotated_secret_is_used_without_a_restart() {
+    let node = Node::start();
+    node.promotion("A").quantity(100_000).create();
+    let (service, secrets) = (Service::start(0), node.scratch("secrets"));
+    std::fs::write(&secrets, SECRET).expect("a file");
+    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let _running = Hook(hook.arg("--secret-file").arg(&secrets).spawn().expect("a webhook"));
+    service.wait_for(1);
+
+    std::fs::write(&secrets, format!("{SECRET}\n{}\n", SECRET.to_lowercase())).expect("a file");
+    wait_until(WITHIN, "a request has both signatures", || {
+        let count = service.bodies().len();
+        node.grab(&format!("o-{count}"), "alice").of("A", 1).granted();
+        let signatures = service.wait_for(count + 1)[count].headers["webhook-signature"].clone();
+        (signatures.split(' ').count() == 2).then_some(()).ok_or(signatures)
+    });
+}
+
+#[test]
+fn a_password_in_the_url_is_sent_and_never_shown() {
+    let node = Node::start();
+    node.promotion("A").create();
+    let service = Service::refusing(1, BROKEN);
+    let (state, log) = (node.scratch("webhook.json"), node.scratch("stderr"));
+    let address = format!("shop:hidden@127.0.0.1:{}/flows?key=hidden", service.port);
+    let refused = run(&mut hook_to(&address, &node, &state));
+    refused.fails_naming(2, &["https://"]);
+
+    let mut hook = hook_to(&format!("http://{address}"), &node, &state);
+    hook.args(["--feed=changes", "--concurrency=2"]);
+    hook.stderr(std::fs::File::create(&log).expect("a file"));
+    let _running = Hook(hook.spawn().expect("a webhook"));
+    let headers = &service.wait_for(1)[0].headers;
+    assert_eq!(headers["authorization"], "Basic c2hvcDpoaWRkZW4=");
+
+    let status = wait_until(WITHIN, "the sink has reported", || {
+        let status = node.get("/v1/cluster").text;
+        status.contains("webhook 127.0.0.1").then(|| status.clone()).ok_or(status)
+    });
+    let log = wait_for_text(&log, "responded with 500", 1);
+    let shown = [refused.stderr, log, status, wait_for_text(&state, "cursors", 1)].concat();
+    assert!(!shown.contains("hidden"), "{shown}");
+}
+
+#[test]
+fn responses_with_a_body_share_one_connection() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.promotion("C").create();
+    sell_and_cancel(&node, 0..10);
+    let service = Service::start(0);
+    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let _running = Hook(hook.arg("--feed=changes").spawn().expect("a webhook"));
+
+    // A request may begin just before the previous connection is back in the pool.
+    let ports: HashSet<u16> =
+        service.wait_for(22).iter().map(|request| request.from_port).collect();
+    assert!(ports.len() <= 3, "{ports:?}");
 }
 
 #[test]
@@ -203,7 +317,9 @@ fn neither_a_retry_nor_a_dead_letter_names_a_buyer_who_was_erased_meanwhile() {
             node.grab(order, LEAVER).of("A", 1).granted();
             node.order(order).confirm().expect(200);
         }
-        let service = Service::start(1);
+        // With a deadline, the first order fails until it is given up.
+        let refusals = if minutes == "0" { usize::MAX } else { 1 };
+        let service = Service::refusing_only("\"o-1\"", refusals, BROKEN);
         // The first request gets its response only once this lock is released.
         let blocked = service.refusals.lock().expect("the lock is not poisoned");
         let letters = node.scratch("letters.ndjson");

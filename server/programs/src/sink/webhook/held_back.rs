@@ -1,120 +1,316 @@
-//! The changes that wait because the receiver has rejected one of their order or promotion.
+//! The changes that have failed, each with the later changes of its order or promotion.
+//!
+//! A failed change blocks its sender if the receiver is down, or if the sink keeps the order of the
+//! feed. Once the change is [overdue](super::schedule), the sender continues. Only a later change
+//! can show whether the receiver works.
 //!
 //! Invariant: a change stays here until it is delivered or given up, and no checkpoint passes it.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::{Duration, Instant};
 
 use qiang_api::reply::change_json::FeedLineJson;
-use tokio::sync::{Semaphore, mpsc};
 
+use super::retry::{FailedAttempt, FailureKind};
+use super::schedule::{Schedule, Verdict};
 use crate::sink::change_source::Cursors;
 use crate::sink::flow::SinkFlow;
 use crate::sink::progress::SinkProgress;
 
-/// The most changes that are held back. It bounds the memory, and the retries and dead letters that
-/// a receiver causes by rejecting everything.
+/// A sender waits after it has held back a change beyond this number. It bounds the retries that a
+/// receiver causes by rejecting everything. The queues of overdue changes do not count.
 const CHANGES_MAX: usize = 256;
 
-/// One queue for each subject. No queue is empty.
-type Queues = HashMap<String, VecDeque<SinkFlow>>;
+/// The same limit for all queues. It bounds the memory.
+const CHANGES_WITH_OVERDUE_MAX: usize = 16_384;
 
-pub(super) struct HeldBack {
-    queues: Mutex<Queues>,
-    capacity: Semaphore,
-    /// Gets the subject of each new queue, which needs a task that delivers it.
-    new_subjects: mpsc::UnboundedSender<String>,
+/// What a change is about. A sender keeps the changes with one subject in sequence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Subject {
+    Order(String),
+    Promotion(String),
+    Other,
 }
 
-/// What a change is about, in the words of the log. Changes with one subject stay in sequence.
-pub(super) fn subject_of(change: &SinkFlow) -> String {
-    let head = serde_json::from_str::<FeedLineJson>(&change.line);
-    match head.map(|head| (head.order_id, head.promotion_id)) {
-        Ok((Some(order_id), _)) => format!("order {order_id}"),
-        Ok((None, Some(promotion_id))) => format!("promotion {promotion_id}"),
-        _ => "no order or promotion".to_owned(),
+impl Subject {
+    pub(super) fn of(change: &SinkFlow) -> Self {
+        let head = serde_json::from_str::<FeedLineJson>(&change.line);
+        match head.map(|head| (head.order_id, head.promotion_id)) {
+            Ok((Some(order_id), _)) => Subject::Order(order_id),
+            Ok((None, Some(promotion_id))) => Subject::Promotion(promotion_id),
+            _ => Subject::Other,
+        }
     }
+
+    /// Whether an accepted change of this subject shows that the receiver works for `failed`. A
+    /// receiver whose handling of orders is down may still accept the changes that it ignores.
+    fn is_evidence_for(&self, failed: &Subject) -> bool {
+        self != failed
+            && (matches!(self, Subject::Order(_)) || !matches!(failed, Subject::Order(_)))
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Order(id) => write!(f, "order {id}"),
+            Subject::Promotion(id) => write!(f, "promotion {id}"),
+            Subject::Other => f.write_str("no order or promotion"),
+        }
+    }
+}
+
+/// The changes of one sender and subject. It is never empty.
+struct Queue {
+    sender: u16,
+    subject: Subject,
+    changes: VecDeque<SinkFlow>,
+    /// The retries of the first change.
+    schedule: Schedule,
+    /// Whether the receiver has been down at every attempt of the change that began the queue.
+    is_in_outage: bool,
+}
+
+pub(super) struct HeldBack {
+    queues: Vec<Queue>,
+    give_up_after: Duration,
+    /// Whether a rejected change blocks its sender too.
+    keeps_order: bool,
 }
 
 impl HeldBack {
-    pub(super) fn new(new_subjects: mpsc::UnboundedSender<String>) -> Self {
-        HeldBack { queues: Mutex::default(), capacity: Semaphore::new(CHANGES_MAX), new_subjects }
+    pub(super) fn new(give_up_after: Duration, keeps_order: bool) -> Self {
+        HeldBack { queues: Vec::new(), give_up_after, keeps_order }
     }
 
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    fn position(&self, sender: u16, change: &SinkFlow) -> Option<usize> {
+        if self.queues.is_empty() {
+            return None;
+        }
+
+        let subject = Subject::of(change);
+        self.queues.iter().position(|queue| queue.sender == sender && queue.subject == subject)
     }
 
-    /// Whether an earlier change with the same subject is held back.
-    pub(super) fn blocks(&self, change: &SinkFlow) -> bool {
-        let queues = self.queues();
-        !queues.is_empty() && queues.contains_key(&subject_of(change))
+    fn queues_of(&mut self, sender: u16) -> impl Iterator<Item = &mut Queue> {
+        self.queues.iter_mut().filter(move |queue| queue.sender == sender)
     }
 
-    /// Appends a change to its subject's queue. Waits while too many changes are held back.
-    pub(super) async fn push(&self, change: SinkFlow) {
-        self.capacity.acquire().await.expect("the semaphore is never closed").forget();
+    /// Holds back a change if an earlier one of its subject is held back. Returns whether it did.
+    pub(super) fn append(&mut self, sender: u16, change: &SinkFlow) -> bool {
+        let Some(position) = self.position(sender, change) else {
+            return false;
+        };
+        self.queues[position].changes.push_back(change.clone());
+        true
+    }
 
-        let subject = subject_of(&change);
-        let mut queues = self.queues();
-        let queue = queues.entry(subject.clone()).or_default();
-        queue.push_back(change);
+    /// Records a failed attempt. A new change is held back.
+    pub(super) fn on_failed(
+        &mut self,
+        sender: u16,
+        change: &SinkFlow,
+        failed: &FailedAttempt,
+        now: Instant,
+    ) -> Verdict {
+        let is_outage = failed.kind != FailureKind::Rejection;
+        let position = self.position(sender, change).unwrap_or_else(|| {
+            self.queues.push(Queue {
+                sender,
+                subject: Subject::of(change),
+                changes: VecDeque::from([change.clone()]),
+                schedule: Schedule::new(self.give_up_after, now),
+                is_in_outage: true,
+            });
+            self.queues.len() - 1
+        });
 
-        if queue.len() == 1 {
-            // The receiver is gone only when the sink stops.
-            let _ = self.new_subjects.send(subject);
+        if is_outage && self.queues[position].schedule.failing_since.is_none() {
+            for queue in &mut self.queues {
+                queue.schedule.on_outage();
+            }
+        }
+
+        let queue = &mut self.queues[position];
+        queue.is_in_outage &= is_outage;
+        let verdict = queue.schedule.on_failed(failed, now);
+
+        if self.keeps_order && verdict != Verdict::GiveUp {
+            self.align_retries(sender, now);
+        }
+        verdict
+    }
+
+    /// Makes a sender's next retries due together, so that they are sent in the order of the feed.
+    fn align_retries(&mut self, sender: u16, now: Instant) {
+        let latest =
+            self.queues_of(sender).map(|queue| queue.schedule.due_at).fold(now, Instant::max);
+        for queue in self.queues_of(sender).filter(|queue| queue.schedule.due_at > now) {
+            queue.schedule.due_at = latest;
         }
     }
 
-    pub(super) fn first(&self, subject: &str) -> Option<SinkFlow> {
-        self.queues().get(subject)?.front().cloned()
+    /// Records that a sender has read new changes. To keep the order, the older ones go first.
+    pub(super) fn on_read(&mut self, sender: u16) {
+        if self.keeps_order && !self.blocks(sender) {
+            for queue in self.queues_of(sender) {
+                queue.schedule.skip_backoff();
+            }
+        }
     }
 
-    /// Removes a subject's first change, and returns the next one.
-    pub(super) fn advance(&self, subject: &str) -> Option<SinkFlow> {
-        let mut queues = self.queues();
-        let queue = queues.get_mut(subject)?;
-        queue.pop_front();
-        self.capacity.add_permits(1);
-
-        let next = queue.front().cloned();
-        if next.is_none() {
-            queues.remove(subject);
+    /// Records that the receiver has accepted a change.
+    pub(super) fn on_accepted(&mut self, change: &SinkFlow) {
+        if !self.queues.iter().any(|queue| queue.schedule.is_overdue) {
+            return;
         }
-        next
+
+        let subject = Subject::of(change);
+        for queue in &mut self.queues {
+            if queue.changes[0].cursor < change.cursor && subject.is_evidence_for(&queue.subject) {
+                queue.schedule.on_other_accepted();
+            }
+        }
+    }
+
+    /// Removes a change that was delivered or given up. The next one of its subject is due at once.
+    pub(super) fn remove(&mut self, sender: u16, change: &SinkFlow, now: Instant) {
+        let Some(position) = self.position(sender, change) else {
+            return;
+        };
+
+        let queue = &mut self.queues[position];
+        queue.changes.pop_front();
+        queue.schedule = Schedule::new(self.give_up_after, now);
+        queue.is_in_outage = false;
+        if queue.changes.is_empty() {
+            self.queues.swap_remove(position);
+        }
+    }
+
+    /// The sender's oldest change that is due.
+    pub(super) fn next_due(&self, sender: u16, now: Instant) -> Option<SinkFlow> {
+        self.queues
+            .iter()
+            .filter(|queue| queue.sender == sender && queue.schedule.due_at <= now)
+            .map(|queue| &queue.changes[0])
+            .min_by_key(|change| change.cursor)
+            .cloned()
+    }
+
+    /// Whether the sender must send no new change.
+    pub(super) fn blocks(&self, sender: u16) -> bool {
+        self.queues.iter().any(|queue| queue.sender == sender && self.is_blocking(queue))
+    }
+
+    fn is_blocking(&self, queue: &Queue) -> bool {
+        !queue.schedule.is_overdue && (self.keeps_order || queue.is_in_outage)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let changes = |queue: &Queue| queue.changes.len();
+        let recent = self.queues.iter().filter(|queue| !queue.schedule.is_overdue);
+        recent.map(changes).sum::<usize>() > CHANGES_MAX
+            || self.queues.iter().map(changes).sum::<usize>() > CHANGES_WITH_OVERDUE_MAX
     }
 
     /// Moves each lane's cursor back to before its oldest change that is held back.
     pub(super) fn rewind(&self, cursors: &mut Cursors) {
-        for change in self.queues().values().flatten() {
+        for change in self.queues.iter().flat_map(|queue| &queue.changes) {
             if let Some(cursor) = cursors.get_mut(&change.shard) {
                 *cursor = (change.cursor - 1).min(*cursor);
             }
         }
     }
 
-    /// Reports these changes as lag.
+    /// Reports these changes as lag. One that blocks its sender or is overdue counts as a stall.
     pub(super) fn report(&self, progress: &SinkProgress) {
-        let queues = self.queues();
-        let changes = || queues.values().flatten();
+        let changes = || self.queues.iter().flat_map(|queue| &queue.changes);
         let oldest = changes().min_by_key(|change| change.cursor);
         progress.on_backlog(changes().count() as u64, oldest.map(|change| change.at.as_str()));
+
+        let stalled =
+            self.queues.iter().filter(|queue| queue.schedule.is_overdue || self.is_blocking(queue));
+        progress.on_backlog_stalled(stalled.filter_map(|queue| queue.schedule.failing_since).min());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
 
+    const DAY: Duration = Duration::from_hours(24);
+
+    fn change(cursor: u64, field: &str, id: &str) -> SinkFlow {
+        let line = format!(
+            r#"{{"cursor":"{cursor}","type":"any","at":"2026-06-18T00:00:00.000Z","{field}":"{id}"}}"#
+        );
+        SinkFlow { cursor, line, ..SinkFlow::default() }
+    }
+
+    fn of_order(cursor: u64) -> SinkFlow {
+        change(cursor, "order_id", &cursor.to_string())
+    }
+
+    fn fail(held_back: &mut HeldBack, change: &SinkFlow, status: u16, at: Instant) -> Verdict {
+        held_back.on_failed(0, change, &FailedAttempt::with_status(status), at)
+    }
+
     #[test]
-    fn a_change_beyond_the_limit_waits_until_another_is_delivered() {
-        let held_back = HeldBack::new(mpsc::unbounded_channel().0);
-        let is_taken = || held_back.push(SinkFlow::default()).now_or_never().is_some();
-        assert!((0..CHANGES_MAX).all(|_| is_taken()));
-        assert!(!is_taken());
-        held_back.advance(&subject_of(&SinkFlow::default()));
-        assert!(is_taken());
+    fn the_limit_applies_until_a_change_is_delivered_or_overdue() {
+        let start = Instant::now();
+        let mut held_back = HeldBack::new(DAY, false);
+        for cursor in 1..=257 {
+            assert!(!held_back.is_full());
+            fail(&mut held_back, &of_order(cursor), 500, start);
+        }
+        assert!(held_back.is_full());
+
+        held_back.remove(0, &of_order(1), start);
+        assert!(!held_back.is_full());
+        assert!(held_back.append(0, &change(300, "order_id", "2")));
+        assert!(held_back.is_full());
+
+        fail(&mut held_back, &of_order(2), 500, start + DAY);
+        assert!(!held_back.is_full());
+    }
+
+    #[test]
+    fn an_outage_blocks_the_sender_and_counts_as_a_stall() {
+        let start = Instant::now();
+        for (status, is_outage) in [(408, true), (520, true), (530, true), (500, false)] {
+            let mut held_back = HeldBack::new(DAY, false);
+            fail(&mut held_back, &of_order(1), status, start);
+            assert_eq!(held_back.blocks(0), is_outage, "{status}");
+
+            let progress = SinkProgress::new();
+            held_back.report(&progress);
+            assert_eq!(progress.stalled_since() == start, is_outage, "{status}");
+
+            fail(&mut held_back, &of_order(1), status, start + DAY);
+            assert!(!held_back.blocks(0));
+            held_back.report(&progress);
+            assert_eq!(progress.stalled_since(), start);
+        }
+    }
+
+    #[test]
+    fn only_a_later_change_of_another_order_leads_to_a_dead_letter() {
+        for (accepted, is_given_up) in [
+            (of_order(4), false),
+            (change(6, "order_id", "5"), false),
+            (change(6, "promotion_id", "A"), false),
+            (of_order(6), true),
+        ] {
+            let start = Instant::now();
+            let mut held_back = HeldBack::new(DAY, false);
+            fail(&mut held_back, &of_order(5), 500, start);
+            fail(&mut held_back, &of_order(5), 500, start + DAY);
+            held_back.on_accepted(&accepted);
+
+            let verdicts = [(); 3].map(|()| fail(&mut held_back, &of_order(5), 500, start + DAY));
+            assert_eq!(verdicts[2] == Verdict::GiveUp, is_given_up, "{}", accepted.line);
+        }
     }
 }

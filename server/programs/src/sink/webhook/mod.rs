@@ -3,44 +3,46 @@
 //! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
 //! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
-//! With `--concurrency` above 1, a change may overtake the rejected changes of other orders and
-//! promotions. Delivery is at least once. After a restart, requests since the last checkpoint are
-//! resent with the same ids.
+//! Only the [failed](held_back) changes of other orders and promotions may be overtaken. Delivery is
+//! at least once. After a restart, requests since the last checkpoint are resent with the same ids.
 
 mod held_back;
 mod refresh;
 mod retry;
+mod schedule;
+mod signer;
+mod url;
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::header::AUTHORIZATION;
+use hyper::{Method, Request, StatusCode};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use jiff::Timestamp;
 use qiang_api::reply::cursor::Cursor;
-use qiang_api::secret_file;
-use ring::hmac;
-use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{interval, sleep, timeout};
 
-use self::held_back::{HeldBack, subject_of};
+use self::held_back::{HeldBack, Subject};
 use self::refresh::Refresher;
 use self::retry::{FailedAttempt, cause_of};
+use self::schedule::Verdict;
+use self::signer::Signer;
+use self::url::WebhookUrl;
 use super::FlowOptions;
-use super::change_source::{Cursors, SinkSource};
+use super::change_source::{Cursors, SinkPage, SinkSource};
 use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
@@ -53,15 +55,18 @@ use qiang_api::units::duration_in;
 /// The response timeout, within the range that the standard recommends.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The initial and maximum retry backoff.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
+/// A response's body is read only so that its connection can be reused. Beyond these limits, a new
+/// connection is cheaper.
+const BODY_BYTES_MAX: usize = 1 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often a waiting sender checks whether a retry is due, or whether it may continue.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A retry is logged if its delay is at least this long, so that a short outage logs nothing.
+const LOGGED_PAUSE_MIN: Duration = Duration::from_secs(6);
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
-
-const SECRET_PREFIX: &str = "whsec_";
-
-const SECRET_VARIABLE: &str = "QIANG_WEBHOOK_SECRET";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -69,21 +74,23 @@ const SECRET_VARIABLE: &str = "QIANG_WEBHOOK_SECRET";
     qiang sink webhook https://shop.example/qiang --feed changes --concurrency 8 --state webhook.json"
 )]
 pub struct WebhookOptions {
-    /// The URL that every change or flow is posted to
+    /// The URL that every change or flow is posted to. USER:PASSWORD@ before its host is sent as
+    /// basic authentication
     #[arg(value_name = "URL")]
-    pub url: Uri,
+    pub url: WebhookUrl,
     /// The checkpoint file, which stores the delivery position
     #[arg(long, value_name = "FILE")]
     pub state: PathBuf,
     /// Read secrets from this file, one per line, instead of `QIANG_WEBHOOK_SECRET`. With two
-    /// secrets each request has both signatures, so you can rotate a secret without downtime
+    /// secrets each request has both signatures, so you can rotate a secret without downtime. The
+    /// sink follows changes of the file
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// The dead-letter file, for flows that still fail after --give-up-after
+    /// The dead-letter file, for flows that are given up
     #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
     pub dead_letters: PathBuf,
-    /// Stop retrying a flow after this time, and send the next one: minutes, or a duration such as
-    /// 12h
+    /// Give up a flow that has failed for this long, once the receiver accepts a later one of
+    /// another order: minutes, or a duration such as 12h
     #[arg(long, value_name = "MINUTES", default_value = "1d")]
     #[arg(value_parser = |text: &str| duration_in(text, Duration::from_mins(1)))]
     pub give_up_after: Duration,
@@ -105,30 +112,18 @@ pub struct WebhookOptions {
 /// The result of a delivery task. An error is fatal.
 type DeliveryResult = Result<(), Failure>;
 
-/// What became of a flow or change.
-enum Outcome {
-    /// It was delivered, given up or filtered out.
-    Done,
-    HoldBack,
-}
-
 struct Webhook {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    url: Uri,
-    keys: Vec<hmac::Key>,
+    url: WebhookUrl,
+    signer: Signer,
     history: String,
     feed: Feed,
     types: Vec<String>,
-    give_up_after: Duration,
     dead_letters: PathBuf,
     refresher: Refresher,
     /// Every flow up to these positions is delivered, given up or held back.
     cursors: Mutex<Cursors>,
-    held_back: HeldBack,
-    /// Whether the changes of other orders may overtake a rejected one.
-    may_hold_back: bool,
-    /// Keeps the senders and the retries of held-back changes within `--concurrency`.
-    in_flight: Semaphore,
+    held_back: Mutex<HeldBack>,
     progress: Arc<SinkProgress>,
 }
 
@@ -138,20 +133,18 @@ pub(super) async fn run(
     client: Client,
     progress: Arc<SinkProgress>,
 ) -> DeliveryResult {
-    let keys = keys(options.secret_file.as_ref())?;
+    let signer = Signer::new(options.secret_file.as_deref())?;
     let (mut file, mut state) =
         StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
 
-    let (new_subjects, mut held_subjects) = mpsc::unbounded_channel();
-    let concurrency = options.concurrency.map(usize::from);
+    let keeps_order = options.concurrency <= Some(1);
     let hook = Arc::new(Webhook {
         http: http_client(options.webhook_ca.as_ref())?,
         url: options.url,
-        keys,
+        signer,
         history: state.history.clone(),
         feed: options.feed,
         types: options.flows.types.clone(),
-        give_up_after: options.give_up_after,
         dead_letters: options.dead_letters,
         refresher: Refresher {
             client: client.clone(),
@@ -160,38 +153,30 @@ pub(super) async fn run(
             types: options.flows.types.clone(),
         },
         cursors: Mutex::new(state.cursors.clone()),
-        held_back: HeldBack::new(new_subjects),
-        may_hold_back: concurrency > Some(1),
-        in_flight: Semaphore::new(concurrency.unwrap_or(Semaphore::MAX_PERMITS)),
+        held_back: Mutex::new(HeldBack::new(options.give_up_after, keeps_order)),
         progress: progress.clone(),
     });
 
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
     let mut senders = JoinSet::new();
-    for cursors in
-        cursors_by_sender(&state.cursors, options.feed, options.concurrency).into_values()
-    {
+    for (sender, cursors) in cursors_by_sender(&state.cursors, options.feed, options.concurrency) {
         let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
-        senders.spawn(hook.clone().send_all(source));
+        senders.spawn(hook.clone().send_all(sender, source));
     }
 
     let mut checkpoint_ticks = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
-            ended = senders.join_next() => ended.filter(|ended| !matches!(ended, Ok(Ok(())))),
-            Some(subject) = held_subjects.recv() => {
-                senders.spawn(hook.clone().send_held_back(subject));
-                continue;
-            }
+            ended = senders.join_next() => ended,
             _ = checkpoint_ticks.tick() => None,
         };
 
         // Save the checkpoint. It stays before the held-back changes, so a restart sends them
         // again.
         state.cursors.clone_from(&hook.cursors());
-        hook.held_back.rewind(&mut state.cursors);
+        hook.held_back().rewind(&mut state.cursors);
         file.write(&state)?;
-        hook.held_back.report(&progress);
+        hook.held_back().report(&progress);
 
         if let Some(ended) = ended {
             return ended.unwrap_or_else(|error| Err(Failure::Server(error.to_string())));
@@ -216,31 +201,6 @@ fn cursors_by_sender(
     by_sender
 }
 
-/// The signing keys, from the secrets in a file or else in the environment.
-fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
-    let text = match file {
-        Some(path) => secret_file::read(path).map_err(|error| {
-            Failure::Usage(format!("cannot read secrets from {}: {error}", path.display()))
-        })?,
-        None => std::env::var(SECRET_VARIABLE).unwrap_or_default(),
-    };
-
-    let key = |secret: &str| {
-        BASE64_STANDARD
-            .decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret))
-            .ok()
-            .filter(|bytes| bytes.len() >= 24)
-            .map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
-    };
-
-    let keys: Option<Vec<hmac::Key>> = text.split_whitespace().map(key).collect();
-    keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
-        Failure::Usage(format!(
-            "a secret is needed in {SECRET_VARIABLE} or --secret-file: {SECRET_PREFIX} and 24 bytes or more in base64, such as {SECRET_PREFIX}$(openssl rand -base64 32)"
-        ))
-    })
-}
-
 fn http_client(
     authority: Option<&PathBuf>,
 ) -> Result<legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>, Failure> {
@@ -252,143 +212,185 @@ fn http_client(
     Ok(legacy::Client::builder(TokioExecutor::new()).build(connector))
 }
 
-/// The value of the `webhook-signature` header, with one signature per key.
-fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String {
-    let signed = format!("{id}.{timestamp}.{body}");
-    let sign = |key| BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
-    keys.iter().map(|key| format!("v1,{}", sign(key))).collect::<Vec<_>>().join(" ")
-}
-
 impl Webhook {
     fn cursors(&self) -> MutexGuard<'_, Cursors> {
         self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn send_all(self: Arc<Self>, mut source: SinkSource) -> DeliveryResult {
+    fn held_back(&self) -> MutexGuard<'_, HeldBack> {
+        self.held_back.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends the flows of one sender, and retries those that fail. It has one request in flight.
+    async fn send_all(self: Arc<Self>, sender: u16, mut source: SinkSource) -> DeliveryResult {
         loop {
-            let mut page = source.next(0).await?;
+            let mut page = self.next_page(sender, &mut source).await?;
+            if !page.flows.is_empty() {
+                self.held_back().on_read(sender);
+            }
+
             for next in 0..page.flows.len() {
                 let flows = &mut page.flows[next..];
-                let is_wanted = self.types.is_empty() || self.types.contains(&flows[0].type_name);
-
-                let outcome = if !is_wanted {
-                    Outcome::Done
-                } else if self.held_back.blocks(&flows[0]) {
-                    Outcome::HoldBack
-                } else {
-                    self.send(flows, self.may_hold_back).await?
-                };
-
-                let flow = &flows[0];
-                match outcome {
-                    Outcome::Done => self.progress.on_delivered(flow.index, flow, 1),
-                    Outcome::HoldBack => {
-                        self.held_back.push(flow.clone()).await;
-                        self.progress.on_held_back(flow);
-                    }
+                if self.retry_while(sender, |held_back| held_back.blocks(sender)).await? {
+                    // A buyer may have been erased meanwhile.
+                    flows[0].read_at = None;
                 }
 
+                let is_done = self.send_new(sender, flows).await?;
+                let flow = &flows[0];
                 self.cursors().insert(flow.shard, flow.cursor);
+
+                if is_done {
+                    self.progress.on_delivered(flow.index, flow, 1);
+                } else {
+                    self.progress.on_held_back(flow);
+                    self.retry_while(sender, HeldBack::is_full).await?;
+                }
             }
 
             self.cursors().append(&mut page.cursors);
         }
     }
 
-    /// Sends the held-back changes of one order or promotion, until none is left.
-    async fn send_held_back(self: Arc<Self>, subject: String) -> DeliveryResult {
-        sleep(RETRY_AFTER).await;
-        let mut next = self.held_back.first(&subject);
-        while let Some(change) = next {
-            self.send(&mut [change], false).await?;
-            self.progress.on_written(1, None);
-            next = self.held_back.advance(&subject);
+    /// Waits for the sender's next page, and retries its failed flows meanwhile.
+    async fn next_page(&self, sender: u16, source: &mut SinkSource) -> Result<SinkPage, Failure> {
+        let mut page = pin!(source.next(0));
+        loop {
+            self.retry_due(sender).await?;
+            if let Ok(page) = timeout(POLL_INTERVAL, &mut page).await {
+                return page;
+            }
         }
-        Ok(())
     }
 
-    /// Sends the first of `flows`, retrying until it is accepted or is written to the dead-letter
-    /// file. With `may_hold_back`, a rejection also ends the retries.
-    async fn send(&self, flows: &mut [SinkFlow], may_hold_back: bool) -> Result<Outcome, Failure> {
-        self.refresher.refresh_if_stale(flows).await;
-
-        let started_at = Instant::now();
-        let url = &self.url;
-        let mut backoff = RETRY_AFTER;
-        while let Some(failed) = self.attempt(&flows[0]).await? {
-            let why = failed.why;
-            let time_left = self.give_up_after.saturating_sub(started_at.elapsed());
-
-            if backoff >= time_left {
-                self.refresher.refresh(flows).await;
-                let flow = &flows[0];
-                let path = self.dead_letters.display();
-                let what = self.describe(flow);
-                print_warning(format_args!(
-                    "{url}: {why}; given up, and written to {path}: {what}"
-                ));
-                self.progress.on_dead_letter();
-                return self.write_dead_letter(flow).map(|()| Outcome::Done);
-            }
-
-            if may_hold_back && failed.is_rejection {
-                let subject = subject_of(&flows[0]);
-                print_warning(format_args!(
-                    "{url}: {why}; holding back the changes of {subject} to retry them"
-                ));
-                return Ok(Outcome::HoldBack);
-            }
-
-            // Cap the receiver's `Retry-After` at the deadline, so that one last attempt is made.
-            let requested = failed.retry_after.min(time_left);
-            let pause = backoff.max(requested);
-            if pause >= 8 * RETRY_AFTER {
-                let seconds = pause.as_secs();
-                let what = self.describe(&flows[0]);
-                print_warning(format_args!("{url}: {why}; trying again in {seconds}s: {what}"));
-            }
-
-            // Add jitter, so that the senders do not retry at the same time.
-            sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
-            backoff = (backoff * 2).min(RETRY_AFTER_MAX);
-            self.refresher.refresh(flows).await;
+    /// Sends the first of `flows` once. Returns false if it is held back.
+    async fn send_new(&self, sender: u16, flows: &mut [SinkFlow]) -> Result<bool, Failure> {
+        if !self.types.is_empty() && !self.types.contains(&flows[0].type_name) {
+            return Ok(true);
+        }
+        if self.held_back().append(sender, &flows[0]) {
+            return Ok(false);
         }
 
-        Ok(Outcome::Done)
+        self.refresher.refresh_if_stale(flows).await;
+        let flow = &flows[0];
+        let Some(failed) = self.attempt(flow).await? else {
+            return Ok(true);
+        };
+
+        let verdict = self.held_back().on_failed(sender, flow, &failed, Instant::now());
+        if self.held_back().blocks(sender) {
+            self.log(flow, &failed, verdict);
+        } else {
+            print_warning(format_args!(
+                "{}: {}; holding back the changes of {} to retry them",
+                self.url,
+                failed.why,
+                Subject::of(flow)
+            ));
+        }
+        Ok(false)
+    }
+
+    /// Sends the retries that are due, and continues with them for as long as the sender must wait.
+    /// Returns whether it had to wait.
+    async fn retry_while(
+        &self,
+        sender: u16,
+        must_wait: impl Fn(&HeldBack) -> bool,
+    ) -> Result<bool, Failure> {
+        let mut has_waited = false;
+        loop {
+            self.retry_due(sender).await?;
+            if !must_wait(&self.held_back()) {
+                return Ok(has_waited);
+            }
+
+            has_waited = true;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Sends each of the sender's held-back flows that is due now, oldest first.
+    async fn retry_due(&self, sender: u16) -> DeliveryResult {
+        let now = Instant::now();
+        loop {
+            let Some(flow) = self.held_back().next_due(sender, now) else {
+                return Ok(());
+            };
+
+            let mut flows = [flow];
+            self.refresher.refresh(&mut flows).await;
+            if let Some(failed) = self.attempt(&flows[0]).await? {
+                let verdict =
+                    self.held_back().on_failed(sender, &flows[0], &failed, Instant::now());
+                self.log(&flows[0], &failed, verdict);
+                if verdict != Verdict::GiveUp {
+                    continue;
+                }
+
+                self.refresher.refresh(&mut flows).await;
+                self.write_dead_letter(&flows[0])?;
+                self.progress.on_dead_letter();
+            }
+
+            self.held_back().remove(sender, &flows[0], now);
+            self.progress.on_written(1, None);
+        }
+    }
+
+    fn log(&self, flow: &SinkFlow, failed: &FailedAttempt, verdict: Verdict) {
+        let consequence = match verdict {
+            Verdict::Retry(pause) if pause < LOGGED_PAUSE_MIN => return,
+            Verdict::Retry(pause) => format!("trying again in {}s", pause.as_secs()),
+            Verdict::Overdue => "--give-up-after has passed, so later changes are tried too. If \
+                one is accepted and this one still fails, it is given up"
+                .to_owned(),
+            Verdict::GiveUp => format!("given up, and written to {}", self.dead_letters.display()),
+        };
+
+        let what = self.describe(flow);
+        print_warning(format_args!("{}: {}; {consequence}: {what}", self.url, failed.why));
     }
 
     /// Names a flow or change in the log.
     fn describe(&self, flow: &SinkFlow) -> String {
         let SinkFlow { shard, cursor, .. } = flow;
         match self.feed {
-            Feed::Changes => format!("the change with cursor {cursor}, of {}", subject_of(flow)),
+            Feed::Changes => format!("the change with cursor {cursor}, of {}", Subject::of(flow)),
             Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
         }
     }
 
     /// Sends one request. Returns `None` if the receiver accepts it.
     async fn attempt(&self, flow: &SinkFlow) -> Result<Option<FailedAttempt>, Failure> {
-        let _permit = self.in_flight.acquire().await;
-        let response = timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await;
-
-        Ok(Some(match response {
-            Ok(Ok(response)) if response.status().is_success() => return Ok(None),
-
-            // The standard defines 410 as a request to stop sending.
-            Ok(Ok(response)) if response.status() == StatusCode::GONE => {
-                let url = &self.url;
-                let feed = self.feed.name();
-                let message = format!("{url} accepts no more {feed}: it responded with 410");
-                return Err(Failure::Refused(message));
+        let response = match timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await
+        {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return Ok(Some(FailedAttempt::without_response(cause_of(&error)))),
+            Err(_) => {
+                let why = format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs());
+                return Ok(Some(FailedAttempt::without_response(why)));
             }
+        };
 
-            Ok(Ok(response)) => FailedAttempt::with_response(response.status(), response.headers()),
-            Ok(Err(error)) => FailedAttempt::without_response(cause_of(&error)),
-            Err(_) => FailedAttempt::without_response(format!(
-                "it did not respond within {} s",
-                RESPONSE_TIMEOUT.as_secs()
-            )),
-        }))
+        // Only the status counts, so an error in the body is ignored.
+        let (head, body) = response.into_parts();
+        let _ = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
+
+        // The standard defines 410 as a request to stop sending.
+        if head.status == StatusCode::GONE {
+            let url = &self.url;
+            let feed = self.feed.name();
+            let message = format!("{url} accepts no more {feed}: it responded with 410");
+            return Err(Failure::Refused(message));
+        }
+
+        if !head.status.is_success() {
+            return Ok(Some(FailedAttempt::with_response(head.status, &head.headers)));
+        }
+        self.held_back().on_accepted(flow);
+        Ok(None)
     }
 
     fn request(&self, flow: &SinkFlow) -> Result<Request<Full<Bytes>>, Failure> {
@@ -397,11 +399,14 @@ impl Webhook {
             Feed::Flows => format!("{}-{}-{}", self.history, flow.shard, Cursor(flow.cursor)),
         };
         let timestamp = Timestamp::now().as_second();
-        let signature = signature(&self.keys, &id, timestamp, &flow.line);
+        let signature = self.signer.sign(&id, timestamp, &flow.line);
 
-        Request::builder()
-            .method(Method::POST)
-            .uri(&self.url)
+        let mut request = Request::builder().method(Method::POST).uri(&self.url.uri);
+        if let Some(authorization) = &self.url.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+
+        request
             .header("user-agent", crate::USER_AGENT)
             .header("content-type", "application/json")
             .header("webhook-id", &id)
@@ -431,21 +436,5 @@ impl Webhook {
                 let path = self.dead_letters.display();
                 Failure::Server(format!("cannot write to {path}: {error}"))
             })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_signature_matches_the_standards_example() {
-        let secret = BASE64_STANDARD.decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap();
-        let keys = [hmac::Key::new(hmac::HMAC_SHA256, &secret)];
-        let id = "msg_p5jXN8AQM9LWM0D4loKWxJek";
-        assert_eq!(
-            signature(&keys, id, 1_614_265_330, r#"{"test": 2432232314}"#),
-            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
-        );
     }
 }

@@ -14,23 +14,40 @@ pub(super) struct FailedAttempt {
     pub(super) why: String,
     /// The delay that the receiver asks for.
     pub(super) retry_after: Duration,
-    /// Whether the receiver may accept other changes. Otherwise it is down or overloaded.
-    pub(super) is_rejection: bool,
+    pub(super) kind: FailureKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureKind {
+    /// The receiver may accept other changes.
+    Rejection,
+    /// The receiver is down or overloaded.
+    Outage,
+    /// An outage in which the receiver accepts only some requests, whatever their content.
+    RateLimit,
 }
 
 impl FailedAttempt {
     pub(super) fn with_response(status: StatusCode, headers: &HeaderMap) -> Self {
         let status = status.as_u16();
         let retry_after = retry_after(headers, Timestamp::now());
-        FailedAttempt {
-            why: format!("it responded with {status}"),
-            retry_after,
-            is_rejection: retry_after.is_zero() && !matches!(status, 429 | 502..=504),
-        }
+        let kind = match status {
+            429 => FailureKind::RateLimit,
+            // A CDN sends 520 to 530 if it cannot reach the server behind it.
+            408 | 502..=504 | 520..=530 => FailureKind::Outage,
+            _ if !retry_after.is_zero() => FailureKind::Outage,
+            _ => FailureKind::Rejection,
+        };
+        FailedAttempt { why: format!("it responded with {status}"), retry_after, kind }
     }
 
     pub(super) fn without_response(why: String) -> Self {
-        FailedAttempt { why, retry_after: Duration::ZERO, is_rejection: false }
+        FailedAttempt { why, retry_after: Duration::ZERO, kind: FailureKind::Outage }
+    }
+
+    #[cfg(test)]
+    pub(super) fn with_status(status: u16) -> Self {
+        Self::with_response(StatusCode::from_u16(status).unwrap(), &HeaderMap::new())
     }
 }
 
