@@ -157,7 +157,7 @@ fn run() -> Result<(), String> {
     require_settings(&mut config);
     let deliveries = Deliveries::default();
     let producer: ThreadedProducer<Deliveries> =
-        config.create_with_context(deliveries.clone()).map_err(|error| error.to_string())?;
+        config.create_with_context(deliveries.clone()).map_err(creation_error)?;
 
     while let Some(line) = read()? {
         if !line.is_empty() {
@@ -207,6 +207,15 @@ fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
         config.set(name.trim(), value.trim());
     }
     Ok(())
+}
+
+/// Why a client cannot be created. The library's own message quotes the value of a rejected setting,
+/// which is a password if the name of `sasl.password` is misspelt.
+fn creation_error(error: KafkaError) -> String {
+    match error {
+        KafkaError::ClientConfig(_, why, name, _) => format!("cannot set {name}: {why}"),
+        error => error.to_string(),
+    }
 }
 
 fn respond(state: &State) -> Result<(), String> {

@@ -14,6 +14,7 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 use serde::{Deserialize, Serialize};
 
+use crate::creation_error;
 use crate::message::position_of;
 
 /// The timeout of a request to the brokers.
@@ -49,7 +50,7 @@ pub fn recover_position(
     config.set("enable.partition.eof", "true");
     config.set("auto.offset.reset", "earliest");
 
-    let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
+    let consumer: BaseConsumer = config.create().map_err(creation_error)?;
     let cannot = |error: KafkaError| format!("cannot read topic {topic}: {error}");
 
     let metadata = consumer.fetch_metadata(Some(topic), RESPONSE_TIMEOUT).map_err(cannot)?;
