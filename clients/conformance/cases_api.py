@@ -117,9 +117,9 @@ async def test_a_promotion_is_created_changed_listed_and_closed(t: Fixture) -> N
     await c("create_promotion", promotion_id=p, quantity=1).is_rejected("promotion_exists")
 
     cleared: Json = dict.fromkeys(("starts_at", "ends_at", "rate", "price"))
-    changed = await c("change_promotion", p, add_quantity=-8, expected_version=1, **cleared)
+    changed = await c("merge_promotion", p, add_quantity=-8, expected_version=1, **cleared)
     expect(changed, state="active", remaining=2**31 - 8, title=terms["title"], version=2, **cleared)
-    conflict = await c("change_promotion", p, add_quantity=1, expected_version=1).is_rejected("version_conflict")
+    conflict = await c("merge_promotion", p, add_quantity=1, expected_version=1).is_rejected("version_conflict")
     expect(conflict, status=409, version=2)
 
     expect(await c("stop_promotion", p), state="stopped")
@@ -137,7 +137,7 @@ async def test_a_promotion_is_created_changed_listed_and_closed(t: Fixture) -> N
 async def test_skus_are_replaced(t: Fixture) -> None:
     c = await t.client()
     p = await t.promotion(c, sku_ids=["a", "b"])
-    expect(await c("change_promotion", p, sku_ids=["b", "c"]), sku_ids=["b", "c"])
+    expect(await c("merge_promotion", p, sku_ids=["b", "c"]), sku_ids=["b", "c"])
 
 
 async def test_a_rate_limit_carries_its_retry_time(t: Fixture) -> None:
@@ -150,7 +150,7 @@ async def test_an_order_id_is_usable_after_a_refusal_until_it_is_abandoned(t: Fi
     c, order, early, paid = await t.client(), unique("o"), unique("o"), unique("o")
     p = await t.promotion(c, 0)
     expect(await c.grab(order, p), code="sold_out")
-    await c("change_promotion", p, add_quantity=1)
+    await c("merge_promotion", p, add_quantity=1)
     expect(await c.grab(order, p), granted=True)
     for abandoned in (order, early):
         expect(await c("abandon", abandoned, promotion_ids=[p, p]), order={"state": "returned", "reason": "downstream"})

@@ -66,7 +66,7 @@ async def test_a_late_payment_takes_the_remaining_units_or_makes_the_order_final
     for order, quantity in ((first, 2), (second, 1)):
         expect(await reserve(c, order, line(sale, quantity)), granted=True)
     await c("changes", promotion_id=sale, types=["order.returned"], count=2)
-    await c("change_promotion", sale, payment_timeout_ms=600_000)
+    await c("merge_promotion", sale, payment_timeout_ms=600_000)
     expect(await c.grab(rival := unique("o"), sale, 2, pin="bob"), granted=True)
     expect(await c("settle", first, items=[line(sale, 2)]), sold=[line(sale, 1)], unsold=[line(sale, 1)])
     expect(await c("settle", second, items=[line(sale, 1)]), sold=[], unsold=[line(sale, 1)])
@@ -79,7 +79,7 @@ async def test_a_payment_sells_the_held_units_after_a_price_cut(t: Fixture) -> N
     c, order = await t.client(), unique("o")
     sale = await t.promotion(c, price=PRICE)
     expect(await reserve(c, order, line(sale, 2)), granted=True)
-    await c("change_promotion", sale, price=PRICE | {"promotion_cents": 200})
+    await c("merge_promotion", sale, price=PRICE | {"promotion_cents": 200})
     for cart in (line(sale, 3, 1200), line(sale, 2)):
         expect(await reserve(c, order, cart), granted=True)
     expect(await c("settle", order, items=[line(sale, 3, 1200)]), sold=[line(sale, 2)], unsold=[line(sale, 1, 200)])

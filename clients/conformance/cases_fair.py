@@ -31,7 +31,7 @@ async def test_a_waiting_order_is_not_a_grant_until_it_is_served(t: Fixture) -> 
     await c("cancel", holder, reason="user")
     expect(await c.grab_or_wait(first, p), granted=True, waiting=False, replayed=True)
     expect(await c("get_order", first), state="held", position=None, served=True)
-    expect(await c("change_promotion", p, waiting_list=None), waiting_list=None)
+    expect(await c("merge_promotion", p, waiting_list=None), waiting_list=None)
     feed = await c("changes", promotion_id=p, types=["order.*"], count=6)
     expected: list[Json] = [
         {"type": "order.granted", "order_id": holder},
@@ -62,7 +62,7 @@ async def test_a_draw_is_entered_moved_and_verified(t: Fixture) -> None:
     pending = await c("get_promotion", p)
     expect(pending, draw={"at": at, "seed": None}, waiting=2)
 
-    await c("change_promotion", p, draw={"at": datetime.now(UTC).isoformat(timespec="milliseconds")})
+    await c("merge_promotion", p, draw={"at": datetime.now(UTC).isoformat(timespec="milliseconds")})
     await until(lambda: t.cluster.get(f"/v1/promotions/{p}")["held"], "the draw has a winner")
     seed = bytes.fromhex((await c("get_promotion", p))["draw"]["seed"])
     assert hashlib.sha256(seed).hexdigest() == pending["draw"]["commitment"]
@@ -76,12 +76,12 @@ async def test_an_order_is_exchanged_within_a_pool(t: Fixture) -> None:
     hall = await t.promotion(c, 3)
     adult = await t.promotion(c, pools=[hall])
     student = await t.promotion(c, price=PRICE, limits={"per_key": {"card": 5}})
-    expect(await c("change_promotion", student, pools=[hall]), pools=[hall])
+    expect(await c("merge_promotion", student, pools=[hall]), pools=[hall])
     await c.grab(order, adult, 2)
     expect(await c("get_order", order), items=[{"pools": [hall]}])
     expect(await c("get_promotion", adult), pools=[hall], remaining=98, available=1)
     expect(await c("availability", await t.promotion(c, pools=[hall])), remaining=100, available=1)
-    await c("change_promotion", adult, pools=None).is_rejected("pools_fixed")
+    await c("merge_promotion", adult, pools=None).is_rejected("pools_fixed")
 
     exchange: Json = {"items": [units(adult, 0)], "keys": {"card": "c-1"}}
     refused = await c("change_order", order, take=[units(student, 4)], **exchange)
@@ -118,7 +118,7 @@ async def test_limits_and_rates_that_were_read_can_be_sent_again(t: Fixture) -> 
         p = await t.promotion(c, 0, limits=limits, rate=rate)
         read = await c("get_promotion", p)
         expect(read, state="sold_out", quantity=0, limits=limits, rate=rate)
-        await c("change_promotion", p, limits=read["limits"], rate=read["rate"])
+        await c("merge_promotion", p, limits=read["limits"], rate=read["rate"])
         stored = await t.cluster.read(f"/v1/promotions/{p}")
         expect(stored, limits=limits)
         assert stored["rate"] == rate, stored
@@ -135,7 +135,7 @@ async def test_the_options_of_a_list_are_read_and_can_be_sent_again(t: Fixture) 
     # Java's records lack the options, and must not remove them.
     for client in (c, plain):
         read = await client("get_promotion", p)
-        await client("change_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
+        await client("merge_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
         expect(await t.cluster.read(f"/v1/promotions/{p}"), **terms)
 
 

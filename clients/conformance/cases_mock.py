@@ -75,16 +75,24 @@ async def test_a_waiting_order_shares_a_batch_and_is_not_cancelled(t: Fixture) -
 async def test_terms_that_are_not_set_are_not_sent(t: Fixture) -> None:
     mock = await t.mock()
     terms: Json = {"limits": {"per_pin": 1}, "rate": {"window_ms": 1000, "attempts": 0}}
-    call = (await t.client(mock))("change_promotion", "P", **terms)
+    promotion = {"promotion_id": "P", "quantity": 1, **terms}
+    call = (await t.client(mock))("create_promotion", **promotion)
     request = await mock.next()
-    if request.method == "GET":
-        # Java first reads the options that its records lack. This promotion has none.
-        request.respond(200, PROMOTION | {"version": 7})
-        request = await mock.next()
-        terms["expected_version"] = 7
-    assert json.loads(request.body) == terms, request.body
+    assert json.loads(request.body) == promotion, request.body
     request.respond(200, PROMOTION)
     expect(await call, available=None)
+
+
+async def test_a_change_of_a_promotion_is_sent_as_a_merge_patch(t: Fixture) -> None:
+    mock = await t.mock()
+    patch: Json = {"limits": {"per_pin": 1, "per_ip": None}, "ends_at": None}
+    call = (await t.client(mock))("merge_promotion", "P", **patch)
+    request = await mock.next()
+    # Without this content type, a node of an earlier release would remove the other limits.
+    assert (request.method, request.headers["content-type"]) == ("PATCH", "application/merge-patch+json")
+    assert json.loads(request.body) == patch, request.body
+    request.respond(200, PROMOTION)
+    expect(await call, promotion_id="P")
 
 
 async def test_a_request_that_breaks_its_batch_fails_alone(t: Fixture) -> None:
@@ -356,7 +364,7 @@ async def test_by_default_an_aborted_grab_is_not_cancelled(t: Fixture) -> None:
 
 async def test_a_change_is_retried_only_if_nothing_was_done(t: Fixture) -> None:
     changes: dict[str, Json] = {
-        "change_promotion": {"add_quantity": 5},
+        "merge_promotion": {"add_quantity": 5},
         "change_order": {"pin": "bob"},
         "stop_promotion": {},
         "resume_promotion": {},
@@ -371,7 +379,7 @@ async def test_a_change_is_retried_only_if_nothing_was_done(t: Fixture) -> None:
     frozen, other = await t.mock(), await t.mock()
     frozen.ready = None
     c = await t.client(frozen, other, hedge_delay_ms=50)
-    await c("change_promotion", "P", add_quantity=5, timeout_ms=700).fails("unknown")
+    await c("merge_promotion", "P", add_quantity=5, timeout_ms=700).fails("unknown")
     assert not other.requests
 
 

@@ -37,11 +37,10 @@ async def test_a_change_is_not_repeated_after_any_response_of_a_gateway(t: Fixtu
     gateway = await t.mock()
     c = await t.client(gateway)
     for status, code in [*GATEWAY_ERRORS, (200, "maintenance")]:
-        for op in ("change_promotion", "merge_promotion"):
-            call = c(op, "P", add_quantity=10)
-            (await gateway.next()).respond(status, {"code": code, "message": "from the gateway"})
-            await call.fails("unknown")
-    assert len(gateway.requests) == 2 * (len(GATEWAY_ERRORS) + 1)
+        call = c("merge_promotion", "P", add_quantity=10)
+        (await gateway.next()).respond(status, {"code": code, "message": "from the gateway"})
+        await call.fails("unknown")
+    assert len(gateway.requests) == len(GATEWAY_ERRORS) + 1
 
 
 async def test_the_notice_of_a_gateway_is_not_an_empty_list(t: Fixture) -> None:

@@ -32,11 +32,8 @@ Lines = Iterator[str]
 # ---- Go ----
 
 GO_TYPES = {"string": "string", "integer": "int64", "boolean": "bool", "time": "time.Time", "GrabItem": "Units"}
-GO_EMBEDS = {"NewPromotion": "Terms", "PromotionChange": "Terms", "Promotion": "NewPromotion", "ChangeItem": "Item"}
-GO_DOCS = {
-    "clear": 'Names the fields to remove, such as "ends_at" or "waiting_list".',
-    "raw": "All fields as they were sent.",
-}
+GO_EMBEDS = {"NewPromotion": "Terms", "Promotion": "NewPromotion", "ChangeItem": "Item"}
+GO_DOCS = {"raw": "All fields as they were sent."}
 
 
 def go_name(name: str) -> str:
@@ -141,7 +138,7 @@ TS_TYPES = {
     "GrabItem": "Units",
     "Terms": "PromotionTerms",
 }
-TS_EXTENDS = {"NewPromotion": "Terms", "PromotionChange": "Terms"}
+TS_EXTENDS = {"NewPromotion": "Terms"}
 TS_UNIONS = {
     "Channel": ["app", "wechat", "qq", "web"],
     "CancelReason": SCHEMAS["Cancel"]["properties"]["reason"]["enum"],

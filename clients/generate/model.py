@@ -33,7 +33,7 @@ SCHEMAS["Problem"]["properties"]["request_id"] = {"type": "string", "description
 
 # The objects that a client both reads and sends.
 SETTINGS = ["Limits", "Rate", "WaitingList"]
-REQUESTS = ["Grab", "GrabItem", "Cancel", "OrderChange", "Terms", "NewPromotion", "PromotionChange"]
+REQUESTS = ["Grab", "GrabItem", "Cancel", "OrderChange", "Terms", "NewPromotion"]
 RESPONSES = [
     *("AddedUnits", "Item", "Refund", "Order", "Problem", "Draw", "Price", "Revenue", "Promotion", "Availability"),
     *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change", "AvailabilityList"),

@@ -3,7 +3,6 @@
 package qiang
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"iter"
@@ -36,11 +35,7 @@ type Config struct {
 // Client is a client for one cluster. Share it among all goroutines: only the calls of one client
 // are batched together.
 type Client struct {
-	client  *v2.Client
-	timeout time.Duration
-	// retrying is a lock that a promotion change holds while it retries after a version conflict.
-	// Otherwise concurrent changes would conflict with each other again in every round.
-	retrying chan struct{}
+	client *v2.Client
 }
 
 // NewClient checks the configuration. It does not connect yet.
@@ -49,7 +44,7 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{client, cmp.Or(config.Timeout, v2.DefaultTimeout), make(chan struct{}, 1)}, nil
+	return &Client{client}, nil
 }
 
 // V2 returns the wrapped client, which has the newer methods and fields. The calls of both clients
@@ -108,56 +103,6 @@ func (c *Client) GetPromotion(ctx context.Context, id string) (Promotion, error)
 // ListPromotions calls [v2.Client.ListPromotions].
 func (c *Client) ListPromotions(ctx context.Context, filter PromotionFilter) iter.Seq2[Promotion, error] {
 	return results[Promotion](c.client.ListPromotions(ctx, convert[v2.PromotionFilter](filter)))
-}
-
-// ChangePromotion calls [v2.Client.ChangePromotion]. It keeps the stored options that Limits and
-// WaitingList have no field for, so it reads the promotion before it changes either.
-func (c *Client) ChangePromotion(ctx context.Context, id string, change PromotionChange) (Promotion, error) {
-	if change.Limits == nil && change.WaitingList == nil {
-		return result[Promotion](c.client.ChangePromotion(ctx, id, convert[v2.PromotionChange](change)))
-	}
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.timeout)
-		defer cancel()
-	}
-	for attempt := 1; ; attempt++ {
-		if attempt == 2 {
-			defer c.lockRetries(ctx)()
-		}
-		stored, err := c.client.GetPromotion(ctx, id)
-		if err != nil {
-			return Promotion{}, convertError(err)
-		}
-		changed, err := c.client.ChangePromotion(ctx, id, withStoredOptions(change, stored))
-		// After a conflict that the caller did not ask about, nothing was done and the options may differ.
-		rejected, ok := err.(*v2.APIError)
-		if !ok || rejected.Code != v2.CodeVersionConflict || change.ExpectedVersion != 0 {
-			return result[Promotion](changed, err)
-		}
-	}
-}
-
-// lockRetries gives up when ctx ends. The caller's next request then fails without being sent.
-func (c *Client) lockRetries(ctx context.Context) (unlock func()) {
-	select {
-	case c.retrying <- struct{}{}:
-		return func() { <-c.retrying }
-	case <-ctx.Done():
-		return func() {}
-	}
-}
-
-func withStoredOptions(change PromotionChange, stored v2.Promotion) (full v2.PromotionChange) {
-	if change.Limits != nil {
-		full.Limits = stored.Limits
-	}
-	if change.WaitingList != nil {
-		full.WaitingList = stored.WaitingList
-	}
-	change.ExpectedVersion = cmp.Or(change.ExpectedVersion, stored.Version)
-	overwrite(&full, change)
-	return full
 }
 
 // StopPromotion calls [v2.Client.StopPromotion].

@@ -193,16 +193,6 @@ type NewPromotion struct {
 	Terms
 }
 
-// PromotionChange describes a change of a promotion. Zero values change nothing.
-type PromotionChange struct {
-	AddQuantity     int64 `json:"add_quantity,omitempty"`
-	ExpectedVersion int64 `json:"expected_version,omitempty"`
-	Terms
-	// Clear names the terms to remove: "title", "starts_at", "ends_at", "rate", "price",
-	// "waiting_list" or "pools".
-	Clear []string `json:"-"`
-}
-
 // PromotionFilter selects promotions. Zero values match all.
 type PromotionFilter struct {
 	// PromotionIDs has up to 100 ids. An empty slice that is not nil matches nothing.

@@ -2,7 +2,6 @@ package qiang
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -46,16 +45,6 @@ func (c *Client) ListPromotions(ctx context.Context, filter PromotionFilter) ite
 	}
 }
 
-// ChangePromotion replaces each given term as a whole, so Limits removes the limits that it omits.
-// See [Client.MergePromotion]. It is not retried after an unknown outcome.
-func (c *Client) ChangePromotion(ctx context.Context, id string, change PromotionChange) (Promotion, error) {
-	body, err := encodeChange(change)
-	if err != nil {
-		return Promotion{}, err
-	}
-	return c.onPromotion(ctx, id, "", request{method: http.MethodPatch, body: body, once: true})
-}
-
 // Patch is a JSON merge patch with the field names of the HTTP API. A nil value removes its field.
 type Patch map[string]any
 
@@ -68,25 +57,6 @@ func (c *Client) MergePromotion(ctx context.Context, id string, patch Patch) (Pr
 	}
 	req := request{method: http.MethodPatch, body: body, once: true, contentType: "application/merge-patch+json"}
 	return c.onPromotion(ctx, id, "", req)
-}
-
-func encodeChange(change PromotionChange) ([]byte, error) {
-	change.Draw = change.Draw.timeOnly()
-	body, err := encode(change)
-	if err != nil {
-		return nil, err
-	}
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(body, &fields); err != nil {
-		return nil, invalidRequest(err.Error())
-	}
-	for _, name := range change.Clear {
-		fields[name] = json.RawMessage("null")
-		if name == "title" {
-			fields[name] = json.RawMessage(`""`)
-		}
-	}
-	return encode(fields)
 }
 
 // timeOnly drops the fields that the server chooses, so that terms that were read can be sent again.

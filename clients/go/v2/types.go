@@ -160,27 +160,6 @@ type NewPromotion struct {
 	SkuIDs []string `json:"sku_ids,omitempty"`
 }
 
-// Omitted fields are unchanged, also inside objects. Null removes `starts_at`, `ends_at`, `rate`, `price` or a
-// single limit. Optional fields are not sent while they have their zero value.
-type PromotionChange struct {
-	_ extensible
-
-	Terms
-
-	// Units to add. A negative value removes units, at most as many as remain. If nothing else changes, that also
-	// works on an ended promotion, which stays ended.
-	AddQuantity int64 `json:"add_quantity,omitempty"`
-
-	// The expected current `version`. If the promotion has a different version, nothing is changed.
-	ExpectedVersion int64 `json:"expected_version,omitempty"`
-
-	// Names the fields to remove, such as "ends_at" or "waiting_list".
-	Clear []string `json:"-"`
-
-	// Replaces the whole list. Existing orders and limits are not affected.
-	SkuIDs []string `json:"sku_ids,omitempty"`
-}
-
 // An absent or null value means no limit. Optional fields are not sent while they have their zero value.
 type Limits struct {
 	_ extensible

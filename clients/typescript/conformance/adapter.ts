@@ -81,7 +81,6 @@ async function execute(
     create_promotion: () => client.createPromotion(body, options),
     get_promotion: () => client.getPromotion(id, options),
     list_promotions: () => collect(client.listPromotions(body, options)),
-    change_promotion: () => client.changePromotion(id, body, options),
     merge_promotion: () => client.mergePromotion(id, body, options),
     stop_promotion: () => client.stopPromotion(id, options),
     resume_promotion: () => client.resumePromotion(id, options),

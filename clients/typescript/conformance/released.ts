@@ -9,7 +9,7 @@ const prices = { current_price_cents: null, starts_at: null, ends_at: null };
 export const values = [
   { order_id: "o", pin: "a", ip: "::1", channel: "app", items: [units] } satisfies qiang.GrabRequest,
   { reason: "user" } satisfies qiang.Cancel,
-  {} satisfies qiang.OrderChange & qiang.PromotionChange & qiang.Limits,
+  {} satisfies qiang.OrderChange & qiang.PromotionPatch & qiang.Limits,
   units satisfies qiang.NewPromotion & qiang.Item,
   { max: 1 } satisfies qiang.WaitingList,
   { window_ms: 1 } satisfies qiang.Rate,

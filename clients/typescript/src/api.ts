@@ -9,8 +9,8 @@ import type {
   OrderState,
   Price,
   Problem,
-  PromotionChange,
   PromotionState,
+  PromotionTerms,
   Rate,
   Units,
   WaitingList,
@@ -106,7 +106,13 @@ export type WithOptionalOriginalPrice<Terms> = Omit<Terms, "price"> & {
 };
 
 /** A JSON merge patch: omitted fields stay unchanged at every level, and `null` removes a value. */
-export interface PromotionPatch extends Omit<PromotionChange, "limits" | "rate" | "price" | "waiting_list"> {
+export interface PromotionPatch extends Omit<PromotionTerms, "limits" | "rate" | "price" | "waiting_list"> {
+  /** Units to add. A negative value removes units, at most as many as remain. */
+  add_quantity?: number;
+  /** If the promotion has a different `version`, nothing is changed. That makes it safe to repeat the patch. */
+  expected_version?: number;
+  /** Replaces the whole list. */
+  sku_ids?: readonly string[];
   waiting_list?: Partial<WaitingList> | null;
   limits?: (Omit<Limits, "per_key"> & { per_key?: Record<string, number | null> | null }) | null;
   rate?: { [Name in keyof Rate]?: number | null } | null;

@@ -254,19 +254,6 @@ export class Client {
     }
   }
 
-  /**
-   * Replaces each given term as a whole, so `limits` removes the limits that it omits. See `mergePromotion`. Not
-   * retried after an unknown outcome.
-   */
-  async changePromotion(
-    id: string,
-    change: api.WithOptionalOriginalPrice<api.PromotionChange>,
-    options?: api.CallOptions,
-  ): Promise<api.Promotion> {
-    const request: Request = { method: "PATCH", path: promotionPath(id), body: encode(change), once: true };
-    return bodyOf(await this.#request(request, options));
-  }
-
   /** `{ limits: { per_ip: 500 } }` changes one limit and keeps the others. Not retried after an unknown outcome. */
   async mergePromotion(id: string, patch: api.PromotionPatch, options?: api.CallOptions): Promise<api.Promotion> {
     const request: Request = { method: "PATCH", path: promotionPath(id), body: encode(patch), once: true };

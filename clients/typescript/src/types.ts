@@ -213,22 +213,6 @@ export interface NewPromotion extends PromotionTerms {
   sku_ids?: readonly string[];
 }
 
-/**
- * Omitted fields are unchanged, also inside objects. Null removes `starts_at`, `ends_at`, `rate`, `price` or a
- * single limit.
- */
-export interface PromotionChange extends PromotionTerms {
-  /**
-   * Units to add. A negative value removes units, at most as many as remain. If nothing else changes, that also
-   * works on an ended promotion, which stays ended.
-   */
-  add_quantity?: number;
-  /** The expected current `version`. If the promotion has a different version, nothing is changed. */
-  expected_version?: number;
-  /** Replaces the whole list. Existing orders and limits are not affected. */
-  sku_ids?: readonly string[];
-}
-
 /** An absent or null value means no limit. */
 export interface Limits {
   /** Maximum units per order. */

@@ -239,14 +239,6 @@ func execute(ctx context.Context, cmd command) (any, error) {
 	case "list_promotions":
 		filter := qiang.PromotionFilter{PromotionIDs: args.PromotionIDs, SkuID: args.SkuID, State: args.State}
 		return collect(c.ListPromotions(ctx, filter), 0)
-	case "change_promotion":
-		change := parse[qiang.PromotionChange](cmd.Args)
-		for name, value := range parse[object](cmd.Args) {
-			if value == nil {
-				change.Clear = append(change.Clear, name)
-			}
-		}
-		return c.ChangePromotion(ctx, args.ID, change)
 	case "merge_promotion":
 		patch := parse[qiang.Patch](cmd.Args)
 		delete(patch, "id")

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"qiang"
-	v2 "qiang/v2"
 )
 
 // idleAfter is the time without a request after which a client probes its nodes.
@@ -148,40 +147,6 @@ func promotions(c *qiang.Client) {
 	equal(must(c.Availability(ctx, "P")), availability)
 }
 
-func changesKeepNewerOptions(c *qiang.Client) {
-	const get, patch = "GET /v1/promotions/P", "PATCH /v1/promotions/P"
-	newer := object{
-		"limits":       with(limits, object{"count_waiting": false}),
-		"waiting_list": object{"max": 100, "strict": true, "payment_timeout_ms": 9},
-	}
-	stored, conflict := with(promotion, newer), problemJSON("version_conflict")
-
-	// The terms that were read are written back. The conflict is the caller's, so it is returned.
-	expect(get, nil, stored)
-	equal(must(c.GetPromotion(ctx, "P")).Terms, promotionChange.Terms)
-	expect(get, nil, stored)
-	expected <- exchange{patch, with(promotionChange, newer), 409, conflict}
-	_, err := c.ChangePromotion(ctx, "P", promotionChange)
-	equal(err.(*qiang.APIError).Code, "version_conflict")
-
-	// The released limits are replaced as a whole. An option that is set meanwhile is kept too.
-	expect(get, nil, with(promotion, object{"version": 7}))
-	expected <- exchange{patch, object{"expected_version": 7, "limits": object{"per_ip": 9}}, 409, conflict}
-	expect(get, nil, stored)
-	expect(patch, object{"expected_version": 8, "limits": object{"per_ip": 9, "count_waiting": false}}, stored)
-	must(c.ChangePromotion(ctx, "P", qiang.PromotionChange{Terms: qiang.Terms{Limits: &qiang.Limits{PerIP: 9}}}))
-
-	// Other changes need no read.
-	expect(patch, object{"add_quantity": 1, "waiting_list": nil}, stored)
-	must(c.ChangePromotion(ctx, "P", qiang.PromotionChange{AddQuantity: 1, Clear: []string{"waiting_list"}}))
-
-	// When one of these terms gains a field, ChangePromotion must keep that too.
-	for _, pair := range [][2]any{{qiang.Rate{}, v2.Rate{}}, {qiang.Price{}, v2.Price{}}, {qiang.Draw{}, v2.Draw{}}} {
-		const marker = 1
-		equal(reflect.TypeOf(pair[1]).NumField()-marker, reflect.TypeOf(pair[0]).NumField())
-	}
-}
-
 func feed(c *qiang.Client) {
 	expect("GET /v1/changes?after=1&history=h&promotion_id=P&type=a&wait_ms=0", nil,
 		object{"changes": []any{change}, "next": "3", "end": "3", "history": "h"})
@@ -205,8 +170,6 @@ func main() {
 	time.Sleep(idleAfter)
 	orders(c)
 	promotions(c)
-	changesKeepNewerOptions(c)
-	concurrentChangesRetryOnce()
 	feed(c)
 	equal(len(expected), 0)
 	storedAsJSON(promotion)

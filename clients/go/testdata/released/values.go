@@ -41,7 +41,6 @@ var (
 
 	newPromotion    = qiang.NewPromotion{"P", 10, 1, names, terms}
 	promotion       = qiang.Promotion{newPromotion, 1, 2, 3, 4, 5, 6, "active", &seven, 8, at, &seven, 9}
-	promotionChange = qiang.PromotionChange{1, 8, terms, nil}
 	promotionFilter = qiang.PromotionFilter{names, "sku", "active"}
 	availability    = qiang.Availability{"P", "active", 1, "promotion", &seven, "CNY", &at, &at, at, &seven}
 

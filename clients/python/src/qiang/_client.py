@@ -358,28 +358,10 @@ class AsyncClient:
                 for json in page["promotions"]:
                     yield Promotion.from_json(json)
 
-    async def change_promotion(
-        self,
-        promotion_id: str,
-        *,
-        add_quantity: int | None = None,
-        expected_version: int | None = None,
-        sku_ids: Sequence[str] | None = None,
-        timeout: float | None = None,
-        **terms: Unpack[PromotionTerms],
-    ) -> Promotion:
-        """Replaces each given term as a whole, so `limits` removes the limits that it omits. See `merge_promotion`.
-
-        Not retried after an unknown outcome.
-        """
-        others = without_none(add_quantity=add_quantity, expected_version=expected_version, sku_ids=sku_ids)
-        body = encode({**others, **terms})
-        return await self._promotion(Request("PATCH", _path(promotion_id), body, once=True), timeout)
-
     async def merge_promotion(self, /, promotion_id: str, *, timeout: float | None = None, **patch: Any) -> Promotion:
         """Changes single fields: `limits={"per_ip": 500}` keeps the other limits. `None` removes a value.
 
-        The names are those of `change_promotion`. Not retried after an unknown outcome.
+        The names are those of the HTTP API, such as `add_quantity`. Not retried after an unknown outcome.
         """
         request = Request("PATCH", _path(promotion_id), encode(patch), once=True, content_type=MERGE_PATCH)
         return await self._promotion(request, timeout)

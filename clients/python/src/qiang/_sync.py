@@ -283,7 +283,6 @@ class Client:
     create_promotion = _blocking(AsyncClient.create_promotion)
     get_promotion = _blocking(AsyncClient.get_promotion)
     list_promotions = _iterating(AsyncClient.list_promotions)
-    change_promotion = _blocking(AsyncClient.change_promotion)
     merge_promotion = _blocking(AsyncClient.merge_promotion)
     stop_promotion = _blocking(AsyncClient.stop_promotion)
     resume_promotion = _blocking(AsyncClient.resume_promotion)

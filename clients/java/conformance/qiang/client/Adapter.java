@@ -220,8 +220,6 @@ final class Adapter {
                         () -> c.createPromotion(newPromotion()), () -> a.createPromotion(newPromotion()));
                 case "get_promotion" -> either(() -> c.getPromotion(id), () -> a.getPromotion(id));
                 case "list_promotions" -> inThread(() -> c.listPromotions(promotionFilter()).toList());
-                case "change_promotion" -> either(
-                        () -> c.changePromotion(id, promotionChange()), () -> a.changePromotion(id, promotionChange()));
                 case "merge_promotion" -> either(
                         () -> c.mergePromotion(id, patch()), () -> a.mergePromotion(id, patch()));
                 case "stop_promotion" -> either(() -> c.stopPromotion(id), () -> a.stopPromotion(id));
@@ -427,14 +425,6 @@ final class Adapter {
             return withTerms(promotion);
         }
 
-        private PromotionChange promotionChange() {
-            PromotionChange change = new PromotionChange();
-            ifSet("add_quantity", name -> change.addQuantity(args.number(name)));
-            ifSet("expected_version", name -> change.expectedVersion(args.number(name)));
-            ifSet("sku_ids", name -> change.skuIds(args.strings(name)));
-            return withTerms(change);
-        }
-
         private PromotionPatch patch() {
             PromotionPatch patch = new PromotionPatch();
             args.toMap().forEach((name, value) -> set(patch, name, value));
@@ -446,6 +436,8 @@ final class Adapter {
                 fields.forEach((name, nested) -> set(patch, path + "." + name, nested));
             } else if (value instanceof Long number) {
                 patch.set(path, number);
+            } else if (value instanceof Boolean flag) {
+                patch.set(path, flag);
             } else if (value instanceof List<?> values) {
                 patch.set(path, values.stream().map(String.class::cast).toList());
             } else if (value == null) {
@@ -455,7 +447,7 @@ final class Adapter {
             }
         }
 
-        private <T extends PromotionTerms<T>> T withTerms(T terms) {
+        private NewPromotion withTerms(NewPromotion terms) {
             ifSet("title", name -> terms.title(args.string(name)));
             ifSet("starts_at", name -> terms.startsAt(args.time(name)));
             ifSet("ends_at", name -> terms.endsAt(args.time(name)));

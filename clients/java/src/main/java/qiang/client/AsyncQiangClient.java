@@ -90,11 +90,6 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.getPromotion(promotionId));
     }
 
-    /** See {@link QiangClient#changePromotion}. */
-    public CompletableFuture<Promotion> changePromotion(String promotionId, PromotionChange change) {
-        return session.async(timeout, () -> operations.changePromotion(promotionId, change));
-    }
-
     /** See {@link QiangClient#mergePromotion}. */
     public CompletableFuture<Promotion> mergePromotion(String promotionId, PromotionPatch patch) {
         return session.async(timeout, () -> operations.mergePromotion(promotionId, patch));

@@ -196,29 +196,6 @@ final class Operations {
         return promotion(Request.read(path(id)));
     }
 
-    Operation<Promotion> changePromotion(String id, PromotionChange change) {
-        String path = path(id);
-        Map<String, Object> fields = new LinkedHashMap<>(change.fields);
-        Operation<Promotion> asGiven = promotion(Request.write("PATCH", path, Encoding.body(fields), Effect.ONCE));
-        return PartialTerm.isIn(fields) ? call -> changeKeepingOptions(path, fields, call) : asGiven;
-    }
-
-    /** Reads the promotion first. Starts again after a conflict that the caller did not ask about. */
-    private CompletableFuture<Promotion> changeKeepingOptions(String path, Map<String, Object> fields, Call call) {
-        return send(Request.read(path))
-                .apply(call)
-                .thenApply(stored -> Encoding.body(PartialTerm.complete(fields, stored.bodyOrThrow())))
-                .thenCompose(body -> send(Request.write("PATCH", path, body, Effect.ONCE)).apply(call))
-                .thenCompose(reply -> {
-                    boolean isOutdated = reply.isRefusal()
-                            && Codes.VERSION_CONFLICT.equals(reply.problem().code())
-                            && !fields.containsKey("expected_version");
-                    return isOutdated
-                            ? changeKeepingOptions(path, fields, call)
-                            : CompletableFuture.completedFuture(Promotion.of(reply.bodyOrThrow()));
-                });
-    }
-
     Operation<Promotion> mergePromotion(String id, PromotionPatch patch) {
         return promotion(Request.mergePatch(path(id), Encoding.body(patch.fields)));
     }

@@ -133,11 +133,6 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.getPromotion(promotionId));
     }
 
-    /** Replaces each given term as a whole. See {@link #mergePromotion}. Not retried after an unknown outcome. */
-    public Promotion changePromotion(String promotionId, PromotionChange change) {
-        return session.block(timeout, operations.changePromotion(promotionId, change));
-    }
-
     /** Changes single fields, such as one limit, and keeps the others. Not retried after an unknown outcome. */
     public Promotion mergePromotion(String promotionId, PromotionPatch patch) {
         return session.block(timeout, operations.mergePromotion(promotionId, patch));
