@@ -7,12 +7,9 @@ from typing import Any
 from adapters import Call, Client, Json, unique
 from cases_mock import assert_next_is_not_a_cancel
 from fixture import Fixture, expect
-from mock_node import TIME, Mock, Request, problem
+from mock_node import Request, problem
 
 PRICE = {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}
-# How a node of 0.4.0 rejects a settle, and a newer node before the whole cluster is upgraded.
-OLD_NODE = problem(400, "invalid_request", field="settle")
-OLD_PROTOCOL = problem(503, "unavailable", required_protocol=18)
 
 
 def line(promotion_id: str, quantity: int, total_cents: int | None = None) -> Json:
@@ -122,7 +119,7 @@ async def test_the_first_result_of_a_payment_says_why_a_line_is_unsold(t: Fixtur
     assert retry["unsold"] == first["unsold"] and not retry.get("unsold_reasons"), retry
 
 
-async def test_a_payment_passes_on_an_unknown_reason_and_has_none_from_an_older_cluster(t: Fixture) -> None:
+async def test_a_payment_passes_on_an_unknown_reason(t: Fixture) -> None:
     mock, paid = await t.mock(), [line("A", 1)]
     c = await t.client(mock, details=True)
     call = c("settle", "o", items=paid)
@@ -130,31 +127,34 @@ async def test_a_payment_passes_on_an_unknown_reason_and_has_none_from_an_older_
     result = {"status": 200, "sold": [], "unsold": paid, "unsold_reasons": reasons, "order": order_of("returned")}
     (await mock.next()).results(result)
     expect(await call, unsold=paid, unsold_reasons=reasons)
-    call = c("settle", "o", items=paid)
-    await step_back(mock)
-    await step(mock, paid, problem(409, "order_returned"))
-    await step(mock, [], order_of("returned"))
-    settled = await call
-    assert settled["unsold"] and not settled.get("unsold_reasons"), settled
 
 
-async def test_a_cluster_that_lacks_settle_never_gets_a_payment_without_its_keys(t: Fixture) -> None:
-    for lacks in (OLD_NODE, OLD_PROTOCOL):
-        mock, other, paid = await t.mock(), await t.mock(), [line("A", 1)]
-        c = await t.client(mock, other)
-        call = c("settle", "o", items=paid, keys={"card": "7"})
-        (await mock.next()).results(lacks)
-        assert "0.5.0" in (await call.fails("unavailable"))["message"]
-        call = c("settle", "o", items=paid, keys={})
-        await step_back(mock, lacks)
-        await step(mock, paid, order_of("confirmed", A={"quantity": 1}))
-        expect(await call, sold=paid, unsold=[])
-        # The node has not counted as failed. After this lost attempt, it does.
-        assert not other.requests
-        call = c("settle", "o", items=paid, keys={"card": "7"})
-        (await mock.next()).drop()
-        (await other.next()).results(lacks)
-        await call.fails("unknown")
+async def test_a_rejected_payment_is_never_turned_into_confirms(t: Fixture) -> None:
+    mock = await t.mock()
+    mock.handler = lambda request: request.results(problem(400, "invalid_request", field="settle"))
+    c = await t.client(mock)
+
+    await c("settle", "o", items=[line("A", 1)], keys={}).is_rejected("invalid_request")
+    assert [request.batch for request in mock.requests] == [[{"settle": {"order_id": "o", "items": [line("A", 1)]}}]]
+
+
+async def test_an_invalid_payment_is_not_sent(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+
+    for invalid in ([], [line("P", 0)], [line("P", 1), {"promotion_id": "P", "quantity": 1}]):
+        await c("settle", "o", items=invalid).is_rejected("invalid_request")
+    assert not mock.requests
+
+
+async def test_a_request_that_waits_for_an_upgrade_does_not_make_its_node_count_as_failed(t: Fixture) -> None:
+    mock, other = await t.mock(), await t.mock()
+    call = reserve(await t.client(mock, other), "o", line("A", 1))
+
+    (await mock.next()).results(problem(503, "unavailable", required_protocol=20))
+    (await mock.next()).succeed()
+    expect(await call, granted=True)
+    assert not other.requests
 
 
 async def test_a_reservation_keeps_its_revision_in_retries_and_is_never_cancelled(t: Fixture) -> None:
@@ -176,65 +176,3 @@ async def test_a_reservation_keeps_its_revision_in_retries_and_is_never_cancelle
 def order_of(state: str, **items: Json) -> Json:
     lines = [{"promotion_id": name, "price_cents": 500, "currency": "CNY"} | item for name, item in items.items()]
     return {"status": 200, "order_id": "o", "state": state, "items": lines}
-
-
-async def step_back(mock: Mock, lacks: Json = OLD_NODE) -> None:
-    """Expects a settle without keys, and makes the client fall back to confirms and a cancel."""
-    request = await mock.next()
-    assert request.batch[0]["settle"].keys() == {"order_id", "items"}, request.batch
-    request.results(lacks)
-
-
-async def step(mock: Mock, items: list[Json], result: Json) -> None:
-    """Expects a confirm of these items, or a cancel if there are none."""
-    request = await mock.next()
-    kind, body = ("confirm", {"items": items}) if items else ("cancel", {"reason": "downstream"})
-    assert request.batch == [{kind: {"order_id": "o", **body}}], request.batch
-    request.results(result)
-
-
-async def test_each_refusal_of_a_payment_reduces_one_line(t: Fixture) -> None:
-    mock = await t.mock()
-    a, b, c, d = line("A", 3), line("B", 2, 1100), line("C", 1, 400), line("D", 1)
-    order = order_of("returned", A={"quantity": 2, "pools": ["hall"]}, B={"quantity": 2})
-    call = (await t.client(mock))("settle", "o", items=[a, b, c, d])
-
-    def refusal(code: str, promotion_id: str, **fields: object) -> Json:
-        return problem(409, code, promotion_id=promotion_id, order=order, **fields)
-
-    await step_back(mock)
-    await step(mock, [a, b, c, d], refusal("newer_refusal", "D"))
-    await step(mock, [a, b, c], refusal("price_changed", "C", total_cents=500, currency="CNY"))
-    await step(mock, [a, b], refusal("not_held", "A"))
-    # A smaller line keeps the whole total, until the node names its price.
-    await step(mock, [line("A", 2, 1500), b], refusal("sold_out", "hall", remaining=1))
-    await step(mock, [line("A", 1, 1500), b], refusal("price_changed", "A", total_cents=500, currency="CNY"))
-    await step(mock, [line("A", 1), b], refusal("price_changed", "B", total_cents=950, currency="CNY"))
-    added = [{"quantity": 1, "price_cents": 450, "currency": "CNY", "at": TIME}]
-    sold = [line("A", 1), line("B", 2, 950)]
-    await step(mock, sold, order_of("confirmed", A={"quantity": 1}, B={"quantity": 2, "added": added}))
-    expect(await call, sold=sold, unsold=[line("A", 2), line("B", 0, 150), c, d])
-
-
-async def test_a_payment_has_no_result_until_its_order_is_final(t: Fixture) -> None:
-    mock, paid = await t.mock(), [{"promotion_id": "P", "quantity": 1}]
-    c = await t.client(mock)
-    sold_out = problem(409, "sold_out", promotion_id="P", remaining=0, order=order_of("returned", P={"quantity": 1}))
-    call = c("settle", "o", items=paid)
-    await step_back(mock)
-    await step(mock, paid, sold_out)
-    (await mock.next()).reject(504, "outcome_unknown", retry_after="3600")
-    await call.fails("unknown")
-    # A delayed copy of the confirm succeeds just before the cancel.
-    call = c("settle", "o", items=paid)
-    await step_back(mock)
-    await step(mock, paid, sold_out)
-    await step(mock, [], problem(409, "order_confirmed"))
-    await step(mock, paid, order_of("confirmed", P={"quantity": 1}))
-    expect(await call, sold=[{"quantity": 1, "total_cents": None}], unsold=[])
-    mock.handler = lambda request: request.results(
-        OLD_NODE if "settle" in request.batch[0] else problem(409, "order_returned")
-    )
-    await c("settle", "o", items=paid).fails("unknown")
-    for invalid in ([], [line("P", 0)], [line("P", 1), *paid]):
-        await c("settle", "o", items=invalid).is_rejected("invalid_request")

@@ -3,7 +3,7 @@
 import json
 
 from adapters import Json, unique
-from cases_checkout import PRICE, line, order_of, reserve, step, step_back
+from cases_checkout import PRICE, line, order_of, reserve
 from fixture import Fixture, expect
 from mock_node import Request
 
@@ -61,13 +61,15 @@ async def test_a_payment_sends_no_skus(t: Fixture) -> None:
     confirmed = order_of("confirmed", A={"quantity": 2})
 
     call = c("settle", "o", items=cart)
-    await step_back(mock)
-    assert mock.requests[0].batch[0]["settle"]["items"] == [line("A", 2)], mock.requests[0].batch
-    await step(mock, [line("A", 2)], confirmed)
+    request = await mock.next()
+    assert request.batch == [{"settle": {"order_id": "o", "items": [line("A", 2)]}}], request.batch
+    request.results({"status": 200, "sold": [line("A", 2)], "unsold": [], "order": confirmed})
     expect(await call, sold=[line("A", 2)], unsold=[])
 
     call = c("confirm", "o", items=cart)
-    await step(mock, [line("A", 1)] * 2, confirmed)
+    request = await mock.next()
+    assert request.batch == [{"confirm": {"order_id": "o", "items": [line("A", 1)] * 2}}], request.batch
+    request.results(confirmed)
     expect(await call, ok=True)
 
 

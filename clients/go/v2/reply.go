@@ -99,11 +99,6 @@ func (r reply) isNodeFailure() bool {
 		(r.problem.Status == http.StatusNotFound && r.problem.Code == ""))
 }
 
-// lacksSettle reports whether the cluster is too old for the settle that this reply belongs to.
-func (r reply) lacksSettle() bool {
-	return r.needsUpgrade || (r.hasStatus(http.StatusBadRequest) && r.problem.Field == "settle")
-}
-
 func (r reply) isRetryable() bool {
 	return r.isNodeFailure() || r.hasStatus(http.StatusRequestTimeout) ||
 		(r.hasStatus(http.StatusTooManyRequests) && r.problem.Code != CodeRateLimited)

@@ -67,7 +67,7 @@ type Settlement struct {
 	// A line without units is an overpayment.
 	Unsold []Units `json:"unsold"`
 	// UnsoldReasons has a code such as "key_limit" for the promotion of each unsold line. Newer nodes
-	// may add codes. It may be nil after a retry, and during an upgrade.
+	// may add codes. It may be nil after a retry.
 	UnsoldReasons map[string]string `json:"unsold_reasons,omitempty"`
 }
 

@@ -39,7 +39,7 @@ func (t *transport) retry(ctx context.Context, deadline time.Time, operation str
 		if result.problem == nil && kind != read {
 			t.health.reset()
 		}
-		if (!inconclusive && !result.isRetryable()) || (operation == "settle" && result.lacksSettle()) {
+		if !inconclusive && !result.isRetryable() {
 			return result, nil
 		}
 

@@ -73,7 +73,7 @@ export interface Settlement {
   unsold: Units[];
   /**
    * A code such as `key_limit` for the promotion of each unsold line. Newer nodes may add codes. It may be missing
-   * after a retry, and during an upgrade.
+   * after a retry.
    */
   unsold_reasons?: Record<string, string>;
 }

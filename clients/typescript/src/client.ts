@@ -2,14 +2,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type * as api from "./api.js";
 import { Batcher, encode } from "./batcher.js";
 import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
-import { nextRevision, Payment, settlementOf, summed, withoutSkus } from "./checkout.js";
+import { nextRevision, settlementOf, summed, withoutSkus } from "./checkout.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { newHttp } from "./http.js";
 import { type Node, Nodes } from "./nodes.js";
 import { OrderQueues } from "./order-queues.js";
 import { LEADER_READS_MAX, PAGE_READS_MAX, Reads } from "./reads.js";
-import { isRefusal, lacksSettle, type Reply } from "./reply.js";
+import { isRefusal, type Reply } from "./reply.js";
 import { Retrier } from "./retry.js";
 import { SalesPages } from "./sales-pages.js";
 import { PolledView, type SalesView } from "./sales-view.js";
@@ -102,18 +102,7 @@ export class Client {
     const json = encode({ settle: { order_id: orderId, items: [...paid.values()], keys } });
     return this.#onOrder(orderId, options, async (call) => {
       const reply = await this.#batched("settle", json, call);
-      const requestId = call.trace?.requestId;
-      if (!lacksSettle(reply)) return settlementOf(bodyOf(reply), requestId);
-      if (keys) {
-        // A confirm cannot carry keys, so the steps below would sell units beyond their limit.
-        const message = "settle with keys needs qiang 0.5.0 on every node";
-        throw new (call.uncertain ? OutcomeUnknownError : UnavailableError)(message, { requestId });
-      }
-      for (const payment = new Payment(orderId, paid); ; ) {
-        const [kind, body] = payment.request();
-        const settlement = payment.advance(orderResult(await this.#batched(kind, encode({ [kind]: body }), call)));
-        if (settlement) return settlement;
-      }
+      return settlementOf(bodyOf(reply), call.trace?.requestId);
     });
   }
 

@@ -59,11 +59,6 @@ export function needsUpgrade({ status, problem }: Reply): boolean {
   return status === 503 && problem !== undefined && "required_protocol" in problem;
 }
 
-/** Whether the cluster is too old for the `settle` that this reply belongs to. */
-export function lacksSettle(reply: Reply): boolean {
-  return needsUpgrade(reply) || (reply.status === 400 && reply.problem?.field === "settle");
-}
-
 export function isRetryable(reply: Reply): boolean {
   return (
     isNodeFailure(reply) || reply.status === 408 || (reply.status === 429 && reply.problem?.code !== "rate_limited")

@@ -1,7 +1,7 @@
 import type { Attempt, Problem } from "./api.js";
 import type { Call } from "./call.js";
 import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
-import { isInconclusive, isRetryable, lacksSettle, outcomeOf, type Reply } from "./reply.js";
+import { isInconclusive, isRetryable, outcomeOf, type Reply } from "./reply.js";
 import { type Request, routeOf, type Transport } from "./transport.js";
 
 const BACKOFF_FIRST_MS = 20;
@@ -35,7 +35,7 @@ export class Retrier {
       if (requestId) reply.problem.request_id = requestId;
       // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
       const inconclusive = call.uncertain && isInconclusive(reply);
-      if (!(inconclusive || isRetryable(reply)) || (operation === "settle" && lacksSettle(reply))) return reply;
+      if (!(inconclusive || isRetryable(reply))) return reply;
 
       const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
       const forbidden = inconclusive || call.refused || transport.closed || (call.uncertain && effect === "once");

@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar, Unpack
 
 from ._base import Json, Model
 from ._batcher import Batcher
-from ._checkout import Lines, Payment, grab_items, next_revision, settlement_of, summed, to_lines, to_paid_lines
+from ._checkout import Lines, grab_items, next_revision, settlement_of, summed, to_lines, to_paid_lines
 from ._encoding import encode, encode_items, query, segment, without_none
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
@@ -143,21 +143,11 @@ class AsyncClient:
         paid = summed(to_paid_lines(items))
         json = encode({"settle": without_none(order_id=order_id, items=list(paid.values()), keys=keys or None)})
 
-        async def until_final(call: Call) -> Settlement:
+        async def send(call: Call) -> Settlement:
             reply = await self._batched("settle", json, call)
-            if not reply.lacks_settle:
-                return settlement_of(_body(reply), call.request_id)
-            if keys:
-                # A confirm cannot carry keys, so the steps below would sell units beyond their limit.
-                error = OutcomeUnknownError if call.uncertain else UnavailableError
-                raise error("settle with keys needs qiang 0.5.0 on every node", request_id=call.request_id)
-            payment = Payment(order_id, paid)
-            while True:
-                kind, body = payment.request()
-                if settlement := payment.advance(_result(await self._batched(kind, encode({kind: body}), call))):
-                    return settlement
+            return settlement_of(_body(reply), call.request_id)
 
-        return await self._on_order(order_id, timeout, until_final)
+        return await self._on_order(order_id, timeout, send)
 
     async def grab(
         self,

@@ -87,11 +87,6 @@ class Reply:
         return self.status == 503 and "required_protocol" in self.body
 
     @property
-    def lacks_settle(self) -> bool:
-        """Whether the cluster is too old for the `settle` that this reply belongs to."""
-        return self.needs_upgrade or (self.status == 400 and self.body.get("field") == "settle")
-
-    @property
     def is_node_failure(self) -> bool:
         """Whether another node may do better. An older node or a gateway may lack the route."""
         return self.status == 0 or self.status >= 500 or (self.status == 404 and self.body["code"] in ("not_found", ""))

@@ -85,7 +85,7 @@ class Settlement:
     Store the first result, and refund the totals of `unsold` once. A line without units is an overpayment.
 
     `unsold_reasons` has a code such as "key_limit" for the promotion of each unsold line. Newer nodes may add codes. It
-    may be empty after a retry, and during an upgrade.
+    may be empty after a retry.
     """
 
     order: Order

@@ -47,7 +47,7 @@ class Retrier:
             reply.body["request_id"] = call.request_id
             # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
             inconclusive = call.uncertain and reply.is_inconclusive
-            if not (inconclusive or reply.is_retryable) or (operation == "settle" and reply.lacks_settle):
+            if not (inconclusive or reply.is_retryable):
                 return reply
 
             delay_s = _backoff_s(reply, attempts, len(self._transport.nodes.all))

@@ -199,10 +199,7 @@ impl Sale {
         {
             *parsed = Err(problem);
         } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
-            // The libraries send confirms instead of a settle without keys, so no payment fails.
-            let has_fallback = matches!(command, Command::Settle(settle) if settle.keys.is_empty());
-            *parsed =
-                Err(if has_fallback { problem.counted_as("upgrade_needed") } else { problem });
+            *parsed = Err(problem);
         } else if is_audited(command) {
             *command = command.clone().audited(identity.name());
         }
@@ -277,7 +274,7 @@ impl Sale {
 
         outcome.map_err(|failure| {
             let problem = Problem::from(failure);
-            count(problem.metric_label());
+            count(problem.code());
             if let (Some((batch, order_id)), Some(log)) = (in_batch, &self.access_log) {
                 log.record_element(batch, operation, order_id, &problem, completion.took);
             }

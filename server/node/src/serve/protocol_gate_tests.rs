@@ -253,7 +253,7 @@ async fn a_settle_has_reasons_only_from_protocol_19() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn before_protocol_18_only_a_settle_with_keys_counts_as_unavailable() {
+async fn before_protocol_18_each_settle_counts_as_unavailable() {
     let payment = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
     let element = merged(json!({"order_id": "held"}), &payment);
     let with_keys = merged(json!({"keys": {"card": "7"}}), &payment);
@@ -265,10 +265,8 @@ async fn before_protocol_18_only_a_settle_with_keys_counts_as_unavailable() {
         "GET /metrics ".to_owned(),
     ];
     let metrics = responses(17, &requests).await.pop().unwrap();
-    for (result, count) in [("upgrade_needed", 2), ("unavailable", 1)] {
-        let line = format!(r#"{{operation="settle",result="{result}"}} {count}"#);
-        assert!(metrics.contains(&line), "{line} is not in {metrics}");
-    }
+    let line = r#"{operation="settle",result="unavailable"} 3"#;
+    assert!(metrics.contains(line), "{line} is not in {metrics}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,8 +19,6 @@ struct ProblemDetails {
     title: &'static str,
     status: u16,
     code: &'static str,
-    /// The `result` in the metrics. It is not sent.
-    metric_label: &'static str,
     detail: Cow<'static, str>,
     field: String,
     promotion_id: Option<PromotionId>,
@@ -60,7 +58,6 @@ impl Problem {
             title,
             status,
             code,
-            metric_label: code,
             detail: detail.into(),
             field: String::new(),
             promotion_id: None,
@@ -307,13 +304,6 @@ impl Problem {
         self
     }
 
-    /// Makes the metrics count this error under another result than its code.
-    #[must_use]
-    pub fn counted_as(mut self, metric_label: &'static str) -> Self {
-        self.0.metric_label = metric_label;
-        self
-    }
-
     fn closing(mut self) -> Self {
         self.0.close = true;
         self
@@ -334,9 +324,5 @@ impl Problem {
 
     pub fn code(&self) -> &'static str {
         self.0.code
-    }
-
-    pub fn metric_label(&self) -> &'static str {
-        self.0.metric_label
     }
 }

@@ -43,7 +43,7 @@ public final class Detailed<R> {
 
     /**
      * For a {@link Settlement}, a code such as {@code key_limit} for the promotion of each unsold line. Newer nodes may
-     * add codes. It may be empty after a retry, and during an upgrade. It is empty for other results.
+     * add codes. It may be empty after a retry. It is empty for other results.
      */
     public Map<String, String> unsoldReasons() {
         Map<String, String> reasons = reply.body().object("unsold_reasons", JsonObject::texts);

@@ -54,28 +54,7 @@ final class Operations {
     }
 
     Operation<Settlement> settle(String orderId, Collection<Line> paid, Map<String, String> keys) {
-        Payment payment = new Payment(orderId, paid);
-        Operation<Reply> send = batched("settle", payment.settleFields(keys));
-        boolean hasKeys = !keys.isEmpty();
-        Operation<Settlement> steps = call -> send.apply(call).thenCompose(reply -> {
-            if (!reply.lacksSettle()) {
-                return CompletableFuture.completedFuture(Payment.settlementOf(reply));
-            }
-            if (hasKeys) {
-                // A confirm cannot carry keys, so the steps would sell units beyond their limit.
-                String detail = "settle with keys needs qiang 0.5.0 on every node";
-                throw call.uncertain
-                        ? new OutcomeUnknownException(detail, null, call.requestId())
-                        : new UnavailableException(detail, null, call.requestId());
-            }
-            return untilFinal(payment, call);
-        });
-        return onOrder(orderId, steps, Function.identity());
-    }
-
-    private CompletableFuture<Settlement> untilFinal(Payment payment, Call call) {
-        return batched(payment.kind(), payment.fields()).apply(call).thenApply(payment::advance).thenCompose(
-                result -> result == null ? untilFinal(payment, call) : CompletableFuture.completedFuture(result));
+        return onOrder(orderId, batched("settle", Checkout.settleFields(orderId, paid, keys)), Checkout::settlementOf);
     }
 
     Operation<GrabResult> grab(Grab grab) {
@@ -301,10 +280,10 @@ final class Operations {
         return call -> new Retry(transport, kind, call, Effect.IDEMPOTENT, () -> batcher.send(json, call)).run();
     }
 
-    private <R, T> Operation<T> onOrder(String orderId, Operation<R> send, Function<R, T> convert) {
+    private <T> Operation<T> onOrder(String orderId, Operation<Reply> send, Function<Reply, T> convert) {
         return call -> {
             OrderQueues.Ticket ticket = orders.enter(orderId);
-            CompletableFuture<R> reply = ticket.inTurn(call, () -> send.apply(call));
+            CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
             return reply.whenComplete((value, error) -> ticket.leave()).thenApply(convert);
         };
     }

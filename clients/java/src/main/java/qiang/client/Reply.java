@@ -102,11 +102,6 @@ record Reply(
         return status == 503 && body != null && body.has("required_protocol");
     }
 
-    /** Whether the cluster is too old for the settle that this reply belongs to. */
-    boolean lacksSettle() {
-        return needsUpgrade() || (status == 400 && body != null && "settle".equals(body.string("field")));
-    }
-
     boolean isRetryable() {
         return isNodeFailure() || status() == 408 || (status() == 429 && !problem.code().equals(Codes.RATE_LIMITED));
     }

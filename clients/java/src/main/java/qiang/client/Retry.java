@@ -61,7 +61,7 @@ final class Retry {
         if (reply.problem() == null && effect != Request.Effect.READ) {
             transport.health.reset();
         }
-        if ((!inconclusive && !reply.isRetryable()) || (operation.equals("settle") && reply.lacksSettle())) {
+        if (!inconclusive && !reply.isRetryable()) {
             call.lastReply = reply;
             return CompletableFuture.completedFuture(reply);
         }
