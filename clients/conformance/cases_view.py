@@ -213,28 +213,28 @@ async def test_nothing_is_buyable_while_a_poll_hangs(t: Fixture) -> None:
     await c("close_view")
 
 
-async def test_an_older_cluster_never_looks_like_one_without_sales(t: Fixture) -> None:
-    ignoring = {"promotions": [], "stale": False, "server_time": TIME}
-    for body in (problem(400, "invalid_request", field="all"), ignoring):
+async def test_a_rejected_or_incomplete_list_never_looks_like_one_without_sales(t: Fixture) -> None:
+    without_next = {"promotions": [], "stale": False, "server_time": TIME}
+    for body, cause in ((problem(400, "invalid_request", field="all"), "400"), (without_next, "malformed")):
         mock = await t.mock()
         serve(mock, body)
         c = await open_view(t, mock)
-        expect(await until_error(c, "upgrade"), loaded=False, stale=True)
+        expect(await until_error(c, cause), loaded=False, stale=True)
         await c("close_view")
 
 
-async def test_a_poll_passes_over_nodes_that_are_too_old_or_cut_off(t: Fixture) -> None:
-    old, cut_off, good = [await t.mock() for _ in range(3)]
-    serve(old, problem(400, "invalid_request", field="all"))
+async def test_a_poll_passes_over_nodes_that_reject_it_or_are_cut_off(t: Fixture) -> None:
+    rejecting, cut_off, good = [await t.mock() for _ in range(3)]
+    serve(rejecting, problem(401, "unauthorised"))
     serve(cut_off, page(stale=True))
-    c = await open_view(t, old, cut_off, good)
+    c = await open_view(t, rejecting, cut_off, good)
     # The first requests go to all nodes in turn.
     for number in range(12):
         (await good.next()).respond(200, page(sale(f"p{number}"), next=f"p{number}"))
     (await good.next()).respond(200, page())
     await good.next()
     state = await read(c)
-    assert len(ids(state)) == 12 and not state.get("error") and old.requests and cut_off.requests, state
+    assert len(ids(state)) == 12 and not state.get("error") and rejecting.requests and cut_off.requests, state
     await c("close_view")
 
 

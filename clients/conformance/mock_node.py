@@ -84,7 +84,7 @@ class Mock:
         self.handler: Callable[[Request], None] | None = None
         # The status of /readyz. With None, the node is frozen.
         self.ready: int | None = 200
-        # What a node that is not ready reports. With None, it is too old to report that.
+        # What a node that is not ready reports. With None, the response has no body, like that of a gateway.
         self.outage: bool | None = None
         self.health_checks: asyncio.Queue[Request] = asyncio.Queue()
         self._unhandled: asyncio.Queue[Request] = asyncio.Queue()

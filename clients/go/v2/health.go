@@ -28,7 +28,7 @@ const (
 type readiness int
 
 const (
-	readinessUnknown readiness = iota // the node is unreachable, or too old to report an outage
+	readinessUnknown readiness = iota // the node is unreachable, or a gateway has responded
 	readinessReady
 	readinessRecovering
 	readinessOutage

@@ -11,8 +11,6 @@ import (
 	"time"
 )
 
-var errTooOld = fmt.Errorf("%w: the cluster cannot list all sales: upgrade it to qiang 0.5.0", ErrUnavailable)
-
 // serverClock follows the server's time on this machine's monotonic clock.
 type serverClock struct{ serverTime, readAt time.Time }
 
@@ -64,9 +62,6 @@ func (c *Client) readSalesPage(ctx context.Context, channel, after string, known
 
 func salesPageOf(result reply, known *salesPage, clock *serverClock) (*salesPage, error) {
 	receivedAt := time.Now()
-	if result.problem != nil && result.problem.Field == "all" {
-		return nil, errTooOld
-	}
 	if result.status == http.StatusNotModified {
 		if serverTime, err := time.Parse(time.RFC3339, result.serverTime); err == nil {
 			*clock = serverClock{serverTime, receivedAt}
@@ -80,11 +75,8 @@ func salesPageOf(result reply, known *salesPage, clock *serverClock) (*salesPage
 	if err := decode(http.MethodGet, result, &list); err != nil {
 		return nil, err
 	}
-	// A list without "next" has ignored "all", and so is empty whatever is on sale.
-	if list.Next == nil {
-		return nil, errTooOld
-	}
 	page := &salesPage{sales: list.Promotions, isStale: list.Stale, etag: result.etag}
+	// Even the last page has "next". A list without it may be incomplete.
 	if json.Unmarshal(list.Next, &page.next) != nil || list.Promotions == nil || list.ServerTime.IsZero() {
 		return nil, fmt.Errorf("%w: the list of sales is malformed", ErrUnavailable)
 	}

@@ -17,7 +17,7 @@ const PROBE_TIMEOUT_MS = 1000;
 /** The probes stop after this long without a failure or a refused grab, because the client may never be closed. */
 const PROBE_IDLE_MS = 60_000;
 
-/** A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown". */
+/** A node that is not ready reports an "outage", or is "recovering". Without its own response, it is "unknown". */
 type Readiness = "ready" | "outage" | "recovering" | "unknown";
 
 interface Report {

@@ -8,8 +8,6 @@ import type { Reply } from "./reply.js";
 import type { Retrier } from "./retry.js";
 import type { Request, Transport } from "./transport.js";
 
-const TOO_OLD = "the cluster cannot list all sales: upgrade it to qiang 0.5.0";
-
 /** A sale with its times as Unix milliseconds. A time that is not set is infinite. */
 export interface TimedSale {
   readonly sale: Availability;
@@ -65,15 +63,15 @@ export class SalesPages {
 }
 
 function pageOf(reply: Reply, known: Page | undefined): Page | QiangError {
-  if (reply.problem && reply.problem.field !== "all") return new ApiError(reply.problem);
+  if (reply.problem) return new ApiError(reply.problem);
   if (known && reply.status === 304) {
     return reply.serverTime ? { ...known, clockOffsetMs: Date.parse(reply.serverTime) - performance.now() } : known;
   }
   const list = (reply.body ?? {}) as AvailabilityList & { next?: string | null };
-  // A list without `next` has ignored `all`, and so is empty whatever is on sale.
-  if (list.next === undefined) return new UnavailableError(TOO_OLD);
   const clockOffsetMs = Date.parse(list.server_time) - performance.now();
-  if (Number.isNaN(clockOffsetMs) || !Array.isArray(list.promotions) || !list.promotions.every((sale) => sale)) {
+  const hasSales = Array.isArray(list.promotions) && list.promotions.every((sale) => sale);
+  // Even the last page has `next`. A list without it may be incomplete.
+  if (Number.isNaN(clockOffsetMs) || !hasSales || list.next === undefined) {
     return new UnavailableError("the list of sales is malformed");
   }
   const sales = list.promotions.map(timed);

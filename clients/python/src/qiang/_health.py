@@ -21,7 +21,7 @@ PROBE_TIMEOUT_S = 1.0
 # The probes stop after this long without a failure or a refused grab, because the client may never be closed.
 PROBE_IDLE_S = 60.0
 
-# A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown".
+# A node that is not ready reports an "outage", or is "recovering". Without its own response, it is "unknown".
 Readiness = Literal["ready", "outage", "recovering", "unknown"]
 
 

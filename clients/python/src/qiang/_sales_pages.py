@@ -13,8 +13,6 @@ from ._retry import Retrier
 from ._transport import Request, Transport
 from ._types import Availability, Problem
 
-TOO_OLD = "the cluster cannot list all sales: upgrade it to qiang 0.5.0"
-
 
 @dataclass(frozen=True, slots=True)
 class Page:
@@ -60,14 +58,11 @@ class SalesPages:
 
 
 def _page(reply: Reply, known: Page | None) -> Page | QiangError:
-    if not reply.is_success and reply.body.get("field") != "all":
+    if not reply.is_success:
         return ApiError(Problem.from_json(reply.status, reply.body))
     try:
         if known and reply.is_unchanged:
             return replace(known, clock_offset_s=_offset_s(reply.server_time)) if reply.server_time else known
-        # A list without `next` has ignored `all`, and so is empty whatever is on sale.
-        if "next" not in reply.body:
-            return UnavailableError(TOO_OLD)
         offset_s = _offset_s(reply.body["server_time"])
         sales = tuple(map(Availability.from_json, reply.body["promotions"]))
         return Page(sales, reply.body["next"], reply.body["stale"], reply.etag, offset_s)

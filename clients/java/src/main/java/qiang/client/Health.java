@@ -29,7 +29,7 @@ final class Health {
     /** The probes stop after this long without a failure or a refused grab, because the client may never be closed. */
     private static final long PROBE_IDLE_NANOS = Duration.ofMinutes(1).toNanos();
 
-    /** A node that is not ready reports an outage, or is recovering. An older or unreachable node is unknown. */
+    /** A node that is not ready reports an outage, or is recovering. Without its own response, it is unknown. */
     private enum Readiness { READY, OUTAGE, RECOVERING, UNKNOWN }
 
     /** The cause says why the node sent no response, or is null. */

@@ -9,8 +9,6 @@ import java.util.concurrent.CompletableFuture;
 
 /** Reads the pages of all current sales. A page that has not changed is not sent again. Used on the event loop. */
 final class SalesPages {
-    private static final String TOO_OLD = "the cluster cannot list all sales: upgrade it to qiang 0.5.0";
-
     /** Follows the server's time on this machine's monotonic clock. */
     record Clock(Instant serverTime, long readAt) {
         Instant now() {
@@ -72,21 +70,15 @@ final class SalesPages {
     }
 
     private static Page pageOf(Reply reply, Page known, Trace trace) {
-        if (reply.status() == 400 && reply.body() != null && "all".equals(reply.body().string("field"))) {
-            throw new UnavailableException(TOO_OLD, null);
-        }
         JsonObject list = reply.bodyOrThrow();
         if (reply.status() == 304) {
             Instant time = new JsonObject(trace.headers).time("qiang-server-time");
             Clock clock = time == null ? known.clock() : new Clock(time, System.nanoTime());
             return new Page(known.sales(), known.next(), known.isStale(), known.etag(), clock);
         }
-        // A list without "next" has ignored "all", and so is empty whatever is on sale.
-        if (!list.has("next")) {
-            throw new UnavailableException(TOO_OLD, null);
-        }
         Clock clock = new Clock(list.time("server_time"), System.nanoTime());
-        if (clock.serverTime() == null || !(list.fields().get("promotions") instanceof List)) {
+        // Even the last page has "next". A list without it may be incomplete.
+        if (clock.serverTime() == null || !(list.fields().get("promotions") instanceof List) || !list.has("next")) {
             throw new UnavailableException("the list of sales is malformed", null);
         }
         List<Sale> sales = list.objects("promotions", Sale::of);
