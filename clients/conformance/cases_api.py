@@ -278,7 +278,7 @@ async def test_the_feed_resumes_from_a_position(t: Fixture) -> None:
 async def test_tokens_work_over_tls_with_the_documented_certificates(t: Fixture) -> None:
     node, ca = t.secure, str(t.secure.authority)
     promotion = await t.promotion(await t.client(node.url, ca=ca, token=node.admin_token))
-    c = await t.client(node.url, ca=ca, token=node.client_token)
+    c = await t.client(node.url, ca=ca, token=node.checkout_token)
     expect(await c.grab(unique("o"), promotion), granted=True)
     await c("stop_promotion", promotion).is_rejected("forbidden")
     await (await t.client(node.url, ca=ca, token="x" * 32)).grab(unique("o"), promotion).is_rejected("unauthorised")

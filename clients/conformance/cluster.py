@@ -127,7 +127,7 @@ class SecureNode:
     url: str
     authority: Path
     certificate: Path
-    client_token: str
+    checkout_token: str
     admin_token: str
 
 
@@ -138,10 +138,12 @@ async def secure_node(qiang: str, folder: Path) -> AsyncIterator[SecureNode]:
     await asyncio.to_thread(certificates_as_documented, folder)
     authority, certificate, key = (folder / name for name in ("authority.pem", "node.pem", "node.key"))
     node = SecureNode(f"https://127.0.0.1:{port}", authority, certificate, secrets.token_hex(32), secrets.token_hex(32))
+    tokens = folder / "tokens"
+    await asyncio.to_thread(tokens.write_text, f"shop checkout {node.checkout_token}\n")
     settings = {
         "QIANG_HTTP__TLS_CERTIFICATE": str(certificate),
         "QIANG_HTTP__TLS_KEY": str(key),
-        "QIANG_HTTP__CLIENT_TOKENS": node.client_token,
+        "QIANG_HTTP__TOKENS": f"@{tokens}",
         "QIANG_HTTP__ADMIN_TOKENS": node.admin_token,
     }
     command = [qiang, "serve", "--bootstrap", f"--data-dir={folder}/secure", f"--listen=127.0.0.1:{port}"]
