@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 
-from qiang import ApiError, FeedPosition, Limits, Price
+from qiang import ApiError, Draw, FeedPosition, Limits, Price, WaitingList
 
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from shop.catalogue import CURRENCY, PRODUCTS
@@ -195,6 +195,16 @@ async def sales_for_the_app_and_in_other_currencies_are_skipped(s: Stage) -> Non
     await s.sale("mug", 5, is_shown=False, currency="EUR")
     # Once the shop shows this sale, it has also read the earlier ones.
     await s.sale("cable", 5)
+    await s.pays(await s.reserves(mug=1), MUG, mug=1)
+
+
+@scenario
+async def a_product_with_a_pending_draw_sells_at_its_usual_price(s: Stage) -> None:
+    draw = Draw(datetime.now(UTC) + timedelta(hours=1))
+    await s.sale("mug", 5, is_shown=False, waiting_list=WaitingList(max=10), draw=draw)
+    # Once the shop shows this sale, it has also read the earlier one.
+    await s.sale("cable", 5)
+    await s.shows_buy_button("mug")
     await s.pays(await s.reserves(mug=1), MUG, mug=1)
 
 
@@ -1487,6 +1497,7 @@ QUICK_SCENARIOS: list[Scenario] = [
     a_removed_sku_does_not_get_the_held_units_of_another_sku,
     an_unsold_line_is_refunded_with_its_total,
     sales_for_the_app_and_in_other_currencies_are_skipped,
+    a_product_with_a_pending_draw_sells_at_its_usual_price,
     a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
     the_catalogue_has_fallen_below_the_price_of_the_sale,
     a_buyer_pays_just_before_her_deadline_and_the_job_runs_after_it,

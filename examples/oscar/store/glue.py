@@ -74,7 +74,8 @@ def quote_of(product: Any, stockrecord: Any, lost_sale: str | None = None) -> li
         offer = next((it for it in sales.sales(product.upc) if it.buyable and it.currency in (CURRENCY, None)), None)
     else:
         offer = sales.best_offer(product.upc, CURRENCY)
-    if not offer or offer.promotion_id == lost_sale:
+    # The shop cannot enter a draw, so the product keeps its usual price until then.
+    if not offer or offer.promotion_id == lost_sale or offer.reason == "draw_pending":
         return None
     cents = offer.price.promotion_cents if offer.price else usual_cents
     return [offer.promotion_id, cents, bool(offer.price)] if is_sale_only(product) or cents <= usual_cents else None

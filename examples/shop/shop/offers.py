@@ -20,10 +20,15 @@ def suits(offer: Availability, product: Product) -> bool:
     return offer.currency == CURRENCY and (product.is_sale_only or offer.price.promotion_cents <= product.usual_cents)
 
 
+def awaits_draw(offer: Availability, view: AsyncSalesView) -> bool:
+    """The shop cannot enter a draw, so it ignores such a sale. Before the start or in an outage, `reason` differs."""
+    return offer.reason == "draw_pending" or (offer.draw_at is not None and offer.draw_at > view.server_time)
+
+
 def offers_of(product: Product, view: AsyncSalesView) -> list[Availability]:
     """The sales of a product that buyers may see, by start time."""
     horizon = view.server_time + PREVIEW
-    own = [offer for offer in view.sales(product.sku) if suits(offer, product)]
+    own = [offer for offer in view.sales(product.sku) if suits(offer, product) and not awaits_draw(offer, view)]
     return [offer for offer in own if not offer.starts_at or offer.starts_at <= horizon]
 
 
@@ -32,7 +37,7 @@ def current_offer(product: Product, view: AsyncSalesView) -> Availability | None
     if product.is_sale_only:
         return next((offer for offer in offers_of(product, view) if offer.buyable), None)
     offer = view.best_offer(product.sku, CURRENCY)
-    return offer if offer and suits(offer, product) else None
+    return offer if offer and suits(offer, product) and not awaits_draw(offer, view) else None
 
 
 def shown_offer(product: Product, view: AsyncSalesView) -> Availability | None:
