@@ -126,7 +126,7 @@ class Buyer(ABC):
 
 
 class ShopBuyer(Buyer):
-    """Keeps the cart as static/shop.js does."""
+    """Keeps the cart as static/cart.js does."""
 
     FEED = "SELECT cursor FROM feed"
     GETS_NOTICES = True

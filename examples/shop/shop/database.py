@@ -8,7 +8,7 @@ The shop is one thread, so its transactions never overlap. With several, each wo
 import logging
 import sqlite3
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Literal, TypedDict, cast
 
@@ -52,18 +52,28 @@ CREATE TABLE IF NOT EXISTS lines (
     charge TEXT,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
     kept INTEGER NOT NULL DEFAULT 0,
-    -- Why the payment was not sold in full: qiang's reason, 'unknown' or 'out_of_stock'. Null if it was.
+    -- 'out_of_stock' if the line's stock was gone when the payment arrived. Such a line is not settled.
     unsold_reason TEXT
 );
 CREATE INDEX IF NOT EXISTS lines_by_order ON lines (order_id);
 CREATE TABLE IF NOT EXISTS sold (order_id TEXT, promotion_id TEXT, units INTEGER, PRIMARY KEY (order_id, promotion_id));
 CREATE TABLE IF NOT EXISTS jobs (job INTEGER PRIMARY KEY AUTOINCREMENT, order_id TEXT NOT NULL UNIQUE);
+-- The refunds that are still to be sent.
 CREATE TABLE IF NOT EXISTS refunds (
     number INTEGER PRIMARY KEY AUTOINCREMENT,
     order_id TEXT NOT NULL,
     charge TEXT,
     cents INTEGER NOT NULL
 );
+-- Every refund, for the buyer. `reason` is qiang's reason, 'unknown', 'out_of_stock' or 'taken_back'.
+CREATE TABLE IF NOT EXISTS credit_notes (
+    number INTEGER PRIMARY KEY,
+    order_id TEXT NOT NULL,
+    sku TEXT NOT NULL,
+    cents INTEGER NOT NULL,
+    reason TEXT NOT NULL
+);
+CREATE INDEX IF NOT EXISTS credit_notes_by_order ON credit_notes (order_id);
 -- The payments that the shop learned of only by their notice. The mock provider's id of a payment is its order number.
 CREATE TABLE IF NOT EXISTS unknown_payments (order_id TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS alerts (order_id TEXT, message TEXT, PRIMARY KEY (order_id, message));
@@ -101,10 +111,23 @@ class Database:
             self._sql.executemany("INSERT OR IGNORE INTO stock VALUES (?, ?)", [(sku, units) for sku in PRODUCTS])
 
     def order(self, order_id: str) -> Order | None:
-        return _order(self._sql.execute("SELECT * FROM orders WHERE order_id = ?", (order_id,)))
+        row = self._sql.execute("SELECT * FROM orders WHERE order_id = ?", (order_id,)).fetchone()
+        return _order(row) if row else None
 
-    def latest_order(self, buyer: str) -> Order | None:
-        return _order(self._sql.execute("SELECT * FROM orders WHERE buyer = ? ORDER BY rowid DESC LIMIT 1", (buyer,)))
+    def orders_of(self, buyer: str) -> list[Order]:
+        """The order with the latest checkout comes first."""
+        rows = self._sql.execute("SELECT * FROM orders WHERE buyer = ? ORDER BY rowid DESC", (buyer,))
+        return [_order(row) for row in rows]
+
+    def goods(self, order_id: str) -> list[dict[str, object]]:
+        """The order's lines as its buyer sees them."""
+        columns = ("sku", "quantity", "price_cents", "promotion_id", "kept")
+        return [{name: line[name] for name in columns} for line in self._lines(order_id)]
+
+    def sent_refunds(self, order_id: str) -> list[dict[str, object]]:
+        statement = """SELECT sku, cents, reason FROM credit_notes
+            WHERE order_id = ? AND number NOT IN (SELECT number FROM refunds) ORDER BY number"""
+        return [dict(row) for row in self._sql.execute(statement, (order_id,))]
 
     def cart(self, order_id: str) -> list[Line]:
         """The lines that the buyer pays for."""
@@ -233,25 +256,15 @@ class Database:
                 if not line["unsold_reason"] and self._has_units_for(line):
                     self._allocate(line, line["quantity"])
 
-            gone = [line for line in self._lines(order_id) if not line["kept"]]
-            for line in gone:
-                self._owe(line, line["quantity"] * line["price_cents"])
+            for line in self._lines(order_id):
+                if not line["kept"]:
+                    self._owe(line, line["quantity"] * line["price_cents"], "out_of_stock")
 
             units = Counter({line.promotion_id: line.quantity for line in sold})
             self._set_sold(order_id, units)
             for sold_line in sold:
-                self._reprice(order_id, sold_line)
-            self._keep_only(order_id, units)
-
-            for line in self._lines(order_id):
-                if line["kept"] < line["quantity"]:
-                    is_gone = any(it["rowid"] == line["rowid"] for it in gone)
-                    reason = "out_of_stock" if is_gone else reasons.get(line["promotion_id"], "unknown")
-                    self._sql.execute("UPDATE lines SET unsold_reason = ? WHERE rowid = ?", (reason, line["rowid"]))
-
-    def unsold_reasons(self, order_id: str) -> dict[str, str]:
-        """By SKU."""
-        return {line["sku"]: line["unsold_reason"] for line in self._lines(order_id) if line["unsold_reason"]}
+                self._reprice(order_id, sold_line, reasons.get(sold_line.promotion_id, "unknown"))
+            self._keep_only(order_id, units, lambda sale: reasons.get(sale, "unknown"))
 
     # After the result
 
@@ -271,14 +284,14 @@ class Database:
     def keep_only(self, order_id: str, units: Counter[str]) -> None:
         """Takes back the sale units beyond these."""
         with self._sql:
-            self._keep_only(order_id, units)
+            self._keep_only(order_id, units, lambda _: "taken_back")
 
     def take_back(self, order_id: str, sku: str) -> None:
         """Takes back all units of a product."""
         with self._sql:
             for line in self._lines(order_id):
                 if line["sku"] == sku:
-                    self._refund_beyond(line, 0)
+                    self._refund_beyond(line, 0, "taken_back")
             self._update_state(order_id)
             self._queue(order_id)
 
@@ -387,21 +400,21 @@ class Database:
         self._sql.execute("DELETE FROM sold WHERE order_id = ?", (order_id,))
         self._sql.executemany("INSERT INTO sold VALUES (?, ?, ?)", [(order_id, *item) for item in sold.items()])
 
-    def _keep_only(self, order_id: str, units: Counter[str]) -> None:
+    def _keep_only(self, order_id: str, units: Counter[str], reason_of: Callable[[str], str]) -> None:
         """If several lines share a promotion, the last ones lose their units."""
         left = units.copy()
         for line in self._lines(order_id):
             if sale := line["promotion_id"]:
                 kept = min(line["kept"], left[sale])
                 left[sale] -= kept
-                self._refund_beyond(line, kept)
+                self._refund_beyond(line, kept, reason_of(sale))
         self._update_state(order_id)
 
-    def _refund_beyond(self, line: sqlite3.Row, kept: int) -> None:
-        self._owe(line, (line["kept"] - kept) * line["price_cents"])
+    def _refund_beyond(self, line: sqlite3.Row, kept: int, reason: str) -> None:
+        self._owe(line, (line["kept"] - kept) * line["price_cents"], reason)
         self._allocate(line, kept)
 
-    def _reprice(self, order_id: str, sold: qiang.Line) -> None:
+    def _reprice(self, order_id: str, sold: qiang.Line, reason: str) -> None:
         """Refunds the unsold total of a sale whose sold units cost more or less than the shop has charged for them."""
         lines = [line for line in self._lines(order_id) if line["promotion_id"] == sold.promotion_id and line["kept"]]
         paid_units = [line for line in lines for _ in range(line["kept"])]
@@ -414,21 +427,24 @@ class Database:
         sold_cents = sold.total_cents * len(sold_units) // sold.quantity
         if sold_cents == charged_cents:
             return
-        self._owe(lines[0], sum(line["price_cents"] for line in paid_units) - sold_cents)
+        refund_cents = sum(line["price_cents"] for line in paid_units) - sold_cents
+        self._owe(lines[-1], refund_cents, "payment_too_high" if sold_cents < charged_cents else reason)
 
         # The units get their real price, so that a return refunds the rest of the payment.
-        reason = "payment_too_high" if sold_cents < charged_cents else None
         for line in lines:
             self._allocate(line, sold_units.count(line))
             self._sql.execute(
-                "UPDATE lines SET price_cents = ?, unsold_reason = ? WHERE rowid = ?",
-                (line["price_cents"] * sold_cents // charged_cents, reason, line["rowid"]),
+                "UPDATE lines SET price_cents = ? WHERE rowid = ?",
+                (line["price_cents"] * sold_cents // charged_cents, line["rowid"]),
             )
 
-    def _owe(self, line: sqlite3.Row, cents: int) -> None:
-        if cents:
-            refund = (line["order_id"], line["charge"], cents)
-            self._sql.execute("INSERT INTO refunds (order_id, charge, cents) VALUES (?, ?, ?)", refund)
+    def _owe(self, line: sqlite3.Row, cents: int, reason: str) -> None:
+        if not cents:
+            return
+        refund = (line["order_id"], line["charge"], cents)
+        number = self._sql.execute("INSERT INTO refunds (order_id, charge, cents) VALUES (?, ?, ?)", refund).lastrowid
+        note = (number, line["order_id"], line["sku"], cents, reason)
+        self._sql.execute("INSERT INTO credit_notes VALUES (?, ?, ?, ?, ?)", note)
 
     def _update_state(self, order_id: str) -> None:
         """Derives the state of a settled order."""
@@ -472,6 +488,5 @@ def _line(row: sqlite3.Row) -> Line:
     return Line(row["sku"], row["quantity"], row["price_cents"], row["promotion_id"], bool(row["has_sale_price"]))
 
 
-def _order(cursor: sqlite3.Cursor) -> Order | None:
-    row = cursor.fetchone()
-    return cast(Order, dict(row)) if row else None
+def _order(row: sqlite3.Row) -> Order:
+    return cast(Order, dict(row))

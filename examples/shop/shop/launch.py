@@ -24,7 +24,7 @@ SLOT_LENGTH = timedelta(hours=2)
 SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900, "sneakers": 89_900}]
 # How long a starting shop waits for the sales. Without them, it opens with its usual prices.
 FIRST_PRICES_S = 5.0
-# Raise this when the tables of either shop change. The examples have no migrations.
+# Raise this when either shop can no longer use its earlier tables. The examples have no migrations.
 DATABASE_VERSION = 5
 
 Serve = Callable[[AsyncClient, argparse.Namespace], Awaitable[None]]

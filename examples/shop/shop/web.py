@@ -3,7 +3,6 @@
 Invariant: an order id starts with its buyer's id, so a buyer cannot reach another buyer's order.
 """
 
-import dataclasses
 import hmac
 import logging
 import re
@@ -40,17 +39,17 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
     def ip_of(request: web.Request) -> str:
         return buyer_address(str(request.remote), ",".join(request.headers.getall("X-Forwarded-For", [])), proxies)
 
-    def with_lines(order: Order | None) -> dict[str, object] | None:
-        if not order:
-            return None
-        lines = [dataclasses.asdict(line) for line in db.cart(order["order_id"])]
-        return {**order, "lines": lines, "unsold_reasons": db.unsold_reasons(order["order_id"])}
+    def with_details(order: Order) -> dict[str, object]:
+        lines = [with_title(line) for line in db.goods(order["order_id"])]
+        refunds = [with_title(refund) for refund in db.sent_refunds(order["order_id"])]
+        return {**order, "lines": lines, "refunds": refunds}
 
     def order_response(order_id: str, refusal: str | None = None) -> web.Response:
         if refusal:
             return web.json_response({"code": refusal}, status=409)
-        order = with_lines(db.order(order_id))
-        return web.json_response(order) if order else web.json_response({"code": "order_not_found"}, status=404)
+        if order := db.order(order_id):
+            return web.json_response(with_details(order))
+        return web.json_response({"code": "order_not_found"}, status=404)
 
     @routes.get("/")
     async def index(_: web.Request) -> web.FileResponse:
@@ -81,7 +80,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
             "currency": CURRENCY,
             "stale": view.stale,
             "products": [shown(product, view) for product in PRODUCTS.values()],
-            "order": with_lines(db.latest_order(buyer)),
+            "orders": [with_details(order) for order in db.orders_of(buyer)],
         }
         return web.json_response(body)
 
@@ -164,6 +163,10 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 def refusal_response(refusal: CartRefusal) -> web.Response:
     body = {"code": refusal.code, "kept": sorted(refusal.kept), "repriced": sorted(refusal.repriced)}
     return web.json_response({**body, "reduced": dict(refusal.reduced)}, status=409)
+
+
+def with_title(goods: dict[str, object]) -> dict[str, object]:
+    return {**goods, "title": PRODUCTS[str(goods["sku"])].title}
 
 
 def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:

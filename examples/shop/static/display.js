@@ -8,6 +8,12 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** @type {(template: string) => HTMLElement} */
+export function copyOf(template) {
+  const { content } = /** @type {HTMLTemplateElement} */ (find(`#${template}`));
+  return /** @type {HTMLElement} */ (find("li", content).cloneNode(true));
+}
+
 /**
  * The element of a product, which is made from a template when it is first needed. It is then kept, so that drawing
  * the page never swallows a click.
@@ -15,8 +21,7 @@ export function setText(element, text) {
  */
 export function elementOf(template, sku, list) {
   const id = `${template}-${sku}`;
-  const { content } = /** @type {HTMLTemplateElement} */ (find(`#${template}`));
-  const element = document.getElementById(id) ?? /** @type {HTMLElement} */ (find("li", content).cloneNode(true));
+  const element = document.getElementById(id) ?? copyOf(template);
   element.id = id;
   if (element.parentElement !== list) list.append(element);
   return element;

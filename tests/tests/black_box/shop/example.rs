@@ -87,10 +87,14 @@ impl Shop {
         serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{run}"))
     }
 
+    fn latest_order(&self, buyer: &str) -> Value {
+        self.call(buyer, "GET", "page")["orders"][0].clone()
+    }
+
     #[track_caller]
     fn wait_for_order(&self, buyer: &str, state: &str, payment: &str) {
         wait_until(WITHIN, state, || {
-            let order = self.call(buyer, "GET", "page")["order"].take();
+            let order = self.latest_order(buyer);
             (order["state"] == state && order["payment"] == payment)
                 .then_some(())
                 .ok_or_else(|| format!("{order}\n{}", self.log()))
@@ -121,6 +125,136 @@ fn check_out(page: &Browser, result: &str) {
         return front.innerText.includes({})",
         json!(result)
     ));
+}
+
+/// Starts a shop whose sales are open and have one unit each, and opens its page. Returns `None`
+/// if the test is skipped.
+fn open_shop(width: u32) -> Option<(Browser, Shop, Node)> {
+    if !has_python_venv() {
+        skip_missing("python3-venv");
+        return None;
+    }
+    let page = Browser::with_language("en")?;
+
+    let node = Node::start();
+    let url = format!("--qiang=http://{}", node.http_address());
+    let shop = Shop::start(&[&url, "--units=1", "--starts-in=0", "--pay-within=600"]);
+    page.set_width(width).visit(&shop.url()).sees("Ends in");
+    Some((page, shop, node))
+}
+
+/// The id of the page's buyer, and the API's path of her cart's order.
+fn buyer_and_order(page: &Browser) -> (String, String) {
+    let field = |name: &str| page.until(&format!("return JSON.parse(localStorage.cart).{name}"));
+    (field("buyer"), format!("orders/{}", field("key")))
+}
+
+/// Waits until an element with these words is on the screen, without scrolling.
+#[track_caller]
+fn sees_on_screen(page: &Browser, selector: &str, words: &str) {
+    page.until(&format!(
+        "const element = document.querySelector({}), box = element.getBoundingClientRect();
+        return element.innerText.includes({}) && box.top >= 0 && box.bottom <= innerHeight + 1",
+        json!(selector),
+        json!(words)
+    ));
+}
+
+/// Checks out, and asserts that a second tap at the same place would do nothing.
+#[track_caller]
+fn check_out_with_a_double_tap(page: &Browser) {
+    page.until(
+        "const {x, y, width, height} = find('button', 'Check out').getBoundingClientRect();
+        const pay = document.querySelector('#pay');
+        window.secondTap = '';
+        new MutationObserver(() => {
+            if (pay.hidden) return;
+            const target = document.elementFromPoint(x + width / 2, y + height / 2);
+            window.secondTap ||= `meets ${target.id}, and Pay is disabled: ${pay.disabled}`;
+        }).observe(pay, {attributes: true});
+        return true",
+    );
+    check_out(page, "Reserved for you");
+    assert_eq!(page.until("return window.secondTap"), "meets hint, and Pay is disabled: true");
+}
+
+#[test]
+fn on_a_phone_a_buyer_sees_her_cart_her_timer_and_each_order_with_its_refunds() {
+    let Some((page, shop, _node)) = open_shop(390) else {
+        return;
+    };
+
+    page.press("Add for ¥199.00: Wireless earbuds").press("Add for ¥29.00: Charging cable");
+    sees_on_screen(page.reload(), "#checkout", "¥228.00");
+    check_out_with_a_double_tap(&page);
+    sees_on_screen(page.reload(), "#reserved", "Reserved for you");
+    let (buyer, order) = buyer_and_order(&page);
+
+    // The response to Pay is lost.
+    page.until(
+        "const send = fetch;
+        return window.fetch = (url, options) => send(url, options)
+            .then((response) => url.endsWith('/pay') ? Promise.reject() : response)",
+    );
+    sees_on_screen(page.press("Pay ¥228.00"), "#messages", "Your order is confirmed");
+    page.does_not_see("We do not know yet").does_not_see("try again");
+
+    // Her first order gets a refund while she is paying for a second one.
+    check_out(page.press("Add for ¥45.00: Mug"), "Reserved for you");
+    shop.call(&buyer, "POST", &format!("{order}/refund/cable"));
+    let refund = "Refund for Charging cable: Our staff have taken these goods back.";
+    sees_on_screen(&page, "#messages", refund);
+
+    page.reload().sees("Waiting for your payment. 1 × Mug ¥45.00 Total ¥45.00");
+    page.sees(&format!("Order {}", order.replace("orders/", &format!("{buyer}-"))));
+    page.sees(&format!(
+        "1 × Wireless earbuds (sale) ¥199.00 1 × Charging cable, you keep none ¥29.00 \
+        Total ¥228.00 {refund} -¥29.00"
+    ));
+}
+
+#[test]
+fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_another_tab() {
+    let Some((page, shop, node)) = open_shop(1280) else {
+        return;
+    };
+
+    for _ in 0..3 {
+        page.press("Add for ¥199.00: Wireless earbuds");
+    }
+    page.sees("Your cart ¥199.00").sees("already has as many as one buyer can get");
+
+    // Bob takes the last unit before her page learns of it.
+    page.until(
+        "const send = window.realFetch = fetch;
+        return window.fetch = (url, options) =>
+            url === 'api/page' ? Promise.reject() : send(url, options)",
+    );
+    page.sees("The shop is not responding");
+    node.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
+    check_out(&page, "Sold out");
+    page.until("return window.fetch = window.realFetch");
+    page.sees("the price is now ¥399.00, not ¥199.00").sees("Sold out");
+    page.sees("Your cart ¥399.00 1 × Wireless earbuds ¥399.00");
+
+    // A removed product leaves her reservation, and does not come back.
+    let speakers = node.promotion_by_id("speaker-sale");
+    check_out_with_a_double_tap(page.press("Add for ¥329.00: Portable speaker"));
+    assert_eq!(speakers.number("held"), 1);
+    page.press("Back to the cart").sees("Cancel the order").press("Remove Portable speaker");
+    assert!(comes_true(WITHIN, || speakers.number("held") == 0));
+    page.reload().sees("Your cart ¥399.00");
+
+    // She pays in another tab, and the provider's notice is late. Only the unpaid mug stays.
+    page.press("Add for ¥45.00: Mug").sees("Your cart ¥444.00");
+    let (buyer, order) = buyer_and_order(&page);
+    shop.call(&buyer, "POST", &format!("{order}/pay?notice=later"));
+    page.sees("We have received your payment").sees("Your cart ¥45.00");
+
+    // Removing the last reserved product cancels the order.
+    check_out(&page, "Reserved for you");
+    page.press("Back to the cart").press("Remove Mug").sees("Your order is cancelled");
+    page.reload().sees("Your cart Empty");
 }
 
 #[test]
@@ -171,15 +305,15 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     };
     costs(29_900);
     page.press("Back to the cart").until(&format!(
-        "const draft = JSON.parse(sessionStorage.draft);
-        draft.lines[1] = {};
-        return sessionStorage.draft = JSON.stringify(draft)",
+        "const cart = JSON.parse(localStorage.cart);
+        cart.lines[1] = {{...{}, keepsSale: true}};
+        return localStorage.cart = JSON.stringify(cart)",
         line("speaker", 100, Some("speaker-sale"))
     ));
     check_out(page.reload().sees("Add for ¥299.00"), "A price has changed");
     page.sees("Your cart ¥528.00");
     costs(19_900);
-    page.reload();
+    page.reload().press("Remove Portable speaker");
     page.sees(&left(1)).press("Add for ¥29.00: Charging cable");
     check_out(&page, "Reserved for you");
     page.reload();
@@ -191,7 +325,7 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
 
     qiang.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
     page.sees("Wireless earbuds ¥399.00 0 of 2 left The sale has sold out Add for ¥399.00");
-    page.sees("A price has changed").sees("Your cart ¥399.00");
+    page.sees("the price is now ¥399.00, not ¥199.00").sees("Your cart ¥399.00");
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
     assert_eq!(counters, [4, 2, 1]);
 
@@ -263,8 +397,10 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     shop.call("dan", "POST", "orders/1/pay");
     shop.wait_for_order("dan", "returned", "refunded");
     for (buyer, reason) in [("bob", "order_cancelled"), ("dan", "unknown")] {
-        let order = shop.call(buyer, "GET", "page")["order"].take();
-        assert_eq!(order["unsold_reasons"], json!({"earbuds": reason}));
+        let refund = json!({
+            "sku": "earbuds", "title": "Wireless earbuds", "cents": 19_900, "reason": reason,
+        });
+        assert_eq!(shop.latest_order(buyer)["refunds"], json!([refund]));
     }
 
     let refund = json!({"reason": "user", "refund": true});
