@@ -443,6 +443,7 @@ impl LineageState {
         let is_decided = has_taken_over || (!is_awaited && self.knowledge.has_beaten_replaced());
         Some(Replacement {
             has_taken_over,
+            awaits_take_over: self.take_over() == TakeOver::Awaited,
             old_side_can_win: may_have_quorum && !is_decided && !self.is_stopped(),
         })
     }

@@ -25,6 +25,8 @@ pub struct LineageStatus {
 pub struct Replacement {
     /// Whether an operator has decided that they lose.
     pub has_taken_over: bool,
+    /// Whether it sells nothing until then, because a restore has created it.
+    pub awaits_take_over: bool,
     /// Whether one of them may still have a quorum, and would then be judged by the rule.
     pub old_side_can_win: bool,
 }

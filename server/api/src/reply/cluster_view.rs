@@ -309,9 +309,9 @@ impl ClusterView {
         self.replacement.is_some_and(|replacement| replacement.old_side_can_win)
     }
 
-    /// Whether the cluster was restored, and sells as soon as its operator has taken over.
+    /// Whether the cluster was restored, and sells nothing until its operator has taken over.
     pub fn awaits_take_over(&self) -> bool {
-        self.not_selling.as_ref().is_some_and(|stop| stop.cause == NotSellingView::AWAITS_TAKE_OVER)
+        self.replacement.is_some_and(|replacement| replacement.awaits_take_over)
     }
 
     /// Whether the sales group is known to have no leader with a quorum.

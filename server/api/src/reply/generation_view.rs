@@ -23,6 +23,9 @@ pub struct GenerationView {
 pub struct ReplacementView {
     /// Whether an operator has run `qiang raft take-over` on it.
     pub taken_over: bool,
+    /// Whether it sells nothing until then, because a restore has created it.
+    #[serde(default)]
+    pub awaits_take_over: bool,
     /// Whether one of them could still win a verdict, and discard this generation's changes.
     pub old_side_can_win: bool,
 }

@@ -13,6 +13,9 @@ fn a_plain_restore_skips_the_generation_that_has_lost() {
     archive.kill();
     let mut mistake = archive.restored("mistake", &[]);
     sell(&mistake, "mistake");
+    // The source wins only if it has accepted more changes since the two parted.
+    sell(&source, "second");
+    sell(&source, "third");
     archive.start(&mistake.http_address(), &[]);
     archive.wait_for(&mistake);
 

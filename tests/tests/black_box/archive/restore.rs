@@ -45,8 +45,7 @@ fn a_mistaken_call_off_is_undone_by_time_or_by_cursor() {
         let restored = archive.restored(name, &["--until", &until]);
         assert_eq!(orders(&restored), before, "{name}");
         assert_eq!(concurrency(&restored), 777, "{name}");
-        let again = restored.grab("again", "paid").of("A", 1);
-        again.refused(409, "pin_limit");
+        restored.recovering().grab("again", "paid").of("A", 1).refused(409, "pin_limit");
         sell(&restored, "new");
         assert_eq!(restored.promotion_by_id("A").remaining(), 7, "{name}");
     }
@@ -214,6 +213,7 @@ fn overdue_orders_are_counted_and_expire_when_the_hold_after_the_restore_ends() 
     let report = archive.restore("new", &["--until", &until]).json();
     assert_eq!([&report["held_orders"], &report["overdue_orders"]], [2, 1]);
     let restored = archive.node_on("new");
+    restored.cli(&["raft", "take-over", "--yes"]).ok();
     assert_eq!(restored.wait_for_expiry_hold()["reason"], "outage");
     assert_eq!(restored.order("early").state(), "held");
     restored.disable_outage_hold();
@@ -255,9 +255,8 @@ fn a_restore_includes_an_erasure_unless_it_ends_before_it() {
     archive.wait_for(&node);
     let latest = archive.restored("latest", &[]);
     assert_shows_no_leaver(&latest);
-    latest.grab("again", LEAVER).of("A", 1).granted();
-    let end = archive.wait_for(&node);
-    let again = latest.changes_after(number(&end), "&order_id=again");
+    latest.recovering().grab("again", LEAVER).of("A", 1).granted();
+    let again = latest.changes("&order_id=again");
     assert_eq!(again[0]["pin"], LEAVER);
 
     let earlier = archive.restored("earlier", &["--until", &before]);

@@ -259,7 +259,8 @@ fn a_recovery_that_has_abandoned_no_majority_needs_no_take_over() {
     let node = cluster.node(2);
     node.cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
     node.promotion("A").create();
-    let expected = json!({"taken_over": false, "old_side_can_win": false});
+    let expected =
+        json!({"taken_over": false, "awaits_take_over": false, "old_side_can_win": false});
     assert_eq!(local_view(node)["replacement"], expected);
 }
 

@@ -278,7 +278,9 @@ fn a_node_without_tokens_records_changes_without_a_name_and_restores_them() {
     let file = backup.to_str().expect("a UTF-8 path");
     node.cli(&["raft", "snapshot", "save", file]).ok();
     let restored = restored(&backup, &node.scratch("restored"));
-    assert_eq!(entries(&restored, ""), before);
+    let after = entries(&restored, "");
+    assert_eq!(after[..2], before);
+    assert_eq!(summary(&after[2..]), ["cluster.taken_over"]);
 }
 
 #[test]

@@ -417,9 +417,15 @@ fn a_cursor_from_before_the_oldest_retained_change_is_refused() {
     // A restored node has none of the log entries from before its backup.
     let again = restored(&file, home.path());
     again.grab("after", "alice").of("A", 1).granted();
-    let path = format!("/v1/changes?after={}", old.as_str().expect("a cursor"));
-    let problem = again.get(&path).refused(410, "flows_forgotten");
-    let retained = again.changes_after(qiang_tests::cursor_in(&problem, "oldest"), "");
+    let history = again.get("/v1/changes?after=now").expect(200)["history"].clone();
+    let after = |cursor: &Value| {
+        let [cursor, history] = [cursor, &history].map(|text| text.as_str().expect("a string"));
+        again.get(&format!("/v1/changes?after={cursor}&history={history}"))
+    };
+
+    let problem = after(&old).refused(410, "flows_forgotten");
+    let page = after(&problem["oldest"]).expect(200);
+    let retained = page["changes"].as_array().expect("changes").clone();
     assert_eq!(retained.len(), 1);
     assert_eq!(retained[0]["order_id"], "after");
     assert_eq!(again.changes(""), retained);

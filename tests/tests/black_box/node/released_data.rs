@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::backup::restored_as;
 use super::legacy_format::{copy, data};
 use qiang_tests::{FakeClock, Node, binary, run, wait_until};
 use serde_json::{Value, json};
@@ -73,14 +72,30 @@ fn assert_extends(actual: &Value, released: &Value, path: &str) {
     }
 }
 
-/// Asserts that the node has the release's state, and that the sale continues from it.
 #[track_caller]
-fn assert_continues(node: &Node, release: &Path) {
+fn assert_has_the_same_state(node: &Node, release: &Path) {
     for response in json_lines(release, "responses.ndjson") {
         let path = response["path"].as_str().expect("a path");
         let name = format!("{}: {path}", release.display());
         assert_extends(&node.get(path).expect(200), &response["body"], &name);
     }
+}
+
+/// Restores the release's `source` on a node that has not started yet, and continues the sale.
+#[track_caller]
+fn assert_is_restored(mut node: Node, release: &Path, source: &str) {
+    let mut restore = Command::new(binary());
+    restore.args(["restore", "--replace"]).arg(release.join(source));
+    run(restore.arg("--data-dir").arg(node.data_dir())).ok();
+
+    node.restart();
+    assert_has_the_same_state(&node, release);
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+    assert_continues(&node);
+}
+
+#[track_caller]
+fn assert_continues(node: &Node) {
     node.grab("b-paid", "buyer-b-paid").ip("203.0.113.9").of("b-tea", 2).replayed();
     node.grab("new", "ann").of("a-tea", 1).granted();
     node.cli(&["order", "refund", "a-served", "--yes"]).ok();
@@ -111,7 +126,8 @@ fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_
             }
             node.restart();
             assert_has_the_same_changes(&node, &release);
-            assert_continues(&node, &release);
+            assert_has_the_same_state(&node, &release);
+            assert_continues(&node);
             node.cli(&["flows", "verify"]).ok();
         }
     }
@@ -134,10 +150,7 @@ fn the_backup_of_each_release_is_restored() {
         let Some(clock) = clock_of(&release) else {
             return;
         };
-        let home = tempfile::tempdir().expect("a temporary directory");
-        let builder = clock.apply_to(Node::builder());
-        let node = restored_as(builder, &release.join("backup"), &home.path().join("data"));
-        assert_continues(&node, &release);
+        assert_is_restored(clock.apply_to(Node::builder()).prepare(), &release, "backup");
     }
 }
 
@@ -147,16 +160,7 @@ fn the_archive_of_each_release_is_restored() {
         let Some(clock) = clock_of(&release) else {
             return;
         };
-        let (archive, mut node) =
-            (release.join("archive"), clock.apply_to(Node::builder()).prepare());
-        run(Command::new(binary()).args(["archive", "verify"]).arg(&archive)).ok();
-        run(Command::new(binary())
-            .args(["restore", "--replace"])
-            .arg(&archive)
-            .arg("--data-dir")
-            .arg(node.data_dir()))
-        .ok();
-        node.restart_and_take_over();
-        assert_continues(&node, &release);
+        run(Command::new(binary()).args(["archive", "verify"]).arg(release.join("archive"))).ok();
+        assert_is_restored(clock.apply_to(Node::builder()).prepare(), &release, "archive");
     }
 }

@@ -39,15 +39,17 @@ pub(super) fn other_view(other: &OtherGeneration) -> OtherGenerationView {
 pub(super) fn replacement_view(replacement: Replacement) -> ReplacementView {
     ReplacementView {
         taken_over: replacement.has_taken_over,
+        awaits_take_over: replacement.awaits_take_over,
         old_side_can_win: replacement.old_side_can_win,
     }
 }
 
-pub(super) fn take_over_view() -> NotSellingView {
-    NotSellingView {
+/// The cause for not selling, if this replacement waits for its operator.
+pub(super) fn take_over_view(replacement: Replacement) -> Option<NotSellingView> {
+    replacement.awaits_take_over.then(|| NotSellingView {
         cause: NotSellingView::AWAITS_TAKE_OVER.to_owned(),
         detail: AWAITS_TAKE_OVER.to_owned(),
-    }
+    })
 }
 
 pub(super) fn second_life(status: &LineageStatus) -> Option<SecondLifeView> {

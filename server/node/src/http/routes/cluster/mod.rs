@@ -30,9 +30,7 @@ use qiang_api::request::query::{Query, parse_number};
 use qiang_api::request::route::{ClusterRoute, SINK_NAME_CHARS_MAX};
 use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{
-    Admin, ClusterChange, KnownReaders, MetaResponse, Move, Node, RecoverError, TakeOver,
-};
+use qiang_raft::{Admin, ClusterChange, KnownReaders, MetaResponse, Move, Node, RecoverError};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -124,7 +122,6 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
 
     report.generations = node.status().generations();
     report.replacement = node.status().replacement();
-    report.awaits_take_over = node.take_over() == TakeOver::Awaited;
     report.clock_offsets_ms = node.clock_offsets_ms();
     report.memory_full = node.memory_full_by_node();
     report.expiry_hold = node.expiry_hold();

@@ -59,7 +59,6 @@ pub(super) struct ClusterReport {
     nodes: Nodes,
     pub(super) generations: Option<LineageStatus>,
     pub(super) replacement: Option<Replacement>,
-    pub(super) awaits_take_over: bool,
     /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     pub(super) clock_offsets_ms: BTreeMap<u64, i64>,
     /// Whether each node's memory is full, as far as `told_by` knows.
@@ -104,7 +103,6 @@ impl ClusterReport {
             nodes,
             generations: None,
             replacement: None,
-            awaits_take_over: false,
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             expiry_hold: None,
@@ -151,7 +149,7 @@ impl ClusterReport {
             not_selling: shards
                 .first()
                 .and_then(|sales| self.not_selling(sales))
-                .or_else(|| self.awaits_take_over.then(take_over_view)),
+                .or_else(|| self.replacement.and_then(take_over_view)),
             differing_replicas: self.differing_replicas.as_ref().map(|differing| {
                 DifferingReplicasView { index: differing.index, sides: differing.numbered_sides() }
             }),
