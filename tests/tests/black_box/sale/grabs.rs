@@ -197,7 +197,7 @@ fn the_same_promotion_named_twice_is_summed_before_any_check() {
 #[test]
 fn one_address_written_in_two_ways_is_one_address() {
     let node = Node::start();
-    node.promotion("A").per_ip(1).create();
+    node.promotion("A").with("limits", json!({"per_ip": 1, "ipv6_prefix": 128})).create();
     node.grab("o-1", "alice").of("A", 1).ip("2001:db8::1").granted();
     node.grab("o-2", "bob").of("A", 1).ip("2001:0db8:0:0:0:0:0:1").refused(409, "ip_limit");
     node.grab("o-3", "bob").of("A", 1).ip("2001:db8::2").granted();
