@@ -54,7 +54,11 @@ fn orders_of_a_promotion_have_a_row_each_with_money() {
     node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
 
     let csv = node.get("/v1/orders.csv?promotion_id=A&time_zone=Asia/Shanghai").text;
-    assert_eq!(in_shanghai(&node, "order list --promotion A -o csv").ok(), csv);
+    // The command lists the newest orders first, and the download the earliest deadlines.
+    let listed = in_shanghai(&node, "order list --promotion A -o csv");
+    let mut rows: Vec<&str> = listed.ok().split_inclusive('\n').collect();
+    rows[1..].reverse();
+    assert_eq!(rows.concat(), csv);
     assert_eq!(csv.lines().count(), 301);
     assert!(
         csv.contains("\n'202711110000000000,held,'=cmd(),A,2,39.90,CNY,203.0.113.9,app,"),
