@@ -329,9 +329,15 @@ impl Promotion {
             terms.channels.clone_from(&self.created_terms.channels);
         }
 
-        // Terms that were rebuilt from the change feed may include the default prefix.
+        // An export has the default prefix that the leader has added. So do the created terms, if
+        // they were rebuilt from the change feed.
+        let adds_prefix = |without: &Terms, with: &Terms| {
+            without.with_default_prefix(None).is_some_and(|terms| terms == *with)
+        };
+        let has_default = self.terms.limits.ipv6_prefix == Some(IPV6_PREFIX_DEFAULT);
         let is_same = *self.created_terms == terms
-            || terms.with_default_prefix(None).is_some_and(|terms| *self.created_terms == terms);
+            || adds_prefix(&terms, &self.created_terms)
+            || has_default && adds_prefix(&self.created_terms, &terms);
         self.counters.original == quantity && is_same
     }
 

@@ -37,6 +37,10 @@ fn a_household_shares_the_limit_of_a_new_promotion() {
         assert_eq!(created["limits"]["ipv6_prefix"], 64);
         assert_eq!(node.post("/v1/promotions", &offer(&id, terms)).expect(200), created);
 
+        let mut exported = offer(&id, terms);
+        exported["limits"]["ipv6_prefix"] = 64.into();
+        assert_eq!(node.post("/v1/promotions", &exported).expect(200), created);
+
         let status =
             |ip: &str| node.grab(&format!("{id}-{ip}"), ip).of(&id, 1).ip(ip).response().status;
         let ips = ["2001:db8::1", "2001:db8::2", "2001:db8:0:1::1"];
