@@ -67,18 +67,19 @@ impl Differences {
 
 /// The read position in each shard's flows.
 #[derive(Debug)]
-pub struct Cursors([Option<String>; SHARDS as usize]);
+pub struct Cursors {
+    after: [Option<String>; SHARDS as usize],
+    /// The id of the change feed, which a restored cluster needs with every cursor.
+    history: Option<String>,
+}
 
 impl Cursors {
     /// The end of the log, so that an audit need not read the flows of earlier sales. If the node
     /// cannot tell, for example because it has no change feed, it is the start of the log.
     pub async fn at_end(node: &AdminClient) -> Self {
-        let end = node
-            .get_json("/v1/changes?after=now")
-            .await
-            .ok()
-            .and_then(|page| Some(page["next"].as_str()?.to_owned()));
-        Cursors(std::array::from_fn(|_| end.clone()))
+        let page = node.get_json("/v1/changes?after=now").await.unwrap_or_default();
+        let text = |field: &str| page[field].as_str().map(str::to_owned);
+        Cursors { after: std::array::from_fn(|_| text("next")), history: text("history") }
     }
 
     /// Reads and replays all new flows.
@@ -100,9 +101,11 @@ impl Cursors {
         shard: u16,
         replay: &mut FlowReplay<'_>,
     ) -> Result<bool, LoadTestError> {
-        let slot = &mut self.0[usize::from(shard)];
+        let slot = &mut self.after[usize::from(shard)];
         let after = slot.as_deref().map(|cursor| format!("&after={cursor}")).unwrap_or_default();
-        let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}");
+        let history =
+            self.history.as_deref().map(|id| format!("&history={id}")).unwrap_or_default();
+        let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}{history}");
         let body = node.get(&path).await?;
 
         let wrong =

@@ -23,6 +23,7 @@ use super::staging::{StagingDir, check_empty};
 use super::{Contents, READ_BYTES, inspect};
 use crate::base::cluster::desired_state::Cluster;
 use crate::base::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
+use crate::base::cluster::history::HistoryChange;
 use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::base::cluster::placement::{Placement, plan};
 use crate::base::cluster::state::MetaState;
@@ -301,7 +302,8 @@ fn write_meta(
     cut: &Cut,
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
-    let state = single_node_state(meta, source_id, cut, options).encode();
+    let state =
+        single_node_state(meta, source_id, store.identity().history(), cut, options).encode();
     GroupStart::new(cut, options)
         .write(store, |out| out.write_all(&state))
         .map_err(|source| write_error(cut, source))
@@ -321,6 +323,7 @@ fn changed() -> BackupError {
 fn single_node_state(
     state: &MetaState,
     source_id: &str,
+    history: &str,
     cut: &Cut,
     options: &RestoreOptions,
 ) -> MetaState {
@@ -332,10 +335,17 @@ fn single_node_state(
     removed.extend(source_cluster.nodes.keys());
     removed.remove(&node_id);
 
+    // Even a copy gives the source's later cursors to other changes.
+    let history = HistoryChange {
+        id: history.to_owned(),
+        replaces: vec![source_id.to_owned()],
+        entry: (0, 0, 0),
+    };
+
     let member = Member { info: info.clone(), duty: Duty::Serves };
     let mut cluster = Cluster {
         revision: source_cluster.revision + 1,
-        history: codec::Since(None),
+        history: codec::Since(Some(history)),
         restored_from: codec::Since((!options.is_copy()).then(|| source_id.to_owned())),
         primary: codec::Since(None),
         nodes: BTreeMap::from([(node_id, member)]),

@@ -214,9 +214,11 @@ impl Node {
     /// committed entries. A cursor before the first entry means the same in every feed.
     pub fn is_ambiguous(&self, cursor: u64) -> bool {
         let groups = self.groups();
-        let is_restored = groups.meta_state.borrow().cluster.restored_from.0.is_some();
+        let cluster = groups.meta_state.borrow().cluster.clone();
         let identity = groups.store.identity();
-        let has_had_other_history = is_restored || identity.history() != identity.cluster_id;
+        let has_had_other_history = cluster.history.0.is_some()
+            || cluster.restored_from.0.is_some()
+            || identity.history() != identity.cluster_id;
         has_had_other_history && cursor > cursor::before(cursor::FIRST_ENTRY)
     }
 

@@ -198,7 +198,10 @@ fn a_cursor_without_its_history_is_refused_after_a_restore() {
     let cursor = page["next"].as_str().expect("a cursor");
     source.get(&format!("/v1/changes?after={cursor}")).expect(200);
 
-    let node = restored(&mut source, "--replace", Node::builder());
+    let mut copy = restored(&mut source, "--copy", Node::builder());
+    copy.get(&format!("/v1/changes?after={cursor}")).invalid_field("history");
+
+    let node = restored(&mut copy, "--replace", Node::builder());
     take_over(&node);
     node.grab("bob", "bob").of("A", 1).granted();
     for feed in ["/v1/changes?", "/v1/flows?promotion_id=A&"] {
