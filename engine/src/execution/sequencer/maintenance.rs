@@ -80,12 +80,12 @@ impl<R> Sequencer<R> {
         let may_purge = self.count_earlier_revenue()?;
 
         let now = self.batch.context.now;
+        // Closing a promotion would dismiss its waiting orders.
+        let ends_max = if self.batch.context.are_lists_paused { 0 } else { PROMOTION_END_BUDGET };
         let mut orders = 0;
         let mut promotions = 0;
         for shard in self.shards_round_robin() {
-            for record in
-                ScheduleRules::of(self.replica.shard(shard)).ended(now, PROMOTION_END_BUDGET)
-            {
+            for record in ScheduleRules::of(self.replica.shard(shard)).ended(now, ends_max) {
                 self.accept(&smallvec![(shard, record)])?;
             }
 

@@ -28,8 +28,8 @@ pub struct DecisionContext {
     pub is_memory_full: bool,
     /// Whether too few nodes have disk space for more orders.
     pub is_disk_full: bool,
-    /// Whether waiting orders get no units, and no draw is performed. Closed lists are still
-    /// emptied, because their promotions could not be reopened otherwise.
+    /// Whether waiting orders get no units, and no draw is performed. A promotion whose time has
+    /// run out is not closed either, so it keeps its list. Closed lists are still emptied.
     pub are_lists_paused: bool,
 }
 

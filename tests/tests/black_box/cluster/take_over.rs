@@ -5,7 +5,7 @@
 use super::FAILS_OVER_WITHIN;
 use crate::http::roles::token;
 use qiang_tests::{
-    Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, wait_until,
+    Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, rfc3339, wait_until,
 };
 use serde_json::json;
 use std::path::Path;
@@ -156,12 +156,16 @@ fn nothing_expires_and_no_list_is_served_until_the_take_over() {
     let due = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
     node.promotion_by_id("draw").merge(&due).expect(200);
 
-    // Once the clock has ended a later promotion, the leader has also seen the deadline pass.
+    // The leader gets time to expire Dan's order, and to dismiss Bob from a sale that has run out.
+    let end = |ms| json!({"ends_at": rfc3339(ms)});
+    node.promotion_by_id("list").merge(&end(300)).expect(200);
     let timer = node.promotion("timer").ends_in_ms(1_500).create();
-    wait_until(FAILS_OVER_WITHIN, "a promotion has ended", || {
-        let closed = node.changes("&type=promotion.closed");
-        (!closed.is_empty()).then_some(()).ok_or_else(|| timer.state())
+    wait_until(FAILS_OVER_WITHIN, "a later promotion has ended", || {
+        let state = timer.state();
+        (state == "ended").then_some(()).ok_or(state)
     });
+    node.promotion_by_id("list").merge(&end(3_600_000)).expect(200);
+
     let states = || ["bob", "cai", "dan"].map(|order| node.order(order).state());
     assert_eq!(states(), ["waiting", "waiting", "held"]);
 
