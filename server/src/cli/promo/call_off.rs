@@ -121,7 +121,7 @@ async fn describe(
 ) -> Result<String, Failure> {
     let id = url_encode(args.promotion.promotion.as_str());
     // With a deadline, the node finds the held orders without passing the closed ones.
-    let deadline = if state == "held" { "&pay_before=2999-01-01T00:00:00Z" } else { "" };
+    let deadline = if state == "held" { "&pay_before=2500-01-01T00:00:00Z" } else { "" };
     let list = format!("/v1/orders?promotion_id={id}&state={state}{deadline}&limit=1000");
 
     let started = Instant::now();

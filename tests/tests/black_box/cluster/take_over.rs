@@ -189,6 +189,8 @@ fn a_copy_of_a_waiting_cluster_sells_at_once_and_a_replacement_waits_again() {
     let mut waiting = restored(&mut source(), "--replace", Node::builder());
     let copy = restored(&mut waiting, "--copy", Node::builder());
     copy.grab("bob", "bob").of("A", 1).granted();
+    let cursor = copy.changes("")[0]["cursor"].as_str().expect("a cursor").to_owned();
+    copy.get(&format!("/v1/changes?after={cursor}")).invalid_field("history");
 
     waiting.restart();
     take_over(&waiting);
@@ -202,10 +204,7 @@ fn a_cursor_without_its_history_is_refused_after_a_restore() {
     let cursor = page["next"].as_str().expect("a cursor");
     source.get(&format!("/v1/changes?after={cursor}")).expect(200);
 
-    let mut copy = restored(&mut source, "--copy", Node::builder());
-    copy.get(&format!("/v1/changes?after={cursor}")).invalid_field("history");
-
-    let node = restored(&mut copy, "--replace", Node::builder());
+    let node = restored(&mut source, "--replace", Node::builder());
     take_over(&node);
     node.grab("bob", "bob").of("A", 1).granted();
     for feed in ["/v1/changes?", "/v1/flows?promotion_id=A&"] {
