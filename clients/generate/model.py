@@ -23,7 +23,7 @@ OMITTED = {
     "Grab": "wait replace",
     "Order": "status",
     "Promotion": "done stale",
-    "Problem": "type title shards other_plan sheets columns notes missing line outage",
+    "Problem": "type title shards other_plan sheets guessed_encoding columns notes missing line outage",
     "Terms": "promotion_id quantity kind sku_ids",
 }
 # The terms are the fields that a new promotion and a change share.

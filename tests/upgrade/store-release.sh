@@ -35,8 +35,8 @@ wait_until() {
 # Usage: sell PREFIX. It leaves no held order, because that would expire before a test reads it.
 sell() {
     qiang promo create "$1-hall" --quantity 50 --per-pin 5
-    qiang promo create "$1-seat" --quantity 40 --pool "$1-hall" --price 49 --original-price 59 --per-key card=4
-    qiang promo create "$1-tea" --quantity 30 --title 龙井 --sku tea --price 9.90 --per-ip 25
+    qiang promo create "$1-seat" --quantity 40 --pool "$1-hall" --price 49 --original-price 59 --currency CNY --per-key card=4
+    qiang promo create "$1-tea" --quantity 30 --title 龙井 --sku tea --price 9.90 --currency CNY --per-ip 25
     qiang promo create "$1-rare" --quantity 1 --waiting-list 5
     grab "$1-cart" "$1-seat:2" "$1-tea:1" --key card=c-1
     for order in paid refunded reduced exchanged erased cancelled; do grab "$1-$order" "$1-tea:2"; done
@@ -58,7 +58,7 @@ sell() {
     post "/v1/orders/$1-settled/settle" \
         '{"items":[{"promotion_id":"'"$1"'-seat","quantity":2,"total_cents":9800,"currency":"CNY"}],"keys":{"card":"c-5"}}'
     printf 'id,quantity,price\n%s-planned,7,19.90\n' "$1" >sheet.csv
-    qiang promo import sheet.csv --plan "$1-plan"
+    qiang promo import sheet.csv --plan "$1-plan" --currency CNY
     rm sheet.csv
     qiang promo stop "$1-seat"
 }

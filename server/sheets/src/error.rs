@@ -2,6 +2,7 @@
 
 use qiang_api::Problem;
 
+use super::file::Encoding;
 use super::headings::Layout;
 
 /// Why a file cannot be imported.
@@ -33,6 +34,9 @@ pub enum SheetError {
     SeveralSheets(Vec<String>),
     #[error("it has no sheet {0:?}, only {names}", names = .1.join(", "))]
     NoSuchSheet(String, Vec<String>),
+    /// Any other error, in a file whose encoding was guessed. A wrong guess may be its cause.
+    #[error("{0}; {advice}", advice = .1.advice())]
+    AfterGuess(Box<SheetError>, Encoding),
 }
 
 pub(crate) type Result<T, E = SheetError> = std::result::Result<T, E>;
@@ -44,6 +48,7 @@ impl SheetError {
             SheetError::HeadingsMissing(layout, ..)
             | SheetError::HeadingTwice(layout, ..)
             | SheetError::MappingNeeded(layout) => Some(layout),
+            SheetError::AfterGuess(error, _) => error.layout(),
             _ => None,
         }
     }
@@ -59,29 +64,35 @@ pub(crate) fn check_count(count: usize, max: usize, what: &str) -> Result<()> {
 
 impl From<SheetError> for Problem {
     fn from(error: SheetError) -> Self {
-        let title = "File cannot be imported";
-        let detail = format!("the file cannot be imported: {error}");
-        let problem = match &error {
-            SheetError::Empty => Problem::new(400, "file_empty", title, detail),
-            SheetError::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
-            SheetError::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
-            SheetError::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
-            SheetError::HeadingsMissing(..) => Problem::new(400, "headings_missing", title, detail),
-            SheetError::HeadingTwice(..) => Problem::new(400, "heading_twice", title, detail),
-            SheetError::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
-            SheetError::InvalidMapping(parameter, reason) => Problem::invalid(parameter, reason),
-            SheetError::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
-            SheetError::SeveralSheets(names) | SheetError::NoSuchSheet(_, names) => {
-                Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
-            }
-        };
-
+        let problem = problem_of(&error, &error.to_string());
         match error.layout() {
             Some(layout) => problem
                 .with_member("columns", &layout.columns)
                 .with_member("notes", &layout.notes)
                 .with_member("missing", &layout.missing),
             None => problem,
+        }
+    }
+}
+
+fn problem_of(error: &SheetError, reason: &str) -> Problem {
+    let title = "File cannot be imported";
+    let detail = format!("the file cannot be imported: {reason}");
+    match error {
+        SheetError::Empty => Problem::new(400, "file_empty", title, detail),
+        SheetError::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
+        SheetError::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
+        SheetError::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
+        SheetError::HeadingsMissing(..) => Problem::new(400, "headings_missing", title, detail),
+        SheetError::HeadingTwice(..) => Problem::new(400, "heading_twice", title, detail),
+        SheetError::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
+        SheetError::InvalidMapping(parameter, _) => Problem::invalid(parameter, reason),
+        SheetError::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
+        SheetError::SeveralSheets(names) | SheetError::NoSuchSheet(_, names) => {
+            Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
+        }
+        SheetError::AfterGuess(cause, encoding) => {
+            problem_of(cause, reason).with_member("guessed_encoding", encoding)
         }
     }
 }

@@ -16,7 +16,6 @@ pub(crate) fn options_in(time_zone: &str) -> SheetOptions {
     SheetOptions {
         time_zone: Some(zone(time_zone).expect("a known zone")),
         currency: None,
-        default_currency: None,
         sheet: None,
         mapping: Mapping::default(),
         saved: Mapping::default(),
@@ -64,7 +63,7 @@ pub fn check_sheet(input: &[u8]) -> usize {
     let file = archive.as_deref().unwrap_or(input);
     let mut options = options_in(["Asia/Shanghai", "Europe/Berlin"][input.len() % 2]);
     options.accept_suggestions = input.len().is_multiple_of(3);
-    options.currency = input.len().is_multiple_of(5).then(|| "EUR".to_owned());
+    options.currency = (!input.len().is_multiple_of(5)).then(|| "EUR".to_owned());
     options.update = input.len().is_multiple_of(7);
     options.strict = input.len().is_multiple_of(11);
     options.time_zone.take_if(|_| input.len().is_multiple_of(13));

@@ -3,8 +3,8 @@
 //!
 //! An import has three steps. `file` turns bytes into cells, `headings` works out what each column
 //! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
-//! `preview` and `warnings` report each row to the user. `plan` compares the rows with the
-//! promotions of their plan. `write` implements the export.
+//! `preview`, `warnings` and `questions` report each row to the user. `plan` compares the rows with
+//! the promotions of their plan. `write` implements the export.
 //!
 //! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
@@ -18,6 +18,7 @@ mod fuzz_tests;
 mod headings;
 pub mod plan;
 mod preview;
+pub mod questions;
 mod row;
 #[cfg(test)]
 mod tests;
@@ -39,13 +40,14 @@ pub use error::SheetError;
 pub use fuzz_tests::check_sheet;
 pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
-pub use row::{Currency, is_pool_of_slots};
+pub use row::is_pool_of_slots;
 
 use cell::time::DateOrder;
 use error::{Result, check_count};
-use file::{FileBounds, Grid, Opened};
+use file::{Encoding, FileBounds, Grid, Opened};
 use headings::{Fit, Scorer, Table};
 use plan::{Planned, SheetPlan};
+use questions::Question;
 use warnings::Warning;
 
 /// The user's options for reading a file.
@@ -53,10 +55,8 @@ use warnings::Warning;
 pub struct SheetOptions {
     /// The zone of times that do not name one.
     pub time_zone: Option<TimeZone>,
-    /// The currency that the user states for the file. Only a column of currencies overrides it.
+    /// The currency of prices that do not name one.
     pub currency: Option<String>,
-    /// Replaces CNY as the guess for a price without a currency sign. See `row/currency.rs`.
-    pub default_currency: Option<String>,
     /// The sheet of a workbook to import.
     pub sheet: Option<String>,
     /// The user's mapping for this file. It overrides the `saved` mapping.
@@ -97,6 +97,10 @@ impl SheetOptions {
         if self.mapping.id_from.is_empty() { &self.saved.id_from } else { &self.mapping.id_from }
     }
 
+    fn encoding(&self) -> Option<Encoding> {
+        self.mapping.encoding.or(self.saved.encoding)
+    }
+
     fn date_order(&self) -> Option<DateOrder> {
         self.mapping.date_order.or(self.saved.date_order)
     }
@@ -116,6 +120,9 @@ pub struct Sheet {
     /// The name of the sheet in its workbook.
     #[serde(rename = "sheet")]
     pub name: Option<String>,
+    /// The encoding of the file, if that is a guess.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guessed_encoding: Option<Encoding>,
     /// The `cell` and `heading` of each column that is neither read nor used by a filter.
     pub ignored: Vec<Value>,
     /// The other sheets of the workbook, except empty ones.
@@ -154,6 +161,14 @@ pub struct Sheet {
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
+    let guess = if options.encoding().is_none() { file::guess_encoding(bytes) } else { None };
+    read_with(bytes, options, guess).map_err(|error| match guess {
+        Some(encoding) => SheetError::AfterGuess(Box::new(error), encoding),
+        None => error,
+    })
+}
+
+fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Encoding>) -> Result<Content> {
     let assignments = options
         .mapping
         .columns
@@ -164,7 +179,12 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         .map_err(|why| SheetError::InvalidMapping("column", why))?;
 
     let score = &|grid: &Grid| headings::score(grid, &assignments);
-    let (mut visible, hidden) = match file::open(bytes, options.bounds, score)? {
+    let encoding = options.encoding().or(guess);
+    let (mut visible, hidden) = match file::open(bytes, encoding, options.bounds, score)? {
+        // The node reads the lines, and cannot tell which ids a wrong guess has garbled.
+        Opened::Lines(_) if guess.is_some() => {
+            return Err(SheetError::OtherKind("JSON that is not in UTF-8"));
+        }
         Opened::Lines(_) if options.mapping.filters.len() + options.saved.filters.len() > 0 => {
             let reason = "a row filter needs a table, and this file is JSON".to_owned();
             return Err(SheetError::InvalidMapping("where", reason));
@@ -188,7 +208,7 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         .filter_map(|grid| grid.name)
         .collect();
 
-    let table = Table::read(&grid, &assignments, options)?;
+    let table = Table::read(&grid, &assignments, options, guess)?;
     let mentions = row::read_mentions(&table)?;
     let row::Rows { mut rows, total_rows, past_slots } = row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
@@ -199,7 +219,12 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
             other_sheets.iter().map(|name| Unread::new(Warning::UnreadSheet, None, None, name)),
         );
     }
+
+    let has_more_than_title = shared.iter().any(|unread| !unread.is_title);
     for row in &mut rows {
+        if has_more_than_title {
+            row.ask(Question::UnreadContent);
+        }
         row.add_unread(&shared, options.strict);
         // The first row reports all unread notes and sheets. Each later row reports only one sample
         // per kind of warning.
@@ -221,6 +246,7 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
 
     Ok(Content::Sheet(Box::new(Sheet {
         name: grid.name.clone(),
+        guessed_encoding: guess,
         ignored: ignored.collect(),
         ignored_sheets: [other_sheets, hidden].concat(),
         total_rows,

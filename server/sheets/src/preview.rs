@@ -15,7 +15,7 @@ use super::cell::time::time_of;
 use super::cell::{CellError, shortened};
 use super::file::cell_name;
 use super::headings::Heading;
-use super::row::Currency;
+use super::questions::Question;
 use super::warnings::Warning;
 
 /// A row and the result of importing it.
@@ -30,6 +30,9 @@ pub struct Row {
     pub promotion: Option<Value>,
     pub problems: Vec<RowProblem>,
     pub warnings: Vec<Warning>,
+    /// What the user must answer first. [`Row::find_questions`] completes the list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub questions: Vec<Question>,
     /// The pools that will keep the promotion from selling.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pool_warnings: Vec<PoolWarning>,
@@ -55,9 +58,9 @@ pub struct Row {
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub cell_warnings: Vec<Warning>,
-    /// How the currency of the price was decided.
+    /// The price has a currency that neither the row's cells nor their headings name.
     #[serde(skip)]
-    pub currency: Currency,
+    pub has_implied_currency: bool,
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
@@ -84,7 +87,7 @@ pub enum Outcome {
     Refused,
     /// In a plan: the row and its promotion are over, so the row is ignored.
     Past,
-    /// In a plan: staff have discarded or deleted the promotion, and it stays so.
+    /// In a plan or an export: staff have discarded or deleted the promotion, and it stays so.
     Removed,
     /// The promotion has ended at another time than the row says, and it stays so.
     Ended,
@@ -110,7 +113,10 @@ pub struct Unread {
     /// The heading, for a value in an unread column.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heading: Option<String>,
-    text: String,
+    pub(crate) text: String,
+    /// It is a note above the headings, which raises no question.
+    #[serde(skip)]
+    pub(crate) is_title: bool,
 }
 
 impl Unread {
@@ -120,7 +126,8 @@ impl Unread {
         heading: Option<&str>,
         text: &str,
     ) -> Self {
-        Unread { code, cell, heading: heading.map(str::to_owned), text: shortened(text) }
+        let heading = heading.map(str::to_owned);
+        Unread { code, cell, heading, text: shortened(text), is_title: false }
     }
 }
 
@@ -185,8 +192,8 @@ impl Row {
     }
 
     /// Records the node's result for this row. For a dry run, it also computes the warnings. The
-    /// dry run refuses the row if its currency is a guess that would replace the promotion's
-    /// current one.
+    /// dry run refuses the row if it would change the promotion's currency without naming the new
+    /// one itself.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         self.outcome = outcome;
         self.changes = changes;
@@ -197,15 +204,15 @@ impl Row {
             .find(|change| change["field"] == "price.currency")
             .and_then(|change| change["old"].as_str());
         if let Some(current) = converted_from
-            && self.currency.is_guess
+            && self.has_implied_currency
             && outcome == Outcome::Changed
         {
-            let guess = &self.currency.code;
+            let implied = self.term("price")["currency"].as_str().unwrap_or_default();
             let detail = format!(
-                "the promotion is not in {guess}, and the row states no currency: state one with \
-                 its code, such as {current}"
+                "the promotion is in {current}, not in {implied}: import it in {current}, or write \
+                 {implied} in the row or its heading to change the currency"
             );
-            return self.refuse("unclear_currency", &detail);
+            return self.refuse("other_currency", &detail);
         }
 
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {

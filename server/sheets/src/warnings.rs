@@ -1,5 +1,5 @@
-//! Warnings about likely mistakes in valid promotions. An interactive user is asked to confirm
-//! them, but a script is not.
+//! Warnings about likely mistakes in valid promotions. The costly ones are also
+//! [questions](crate::questions).
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub enum Warning {
     ShortLastLine,
     #[error("has a quoted cell that may contain other rows (check the quotation marks)")]
     QuotedLineBreak,
-    #[error("has text whose encoding was guessed (check it, or save the file as UTF-8)")]
+    #[error("has text whose encoding was guessed")]
     DoubtfulEncoding,
     #[error("has a value in a column that is not read")]
     UnreadRemark,
@@ -134,15 +134,18 @@ impl Warning {
             (Self::StrictWithoutPerOrder, "waiting_list", is_strict && limits[1].is_none()),
         ];
 
-        let is_concerned = |field| {
-            let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
-            changes.is_empty() || changed.any(|name| name.starts_with(field))
-        };
         checks
             .into_iter()
-            .filter(|(_, field, applies)| *applies && is_concerned(*field))
+            .filter(|(_, field, applies)| *applies && is_changed(field, changes))
             .map(|(warning, ..)| warning)
             .chain(Self::of_changed_keys(changes))
             .collect()
     }
+}
+
+/// Whether `changes` has the field at `path`, or one within it. Without changes, the promotion is
+/// new, so all its fields count.
+pub(super) fn is_changed(path: &str, changes: &[Value]) -> bool {
+    let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
+    changes.is_empty() || changed.any(|name| name.starts_with(path))
 }

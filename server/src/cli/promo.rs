@@ -25,7 +25,7 @@ use serde_json::Value;
 
 use self::call_off::CallOffArgs;
 use self::list::ListArgs;
-use self::terms::{CreateArgs, UpdateArgs, merged};
+use self::terms::{CreateArgs, UpdateArgs};
 use super::Session;
 use super::output::Output;
 use super::values::Prompt;
@@ -76,13 +76,15 @@ pub(crate) enum PromoCommand {
     VerifyDraw(verify_draw::VerifyDrawArgs),
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(
-        after_help = "Example:\n  qiang promo import sale.xlsx --plan sale --time-zone Asia/Shanghai --dry-run\n  \
+        after_help = "Example:\n  qiang promo import sale.xlsx --plan sale --time-zone Asia/Shanghai --currency CNY --dry-run\n  \
         qiang promo import sale.csv --plan sale --time-zone +08:00 --column quantity=C --ignore-column D\n  \
         qiang promo import week46.xlsx --plan weekly --time-zone +08:00 --id-from sku,start --slots each\n  \
         qiang promo import promotions.ndjson\n\n\
         A spreadsheet needs the headings 活动编号 (promotion_id) and 数量 (quantity). `promo list -o csv` \
-        prints all headings. A column that is not understood is not read, and causes a warning. In a \
-        terminal, the command suggests a field for it. Scripts should pass --strict.\n\n\
+        prints all headings. The time zone and the currency are never guessed.\n\n\
+        The command asks about costly mistakes, such as a column that is not read or a price of 0. \
+        Without a terminal, it then changes nothing, names the flag that answers each question, \
+        and exits with 2.\n\n\
         If any row of a spreadsheet is refused, nothing is created. In a JSON file, only the invalid \
         promotions are refused. In both cases the exit code is 1. It is safe to import a file again: \
         a plan applies only the cells that have changed."
@@ -159,7 +161,7 @@ async fn create(
     };
     let body = args.body(&model)?;
 
-    shown::ask_about(&body, None, prompt)?;
+    shown::ask_about(body["promotion_id"].as_str().unwrap_or_default(), &body, None, prompt)?;
 
     let created = client.post("/v1/promotions", Some(&body)).await?;
     shown::print_warnings(&created.json()?, true);
@@ -183,7 +185,10 @@ async fn update(
     };
 
     let mut change = args.body(&before)?;
-    shown::ask_about(&merged(before.clone(), &change), Some(&before), prompt)?;
+    if change["add_quantity"].as_i64() > Some(0) {
+        shown::print_added_units(args.promotion.as_str());
+    }
+    shown::ask_about(args.promotion.as_str(), &change, Some(&before), prompt)?;
 
     // An omitted price depends on the current ones, which may have changed during the question.
     if prompt.has_person() && args.terms.needs_current_price() {

@@ -293,7 +293,7 @@ pub(crate) fn read_json(path: &std::path::Path) -> Result<Value, Failure> {
 
     let bytes = bytes.map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
     let text = decode(&bytes)
-        .map_err(|_| Failure::Usage(format!("{name} is not JSON: it is not a text file")))?;
+        .map_err(|_| Failure::Usage(format!("{name} is not JSON: it is not text in UTF-8")))?;
     serde_json::from_str(&text)
         .map_err(|error| Failure::Usage(format!("{name} is not JSON: {error}")))
 }

@@ -8,22 +8,21 @@ use qiang_api::limits::CENTS_MAX;
 use super::number::{check_unambiguous, factor_in_column, multiply, split_factor, split_unit};
 use super::{CellError, Parsed, Unit, is_one_of, normalized};
 
-/// The currency of prices that do not name one.
-pub const CURRENCY_DEFAULT: &str = "CNY";
+/// The ISO 4217 code for no currency. It has two decimals, and serves to recognise an amount.
+pub(crate) const NO_CURRENCY: &str = "XXX";
 
 /// The currency codes that one sign or name can stand for, separated by `|`.
 pub(crate) type Codes = &'static str;
 
-/// Maps currency signs and names to the currency codes that they can stand for. The first code is
-/// the default. `$` has no default, so its list starts with an empty entry.
+/// Maps currency signs and names to the currency codes that they can stand for.
 #[rustfmt::skip]
-const SIGNS: [(&str, &str); 20] = [
+const SIGNS: [(&str, &str); 21] = [
     ("¥", "CNY|JPY"), ("元", "CNY|HKD|TWD|MOP"), ("rmb|yuan|人民币|人民币元|人民幣", "CNY"),
     ("€|欧元|歐元|euro|euros", "EUR"), ("£|英镑|英鎊", "GBP"), ("円|日元|日圓", "JPY"),
     ("hk$|港币|港幣|港元", "HKD"), ("nt$|台币|新台币|台幣|新台幣|臺幣|新臺幣", "TWD"),
     ("us$|美元|美金", "USD"), ("rm", "MYR"), ("s$", "SGD"), ("a$", "AUD"),
-    ("r$", "BRL"), ("rp", "IDR"), ("฿|泰铢", "THB"), ("₩", "KRW"), ("₹", "INR"), ("₫", "VND"),
-    ("₱", "PHP"), ("$|dollar|dollars", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
+    ("r$", "BRL"), ("rp", "IDR"), ("฿|泰铢", "THB"), ("₩|￦|원", "KRW"), ("₹", "INR"), ("₫", "VND"),
+    ("₱", "PHP"), ("₽|руб|руб.", "RUB"), ("$|dollar|dollars", "USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
 /// The currency codes that are recognised next to an amount or in a heading. Not every three-letter
@@ -51,23 +50,31 @@ pub fn amount(cents: u64, currency: &str) -> String {
 }
 
 /// The codes that a sign or code can stand for.
-pub(super) fn codes_of(sign: &str) -> Option<Codes> {
+pub(crate) fn codes_of(sign: &str) -> Option<Codes> {
     let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
     let code = || CODES.split('|').find(|code| code.eq_ignore_ascii_case(sign));
     known.map(|(_, currencies)| *currencies).or_else(code)
 }
 
-/// The default among `codes`, if there is one.
-pub(crate) fn default_code(codes: Codes) -> Option<&'static str> {
-    codes.split('|').next().filter(|first| !first.is_empty())
+/// The currency that the `signs` name together, if they leave exactly one. For example, only CNY is
+/// both `¥` and `元`.
+pub(crate) fn only_code(signs: &[Codes]) -> Option<&'static str> {
+    let is_common = |code: &&str| signs.iter().all(|sign| is_one_of(code, sign));
+    let mut codes = signs.first()?.split('|').filter(is_common);
+    let first = codes.next()?;
+    codes.next().is_none().then_some(first)
 }
 
-/// Parses the code, sign or name of a currency into its code.
+/// The currency that an amount such as `€9.90` names.
+pub fn currency_in(amount: &str) -> Option<&'static str> {
+    only_code(&signs_in(amount))
+}
+
+/// Parses the code, the name or an unambiguous sign of a currency into its code.
 pub fn currency(cell: &str) -> Parsed<String> {
     let text = normalized(cell);
     let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    codes_of(&text)
-        .and_then(default_code)
+    only_code(codes_of(&text).as_slice())
         .map(str::to_owned)
         .or_else(|| is_code.then(|| text.to_ascii_uppercase()))
         .ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
-use super::{Confidence, FileBounds, Result, SheetError};
+use super::{FileBounds, Result, SheetError};
 
 /// Approximate memory that a cell takes in addition to its text, in bytes.
 const CELL_BYTES: usize = 48;
@@ -20,7 +20,6 @@ pub(crate) struct Grid {
     pub name: Option<String>,
     /// The rows that are not empty.
     pub rows: BTreeMap<u32, Cells>,
-    pub encoding: Confidence,
     /// The comments on cells.
     pub(crate) comments: BTreeMap<Position, String>,
     /// The style of each cell. Cells with the default style have no entry.

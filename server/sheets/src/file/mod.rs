@@ -12,8 +12,7 @@ pub(super) use grid::{
     Cells, Grid, Oddity, Shown, Strike, cell_name, column_letters, parse_cell_name,
 };
 pub use json::has_lines as has_json_lines;
-pub use text::{BYTE_ORDER_MARK, decode};
-pub(super) use text::{Confidence, OTHER_ENCODING};
+pub use text::{BYTE_ORDER_MARK, Encoding, decode};
 
 use super::headings::{Fit, Score, Scorer};
 use super::{Result, SheetError, check_count};
@@ -58,26 +57,39 @@ pub(super) enum Opened {
     Tables(Vec<Grid>, Vec<String>),
 }
 
+/// The first bytes of a workbook, which is a ZIP archive.
+const WORKBOOK_MAGIC: &[u8] = b"PK\x03\x04";
+
+fn other_kind(bytes: &[u8]) -> Option<&'static str> {
+    OTHER_KINDS.iter().find(|(magic, _)| bytes.starts_with(magic)).map(|(_, kind)| *kind)
+}
+
+/// Guesses the encoding of a file. `None` if the file needs no guess.
+pub(super) fn guess_encoding(bytes: &[u8]) -> Option<Encoding> {
+    if bytes.starts_with(WORKBOOK_MAGIC) || other_kind(bytes).is_some() {
+        return None;
+    }
+    text::guess(bytes)
+}
+
 /// Opens a file. For CSV, it tries each separator and keeps the one that gives the best headings.
-pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Result<Opened> {
-    if bytes.starts_with(b"PK\x03\x04") {
+pub(super) fn open(
+    bytes: &[u8],
+    encoding: Option<Encoding>,
+    bounds: FileBounds,
+    score: Scorer<'_>,
+) -> Result<Opened> {
+    if bytes.starts_with(WORKBOOK_MAGIC) {
         return workbook::read(bytes, bounds);
     }
-    if let Some((_, kind)) = OTHER_KINDS.iter().find(|(magic, _)| bytes.starts_with(magic)) {
+    if let Some(kind) = other_kind(bytes) {
         return Err(SheetError::OtherKind(kind));
     }
 
-    let (text, encoding) = match text::decode_with_confidence(bytes) {
-        Ok((text, encoding)) => (text.replace("\r\n", "\n").replace('\r', "\n"), encoding),
-        // Accept JSON lines despite the decoding error. Only the lines with invalid bytes fail
-        // later.
-        Err(_) if json::has_lines(bytes) => return Ok(Opened::Lines(bytes.to_vec())),
-        Err(error) => return Err(error),
-    };
+    let text = text::decode_as(bytes, encoding)?.replace("\r\n", "\n").replace('\r', "\n");
 
     let json_error = match json::to_lines(&text) {
         Ok(lines) if lines.is_empty() => return Err(SheetError::Empty),
-        Ok(_) if encoding == Confidence::Unlikely => return Err(OTHER_ENCODING),
         Ok(lines) => return Ok(Opened::Lines(lines)),
         Err(error) => error,
     };
@@ -92,7 +104,7 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
             Err(SheetError::Damaged(format!("not JSON: {json_error}")))
         }
         Some('<') if !has_headings => Err(SheetError::OtherKind("a web page (HTML) or XML")),
-        _ => table.map(|(_, grid)| Opened::Tables(vec![Grid { encoding, ..grid }], Vec::new())),
+        _ => table.map(|(_, grid)| Opened::Tables(vec![grid], Vec::new())),
     }
 }
 
@@ -105,9 +117,17 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
         (fit, known, first_row.map_or(0, |cells| cells.filled.len()))
     };
 
+    // Excel's line `sep=;` names the separator. It stays as an empty row.
+    let (separators, text) = match text.as_bytes() {
+        [b's', b'e', b'p', b'=', separator @ (b',' | b';' | b'|' | b'\t'), b'\n', ..] => {
+            (vec![*separator], &text[5..])
+        }
+        _ => (delimited::SEPARATORS.to_vec(), text),
+    };
+
     let mut best = None::<(Score, Grid)>;
     let mut failure = None::<(Score, SheetError)>;
-    for separator in delimited::SEPARATORS {
+    for separator in separators {
         let (grid, result) = delimited::read(text, separator, bounds);
         let grid_score = score(&grid);
         match result {

@@ -8,6 +8,7 @@ use qiang_api::fields::Field;
 use serde::Serialize;
 
 use super::locate::is_requirement;
+use super::meaning::Meaning;
 use super::notes::Applied;
 use super::{Column, Heading, Table};
 use crate::cell::unit::states_other_unit;
@@ -114,7 +115,9 @@ impl Layout {
         let columns = self.columns.iter().filter_map(|column| {
             let letters = &column.letters;
             let heading = &column.heading;
-            Some(format!("column {letters} ({heading}) {}", column.problem?))
+            let words = column.unknown_words.as_ref().map(|words| format!(": {words:?}"));
+            let words = words.unwrap_or_default();
+            Some(format!("column {letters} ({heading}) {}{words}", column.problem?))
         });
         let note = |note: &Unread| format!("{note} {}", ColumnProblem::Unread);
         columns.chain(self.notes.iter().map(note)).collect()
@@ -127,6 +130,20 @@ impl Table<'_> {
         let is_tied = |heading: &Heading| ties.concat().contains(&heading.at);
         let mut layout =
             Box::new(self.report(|heading| is_tied(heading).then_some(ColumnProblem::Duplicate)));
+
+        // A row of units under the headings can hide the quantity, if its unit is not known.
+        let has_quantity_above = |heading: &Heading| {
+            let upper = Meaning::parse(&shortened(self.grid.at(self.first_row, heading.at)));
+            heading.meaning.is_none() && upper.is_some_and(|upper| upper.field == Field::Quantity)
+        };
+        if self.column(Field::Quantity).is_none()
+            && let Some(at) = self.headings.iter().position(has_quantity_above)
+            && self.is_unread(self.headings[at].at)
+        {
+            layout.columns[at].problem = Some(ColumnProblem::UnknownWords);
+            layout.columns[at].unknown_words = Some(self.headings[at].own_text.clone());
+            return Err(SheetError::MappingNeeded(layout));
+        }
 
         layout.missing = [Field::Id, Field::Quantity]
             .into_iter()
@@ -159,15 +176,17 @@ impl Table<'_> {
             match self.columns.iter().find(|column| column.at == heading.at) {
                 Some(column) => example.and_then(|_| self.problem_of(column)),
                 None if !self.may_be_note(heading) => None,
-                None => applied.lacks_column(heading, example).then_some(ColumnProblem::Unread),
+                None => applied.lacks_column(heading).then_some(ColumnProblem::Unread),
             }
         });
 
-        for (code, cell, text) in self.notes() {
+        for (code, (row, at), text) in self.notes() {
+            let cell = cell_name(at, row);
             let list =
                 if applied.lacks(text) { &mut layout.notes } else { &mut layout.skipped_notes };
             if list.len() < NOTES_MAX && !self.ignores_note(&cell, text) {
-                list.push(Unread::new(code, Some(cell), None, text));
+                let is_title = code == Warning::UnreadNote && row < self.first_row;
+                list.push(Unread { is_title, ..Unread::new(code, Some(cell), None, text) });
             }
         }
 
@@ -178,7 +197,7 @@ impl Table<'_> {
     }
 
     /// Whether a column is unread, and the user has excluded it neither as a column nor as a note.
-    pub(super) fn may_be_note(&self, heading: &Heading) -> bool {
+    fn may_be_note(&self, heading: &Heading) -> bool {
         let cell = cell_name(heading.at, self.heading_row);
         self.is_unread(heading.at) && !self.ignores_note(&cell, &heading.text)
     }
@@ -194,6 +213,10 @@ impl Table<'_> {
                 _ => None,
             };
 
+            // A column that a filter uses needs no other answer.
+            let is_filter = column.is_none() && self.ignored.contains(&heading.at);
+            let suggestion = if is_filter { None } else { self.suggestion(heading.at) };
+
             ColumnReport {
                 cell: cell_name(heading.at, self.heading_row),
                 letters: column_letters(heading.at),
@@ -204,7 +227,7 @@ impl Table<'_> {
                     .or(self.is_id_part(heading.at).then_some(Field::Id.name())),
                 problem,
                 unknown_words,
-                suggestion: self.suggestion(heading.at).map(|suggestion| SuggestionReport {
+                suggestion: suggestion.map(|suggestion| SuggestionReport {
                     field: suggestion.field.name(),
                     needs_review: suggestion.needs_review,
                 }),
@@ -236,15 +259,10 @@ impl Table<'_> {
         }
     }
 
-    /// Lists the notes, each with its cell name. A note is any text outside the promotion rows: a
-    /// title, category row, footnote or comment. A heading also counts if some of its words are not
-    /// understood.
-    pub(super) fn notes(&self) -> impl Iterator<Item = (Warning, String, &str)> {
-        self.placed_notes().map(|(code, (row, at), text)| (code, cell_name(at, row), text))
-    }
-
-    /// The same notes, each with its row and column.
-    pub(super) fn placed_notes(&self) -> impl Iterator<Item = (Warning, (u32, u32), &str)> {
+    /// Lists the notes, each with its row and column. A note is any text outside the promotion
+    /// rows: a title, category row, footnote or comment. A heading also counts if some of its words
+    /// are not understood.
+    pub(super) fn notes(&self) -> impl Iterator<Item = (Warning, (u32, u32), &str)> {
         let is_outside = |row: u32| {
             [&self.rows, &self.filtered_rows]
                 .into_iter()

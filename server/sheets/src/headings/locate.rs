@@ -107,7 +107,7 @@ impl Candidate {
             Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)
         };
 
-        self.id.is_some_and(|id| ["", grid.at(self.row, id)].contains(&cells.at(id)))
+        self.id.is_some_and(|id| ["", grid.at(self.row, id)].contains(&without_dash(cells.at(id))))
             && !has_values(cells)
             && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
     }
@@ -172,6 +172,11 @@ pub(super) fn instruction_rows(grid: &Grid, heading_row: u32) -> usize {
     1 + rows.take(INSTRUCTION_ROWS_MAX).take_while(is_instruction).count()
 }
 
+/// In a row of units, a dash stands for no unit.
+fn without_dash(text: &str) -> &str {
+    if is_one_of(text, "-|–|—") { "" } else { text }
+}
+
 /// Whether a row contains a number or a date. A heading row contains neither.
 fn has_values(cells: &Cells) -> bool {
     let is_value = |text| number::is_numeric(text) || Written::is_day(text);
@@ -197,7 +202,7 @@ impl Heading {
         for row in rows.iter().rev() {
             let text = shortened(match grid.at(*row, at) {
                 "" if !texts.is_empty() => spanning(grid, *row, at),
-                text => text,
+                text => without_dash(text),
             });
             if !text.is_empty() && !texts.contains(&text) {
                 texts.push(text);

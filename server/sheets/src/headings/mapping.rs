@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::meaning::Meaning;
 use crate::cell::time::DateOrder;
 use crate::cell::{normalized, shortened};
+use crate::file::Encoding;
 
 /// Overrides the importer's own reading of the headings.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -41,8 +42,11 @@ pub struct Mapping {
     pub current_stock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date_order: Option<DateOrder>,
-    /// An end date without a time includes that day, as it does in every plan.
-    #[serde(skip_serializing_if = "Not::not")]
+    /// The encoding of a text file without a byte-order mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<Encoding>,
+    /// Stored mappings may have this key. It has no effect.
+    #[serde(skip_serializing)]
     pub includes_end_date: bool,
     /// The plan that the sheet describes.
     #[serde(skip_serializing_if = "Option::is_none")]

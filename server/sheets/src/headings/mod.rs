@@ -3,19 +3,17 @@
 //! `locate` finds the heading rows. `meaning` parses a heading, and `name` looks up its field.
 //! `select` chooses a column for each field, following the user's `mapping`. `suggest` proposes
 //! fields for the other columns. `notes` searches the unread text for units that the import would
-//! ignore, and `currency_notes` collects the currencies that it names. `layout` builds the report.
+//! ignore. `layout` builds the report.
 //!
 //! Invariant: every non-empty cell is either read or reported as unread, unless the user has
 //! excluded it.
 
-mod currency_notes;
 mod id_from;
 mod layout;
 mod locate;
 mod mapping;
 mod meaning;
 mod name;
-mod note_scope;
 mod notes;
 #[cfg(test)]
 mod reference_tests;
@@ -36,14 +34,15 @@ use qiang_api::fields::{Field, Measure};
 use serde_json::Value;
 
 use super::cell::time::DateOrders;
-use super::cell::{is_none, is_one_of, normalized, number, shortened, trimmed, unguarded};
-use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name, column_letters};
+use super::cell::{
+    CellError, Parsed, is_none, is_one_of, normalized, number, shortened, trimmed, unguarded,
+};
+use super::file::{Cells, Encoding, Grid, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
-use currency_notes::CurrencyNotes;
 use locate::Candidate;
 use mapping::{is_same, matches};
 use meaning::Meaning;
-use suggest::Suggestion;
+use suggest::{Suggestion, is_shop_heading, key};
 
 /// The maximum number of rows that `fill_down` searches upwards for a value. A product in Shopify
 /// has at most 2,048 variants and 250 images.
@@ -74,12 +73,12 @@ pub(super) struct Table<'a> {
     pub(super) rows: Vec<u32>,
     /// The numbers of the rows that a filter leaves out, in ascending order.
     pub(super) filtered_rows: Vec<u32>,
-    pub(super) encoding: Confidence,
+    /// The file's encoding, if it is a guess that no heading confirms.
+    pub(super) doubtful_encoding: Option<Encoding>,
     suggestions: Vec<Suggestion>,
     /// Empty if each id is the text of its cell.
     pub(super) id_parts: Vec<IdPart>,
     pub(super) date_orders: DateOrders,
-    pub(super) currency_notes: CurrencyNotes,
     /// Whether any row has an original price.
     pub(super) has_original_prices: bool,
     /// See [`Mapping::current_stock`].
@@ -91,7 +90,12 @@ pub(super) struct Table<'a> {
 
 impl<'a> Table<'a> {
     /// Identifies the columns and rows. Fails if a required column is missing or is not unique.
-    pub fn read(grid: &'a Grid, mapped: &[Assignment], options: &'a SheetOptions) -> Result<Self> {
+    pub fn read(
+        grid: &'a Grid,
+        mapped: &[Assignment],
+        options: &'a SheetOptions,
+        guess: Option<Encoding>,
+    ) -> Result<Self> {
         let top = *grid.rows.keys().next().ok_or(SheetError::Empty)?;
         let candidate = Candidate::find(grid, mapped);
         let first_row = candidate.as_ref().map_or(top, |candidate| candidate.row);
@@ -100,13 +104,12 @@ impl<'a> Table<'a> {
             None => (top, Vec::new()),
         };
 
-        // Known Chinese headings prove that the encoding was guessed correctly.
-        let is_proof = |heading: &Heading| heading.meaning.is_some() && !heading.text.is_ascii();
-        let encoding = match grid.encoding {
-            _ if headings.iter().any(is_proof) => Confidence::Certain,
-            Confidence::Unlikely => return Err(OTHER_ENCODING),
-            confidence => confidence,
+        // A wrong guess does not turn bytes outside ASCII into a known name.
+        let is_proof = |heading: &Heading| match &heading.meaning {
+            Some(meaning) => !meaning.name.text.is_ascii(),
+            None => !key(&heading.text).is_ascii() && is_shop_heading(&heading.text, None),
         };
+        let doubtful_encoding = if headings.iter().any(is_proof) { None } else { guess };
 
         let has = |names| headings.iter().any(|heading| is_one_of(&heading.text, names));
         // An export of orders also has a promotion id and a quantity in each row.
@@ -134,11 +137,10 @@ impl<'a> Table<'a> {
             fill_down: Vec::new(),
             rows: below.map(|(row, _)| *row).collect(),
             filtered_rows: Vec::new(),
-            encoding,
+            doubtful_encoding,
             suggestions: Vec::new(),
             id_parts: Vec::new(),
             date_orders: DateOrders::default(),
-            currency_notes: CurrencyNotes::default(),
             has_original_prices: false,
             is_current_stock: options.mapping.current_stock,
             is_export,
@@ -152,7 +154,6 @@ impl<'a> Table<'a> {
         let cells = table.columns.iter().filter(is_time).flat_map(|column| table.values(column.at));
         table.date_orders = DateOrders::of(options.date_order(), cells);
 
-        table.currency_notes = CurrencyNotes::of(&table);
         table.has_original_prices = table
             .column(Field::OriginalPrice)
             .is_some_and(|column| table.values(column.at).next().is_some());
@@ -185,6 +186,25 @@ impl<'a> Table<'a> {
     pub(super) fn existing(&self, id: &str) -> Option<&'a Value> {
         self.lookups.borrow_mut().insert(id.to_owned());
         self.options.existing.get(id)
+    }
+
+    /// Refuses the text of an id, a SKU or a pool that a wrong guess may have garbled.
+    pub(super) fn check_encoding(&self, text: &str) -> Parsed<()> {
+        match self.doubtful_encoding {
+            Some(guess) if !trimmed(text).is_ascii() => {
+                let reason = format!("may be garbled, because {}", guess.advice());
+                Err(CellError::new("unclear_encoding", reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the row is that of a deleted promotion in an export.
+    pub(super) fn is_deleted(&self, row: u32) -> bool {
+        let says_deleted = |heading: &Heading| {
+            is_one_of(&heading.text, "state|状态") && self.grid.at(row, heading.at) == "deleted"
+        };
+        self.is_export && self.headings.iter().any(says_deleted)
     }
 
     pub(super) fn slots(&self) -> Option<SlotQuantity> {
@@ -322,8 +342,9 @@ impl<'a> Table<'a> {
     }
 
     /// Builds a mapping for saving, so that later files with these headings are read in the same
-    /// way. The mapping ignores all columns and notes that are unread now. It identifies each note
-    /// by its text and not by its cell, because in another file the same cell may state a unit.
+    /// way. The mapping ignores the columns and notes that are unread now, except a column that
+    /// looks like a term. It identifies each note by its text and not by its cell, because in
+    /// another file the same cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
         let flags = &self.options.mapping;
         let saved = &self.options.saved;
@@ -338,15 +359,33 @@ impl<'a> Table<'a> {
             format!("{field}={}", name(column.at))
         };
 
-        let unread = self.headings.iter().filter(|heading| !self.reads(heading.at));
+        // Saving `quantity=Stock` would end the question about a column Flash sale stock.
+        let is_decided = |column: &&Column| {
+            let is_rival = |suggestion: &Suggestion| {
+                suggestion.field == column.meaning.field && self.is_unread(suggestion.at)
+            };
+            column.meaning.assigned.is_some() || !self.suggestions.iter().any(is_rival)
+        };
+
+        // An empty column gets no suggestion, but the next file may fill it.
+        let is_open_term = |heading: &Heading| {
+            let is_empty_term =
+                self.values(heading.at).next().is_none() && is_shop_heading(&heading.text, None);
+            self.is_unread(heading.at) && (self.suggestion(heading.at).is_some() || is_empty_term)
+        };
+        let unread = self
+            .headings
+            .iter()
+            .filter(|heading| !self.reads(heading.at) && !is_open_term(heading));
         let notes = self.notes().map(|(_, _, text)| shortened(text));
 
         let mut mapping = saved.clone();
-        mapping.columns = self.columns.iter().map(assignment).collect();
+        mapping.columns = self.columns.iter().filter(is_decided).map(assignment).collect();
         mapping.id_from = self.options.id_from().to_vec();
         mapping.slots = self.slots();
         mapping.current_stock = self.is_current_stock;
         mapping.date_order = self.options.date_order();
+        mapping.encoding = self.options.encoding();
         mapping.plan = self.options.plan().cloned();
 
         add_new(&mut mapping.ignore_columns, unread.map(|heading| name(heading.at)));

@@ -1,9 +1,9 @@
 //! Checks whether unread text states a unit, currency, discount or time zone that the import does
 //! not use.
 //!
-//! Free text counts only if an entire phrase of it is a unit. It can then stop the import, or help
-//! `row/currency.rs` choose a guess. Any row can be a note, so the prices are collected once in
-//! advance instead of once per note.
+//! Free text counts only if an entire phrase of it is a unit. It can then stop the import, but
+//! never changes a promotion. Any row can be a note, so the prices are collected once in advance
+//! instead of once per note.
 
 use std::collections::HashSet;
 
@@ -42,8 +42,8 @@ const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|sec
 pub(super) struct Applied<'a> {
     table: &'a Table<'a>,
     currencies: HashSet<&'a str>,
-    /// What the notes say that contradict a price's currency.
-    contradicted: HashSet<Codes>,
+    /// The currencies of the prices that name none themselves.
+    implied_currencies: HashSet<&'a str>,
     /// The sale prices as whole percentages of the original prices.
     percentages: HashSet<u64>,
     /// The differences between the two prices, in minor units.
@@ -52,7 +52,6 @@ pub(super) struct Applied<'a> {
 
 impl<'a> Applied<'a> {
     pub(super) fn new(table: &'a Table<'a>, rows: &'a [Row]) -> Self {
-        let valid_rows = rows.iter().filter(|row| row.promotion.is_some());
         let prices = rows.iter().filter_map(|row| row.promotion.as_ref()?.get("price"));
         let amounts = prices.clone().filter_map(|price| {
             let sale = price["promotion_cents"].as_u64()?;
@@ -62,7 +61,11 @@ impl<'a> Applied<'a> {
         Applied {
             table,
             currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
-            contradicted: valid_rows.flat_map(|row| &row.currency.contradicted).copied().collect(),
+            implied_currencies: rows
+                .iter()
+                .filter(|row| row.has_implied_currency)
+                .filter_map(|row| row.term("price")["currency"].as_str())
+                .collect(),
             percentages: amounts
                 .clone()
                 .map(|(sale, original)| sale * 100 / original.max(1))
@@ -84,8 +87,15 @@ impl<'a> Applied<'a> {
 
     /// Whether an unread column, such as 结算货币 (currency) or 折扣 (discount), states a unit,
     /// currency, discount or time zone that the import does not use.
-    pub(super) fn lacks_column(&self, heading: &Heading, example: Option<&str>) -> bool {
-        column_note(heading, example).is_some_and(|note| self.lacks(&note))
+    pub(super) fn lacks_column(&self, heading: &Heading) -> bool {
+        let Some(note) = column_note(heading, self.table.values(heading.at).next()) else {
+            return false;
+        };
+
+        // The first value stands for the column, but any row may have another currency.
+        let values: HashSet<&str> = self.table.values(heading.at).collect();
+        let mut currencies = values.iter().filter_map(|value| money::codes_of(&normalized(value)));
+        self.lacks(&note) || currencies.any(|codes| self.lacks_currency(codes))
     }
 
     fn lacks_unit(&self, phrase: &str) -> bool {
@@ -115,10 +125,9 @@ impl<'a> Applied<'a> {
             || is_money && money.currencies.iter().any(|codes| self.lacks_currency(codes))
     }
 
-    /// Whether a note with these `codes` contradicts a price, or fits none.
+    /// Whether a price that names no currency would get another one than these `codes`.
     fn lacks_currency(&self, codes: Codes) -> bool {
-        let fits_any = self.currencies.iter().any(|currency| is_one_of(currency, codes));
-        self.contradicted.contains(codes) || !self.currencies.is_empty() && !fits_any
+        self.implied_currencies.iter().any(|currency| !is_one_of(currency, codes))
     }
 
     /// Whether some times are read in the default zone, although a note states a different zone.
@@ -163,7 +172,7 @@ impl<'a> Applied<'a> {
 }
 
 /// An unread column with this `value` as a note. `None` if the column cannot state a unit.
-pub(super) fn column_note(heading: &Heading, value: Option<&str>) -> Option<String> {
+fn column_note(heading: &Heading, value: Option<&str>) -> Option<String> {
     let name = normalized(&heading.text);
     match value {
         // A department's name may look like a currency, such as CAD.
@@ -177,25 +186,13 @@ pub(super) fn column_note(heading: &Heading, value: Option<&str>) -> Option<Stri
     }
 }
 
-/// What the currency signs and names in a note can stand for.
-pub(super) fn currencies_in(note: &str) -> Vec<Codes> {
-    let mut currencies = Vec::new();
-    for phrase in phrases(&normalized_note(note)) {
-        let mut unit = Unit::default();
-        if unit.add_word(Measure::Money, &phrase) {
-            currencies.extend(unit.currencies);
-        }
-    }
-    currencies
-}
-
 /// Normalizes a note, and joins an offset such as +8 to the name of its time zone.
-pub(super) fn normalized_note(note: &str) -> String {
+fn normalized_note(note: &str) -> String {
     normalized(note).replace(" +", "+").replace(" -", "-")
 }
 
 /// Splits a normalized note into the phrases that may each be a unit.
-pub(super) fn phrases(text: &str) -> Vec<String> {
+fn phrases(text: &str) -> Vec<String> {
     // A colon separates phrases, except in an offset such as +05:30.
     let separated = MARKERS
         .split('|')

@@ -25,9 +25,9 @@ pub(crate) const SHOP_HEADINGS: [ShopHeadings; 11] = [
         specific: "Seller SKU|Variant SKU|Item SKU|Merchant SKU|SKU Ref. No.|Product SKU|SKU code|\
             Product Code/SKU|Custom label|Variation ID|Variant ID|商家SKU编码|SKU商家编码|商家编码|规格编码|\
             规格ID|店内码/货号|商品货号",
-        general: "Product code|Item code|Item number|Item no.|Item ID|Article number|Reference|\
-            Parent SKU|ASIN|Barcode|UPC|EAN|GTIN|Artikelnummer|商品条码|商品条形码|条形码|条码|UPC码|店内码|\
-            商品代码|产品编号|产品编码|产品ID|宝贝ID|款号|商品番号",
+        general: "Product code|Item code|Item number|Item no.|Item ID|Article number|Article no.|\
+            Artikelnummer|Artikelnr.|Art.-Nr.|Reference|店内码|商品代码|产品编号|产品编码|产品ID|宝贝ID|款号|\
+            商品番号|Parent SKU|ASIN|Barcode|UPC|EAN|GTIN|商品条码|商品条形码|条形码|条码|UPC码",
     },
     ShopHeadings {
         field: Field::Id,

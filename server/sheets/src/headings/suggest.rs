@@ -30,9 +30,13 @@ const END_WORDS: &str = "end|ending|until|till|close|deadline|bis|fin|结束|截
 
 const PRICE_WORDS: &str = "price|preis|prix|precio|价|価格";
 
-/// Words in the headings of amounts that no buyer pays for the goods.
-const OTHER_AMOUNTS: &str = "cost|wholesale|supply|purchase|commission|shipping|tax|fee|margin|\
-    weight|length|width|height|成本|进价|进货|采购|供货|结算|批发|佣金|运费|税|毛利|重量";
+/// Words in the headings of what the goods cost the shop.
+const COSTS: &str = "cost|wholesale|supply|purchase|ek|ekpreis|einkauf|einkaufspreis|\
+    einstandspreis|achat|compra|costo|coste|成本|进价|进货|采购|供货|结算|批发|仕入|原価";
+
+/// Words in the headings of other amounts that no buyer pays for the goods.
+const OTHER_AMOUNTS: &str = "commission|shipping|tax|fee|margin|weight|length|width|height|佣金|运费|\
+    税|毛利|重量";
 
 /// A field for a column.
 #[derive(Debug, Clone, Copy)]
@@ -62,14 +66,20 @@ impl Table<'_> {
 
     /// Whether a field's column has the heading of a shop system, however it was chosen.
     pub(crate) fn has_shop_heading(&self, field: Field) -> bool {
-        let heading_key = self.column(field).map(|column| key(&self.heading(column.at).text));
-        SHOP_HEADINGS
-            .iter()
-            .filter(|list| list.field == field)
-            .flat_map(|list| [list.specific, list.general])
-            .flat_map(|names| names.split_terminator('|'))
-            .any(|name| Some(key(name)) == heading_key)
+        let heading = self.column(field).map(|column| self.heading(column.at));
+        heading.is_some_and(|heading| is_shop_heading(&heading.text, Some(field)))
     }
+}
+
+/// Whether shop systems use a heading for `field`, or for any field.
+pub(super) fn is_shop_heading(heading: &str, field: Option<Field>) -> bool {
+    let heading_key = key(heading);
+    SHOP_HEADINGS
+        .iter()
+        .filter(|list| field.is_none_or(|field| field == list.field))
+        .flat_map(|list| [list.specific, list.general])
+        .flat_map(|names| names.split_terminator('|'))
+        .any(|name| key(name) == heading_key)
 }
 
 /// The suggestions for a table whose known headings have been assigned.
@@ -150,6 +160,7 @@ impl<'a> Search<'a> {
             }
 
             Field::Quantity => self.sample(at).any(number::is_numeric),
+            Field::Price => self.may_be_price(at),
             Field::OriginalPrice => {
                 self.column(Field::Price).is_some() && self.sample(at).any(is_amount)
             }
@@ -239,8 +250,15 @@ impl<'a> Search<'a> {
         };
 
         !mentions(&name, OTHER_AMOUNTS)
+            && self.may_be_price(heading.at)
             && self.mostly(heading.at, |cell| amount(cell).is_some())
             && (mentions(&name, PRICE_WORDS) || self.mostly(heading.at, has_form))
+    }
+
+    /// Rules out a cost, and a column of zeros, which a shop's export has for "no special price".
+    fn may_be_price(&self, at: u32) -> bool {
+        let name = normalized(&split_camel_case(&self.table.heading(at).text));
+        !mentions(&name, COSTS) && self.table.values(at).any(|cell| amount(cell) != Some(0))
     }
 
     /// Whether column `at` has a lower amount than `other` in some row, and a higher one in none.
@@ -339,7 +357,18 @@ fn is_period(cell: &str) -> bool {
 
 /// An amount in minor units of whichever currency it names.
 fn amount(cell: &str) -> Option<u64> {
-    let currency =
-        money::codes_in(cell).unwrap_or_default().split('|').find(|code| !code.is_empty());
-    money::cents(cell, currency.unwrap_or(money::CURRENCY_DEFAULT)).ok()
+    let currency = money::codes_in(cell).and_then(|codes| codes.split('|').next());
+    money::cents(cell, currency.unwrap_or(money::NO_CURRENCY)).ok()
+}
+
+/// Turns `UnitCost` into `Unit Cost`.
+fn split_camel_case(heading: &str) -> String {
+    let mut words = String::new();
+    for c in heading.chars() {
+        if c.is_uppercase() && words.ends_with(char::is_lowercase) {
+            words.push(' ');
+        }
+        words.push(c);
+    }
+    words
 }

@@ -2,10 +2,12 @@
 //! stores the year in which it first read each such date. A mark is a statement without a
 //! promotion, so retention never purges it. Its id is `year:HASH:2027`.
 //!
-//! A row that is read as more than 183 days old creates no sale, even if it has no end, and the
-//! preview lists it. Two rows need a written year: one whose SKU and date were still in the sheet
-//! from last year, and one that is more than 273 days old when the plan first sees it, as after a
-//! rebuild from SQL. The second would be read as a coming sale, with the warning `year_assumed`.
+//! A new row that is read as past is refused, and gets no mark. A row whose mark makes it more than
+//! 183 days old creates no sale, even if it has no end, and the preview lists it.
+//!
+//! Two more rows need a written year: one whose SKU and date were still in the sheet from last
+//! year, and one that is more than 273 days old when the plan first sees it, as after a rebuild
+//! from SQL. The second would be read as a coming sale, with the warning `year_assumed`.
 //!
 //! Invariant: a row keeps its year for as long as it stays in the sheet.
 

@@ -7,8 +7,9 @@ use qiang_api::fields::{Field, Measure};
 
 use super::RowReader;
 use crate::cell::{CellError, Written, money, number};
-use crate::file::{Confidence, Oddity, Shown, Strike};
+use crate::file::{Oddity, Shown, Strike};
 use crate::headings::Column;
+use crate::questions::Question;
 use crate::warnings::Warning;
 
 const HIDDEN_ROW: &str = "the row is hidden or filtered out: unhide it to import it, or skip it";
@@ -27,7 +28,7 @@ impl RowReader<'_> {
         }
 
         let mut texts = table.columns.iter().map(|column| cells.at(column.at));
-        if table.encoding == Confidence::Doubtful && !texts.all(str::is_ascii) {
+        if table.doubtful_encoding.is_some() && !texts.all(str::is_ascii) {
             self.row.warn(Warning::DoubtfulEncoding);
         }
     }
@@ -41,7 +42,7 @@ impl RowReader<'_> {
         let is_beyond = |(column, _): &(u32, String)| *column as usize >= width;
         let is_split = |pair: &[(u32, String)]| {
             let number = format!("{},{}", pair[0].1, pair[1].1);
-            pair[0].0 + 1 == pair[1].0 && money::cents(&number, money::CURRENCY_DEFAULT).is_ok()
+            pair[0].0 + 1 == pair[1].0 && money::cents(&number, money::NO_CURRENCY).is_ok()
         };
         if fields > width && (filled.iter().any(is_beyond) || filled.windows(2).any(is_split)) {
             let detail = format!(
@@ -55,7 +56,10 @@ impl RowReader<'_> {
             Some(Oddity::Hidden) => self.row.refuse("hidden_row", HIDDEN_ROW),
             Some(Oddity::QuotedRows) => self.row.refuse("stray_quote", STRAY_QUOTE),
             Some(Oddity::QuotedLine) => self.row.warn(Warning::QuotedLineBreak),
-            Some(Oddity::Unterminated) if fields < width => self.row.warn(Warning::ShortLastLine),
+            Some(Oddity::Unterminated) if fields < width => {
+                self.row.warn(Warning::ShortLastLine);
+                self.row.ask(Question::ShortLastLine);
+            }
             _ => {}
         }
     }

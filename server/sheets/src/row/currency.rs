@@ -1,115 +1,41 @@
-//! Decides the currency of a row's price. The manual has the order of precedence as a table, in
-//! `docs/reference/spreadsheet-formats.md`.
+//! Decides the currency of a row's price. The manual's spreadsheet formats list the sources.
 //!
-//! Invariant: only [`RowReader::currency`] chooses a row's currency. The parser of amounts, the
-//! check of the notes and the preview act on its result.
+//! Invariant: the currency is never guessed.
 
 use qiang_api::fields::Field;
 
 use super::RowReader;
-use crate::cell::is_one_of;
-use crate::cell::money::{self, CURRENCY_DEFAULT, Codes, default_code, signs_in};
-
-/// The currency of a row's price.
-#[derive(Debug, Clone, Default)]
-pub struct Currency {
-    pub(crate) code: String,
-    /// Nothing states the currency, so it may not replace that of an existing promotion.
-    pub(crate) is_guess: bool,
-    /// What the notes say that contradict this currency. They stop the import.
-    pub(crate) contradicted: Vec<Codes>,
-}
-
-impl Currency {
-    fn stated(code: &str) -> Self {
-        Currency { code: code.to_owned(), ..Currency::default() }
-    }
-}
+use super::times::Schedule;
+use crate::cell::money::{self, Codes, codes_of, only_code, signs_in};
+use crate::cell::{CellError, is_one_of, normalized};
 
 impl RowReader<'_> {
-    /// The row's currency. The first step that finds one decides.
-    pub(super) fn currency(&mut self) -> Currency {
-        let table = self.table;
-        let notes = &table.currency_notes;
-
-        // 1. The currency cell. 2. The user's `currency`.
-        let cell = self.read(Field::Currency, |cell, _| money::currency(cell));
-        if let Some(code) = cell.as_ref().or(table.options.currency.as_ref()) {
-            return Currency::stated(code);
+    /// The row's currency. Refuses the row if nothing states one.
+    pub(super) fn currency(&mut self, schedule: &Schedule) -> Option<String> {
+        // A currency cell with a sign such as `¥` only narrows the choice, as that sign does in a
+        // price.
+        let cell = self.given(Field::Currency).map(|(cell, _)| cell);
+        let cell_sign = cell.and_then(|cell| codes_of(&normalized(cell)));
+        if cell.is_some() && cell_sign.is_none_or(|sign| only_code(&[sign]).is_some()) {
+            return self.read(Field::Currency, |cell, _| money::currency(cell));
         }
 
-        // 3. An unambiguous sign or heading. Both prices have one currency, so the heading of the
-        // original price also counts in a row without one, if other rows use that column.
-        let own_signs = self.price_signs();
-        let other_heading = self.heading_of_absent_original_price();
-        let all_signs = [&own_signs, other_heading].concat();
-        let stated = match only_code(&own_signs) {
-            None if table.has_original_prices => only_code(&all_signs),
-            code => code,
+        let mut signs = self.price_signs();
+        signs.extend(cell_sign);
+        let with_heading = [&signs, self.heading_of_original_prices()].concat();
+        if let Some(code) = only_code(&signs).or_else(|| only_code(&with_heading)) {
+            return Some(code.to_owned());
+        }
+
+        self.row.has_implied_currency = true;
+        let implied = self.table.options.currency.clone().or_else(|| self.sale_currency(schedule));
+        let (field, reason) = match implied {
+            Some(code) if cell_sign.is_none_or(|sign| is_one_of(&code, sign)) => return Some(code),
+            Some(code) => (Field::Currency, format!("is not {code}: write the currency's code")),
+            None => (Field::Price, "does not say which currency it is in".to_owned()),
         };
-        if let Some(code) = stated {
-            return Currency::stated(code);
-        }
-
-        // The user's default, unless a note says CNY. A sign in a note has its default meaning.
-        let user_default = table.options.default_currency.as_deref();
-        let user_default = user_default.filter(|code| *code != CURRENCY_DEFAULT);
-        let fallback = match user_default {
-            Some(code) if !notes.name(CURRENCY_DEFAULT) => code,
-            _ => CURRENCY_DEFAULT,
-        };
-
-        // A note does not describe a price whose own sign rules it out, as `¥` rules out USD.
-        let mut row_notes = notes.about(self.row.number);
-        row_notes.retain(|note| own_signs.iter().all(|sign| overlap(sign, note)));
-        let is_confirmed = |code: &str| row_notes.iter().any(|note| is_one_of(code, note));
-        let against = |code: &str| if is_confirmed(code) { Vec::new() } else { row_notes.clone() };
-
-        // 4. The default meaning of an ambiguous sign. 5. That of the other heading. A template
-        // often has a column that nobody uses, so the heading of such a column yields to a note.
-        let yields = |code: &str| {
-            let is_unused = own_signs.is_empty() && !table.has_original_prices;
-            let is_supported = if row_notes.is_empty() {
-                notes.all().any(|note| is_one_of(code, note))
-            } else {
-                is_confirmed(code)
-            };
-            // The note may be about other rows, which name that currency themselves.
-            let has_note = notes.all().any(|note| {
-                default_code(note) == Some(fallback)
-                    && (is_confirmed(fallback) || !notes.is_named_in_rows(note))
-            });
-            is_unused && !is_supported && code != fallback && has_note
-        };
-        let signed = all_signs.iter().copied().find_map(default_code);
-        if let Some(code) = signed.filter(|code| !yields(code)) {
-            // Ambiguous signs can state a currency together: only CNY is both `¥` and `元`.
-            let mut agreeing = [all_signs.as_slice(), &row_notes].concat();
-            agreeing.retain(|codes| is_one_of(code, codes));
-            let is_guess = only_code(&agreeing).is_none();
-            return Currency { code: code.to_owned(), is_guess, contradicted: against(code) };
-        }
-
-        // If the heading has yielded to a note further down, the import stops. That note may not be
-        // about this row.
-        if signed.is_some()
-            && let Some(note) = notes.only_below(self.row.number, fallback)
-        {
-            let contradicted = vec![note];
-            return Currency { code: fallback.to_owned(), is_guess: true, contradicted };
-        }
-
-        // 6. The user's default. It is the weakest guess, so every note must confirm it. It does
-        // not choose what `$` stands for.
-        if user_default.is_some() && own_signs.is_empty() {
-            let mut contradicted: Vec<Codes> = notes.all().chain(row_notes).collect();
-            contradicted.retain(|note| default_code(note) != Some(fallback));
-            return Currency { code: fallback.to_owned(), is_guess: true, contradicted };
-        }
-
-        // 7. CNY. The parser of amounts then refuses a `$`.
-        let contradicted = against(CURRENCY_DEFAULT);
-        Currency { code: CURRENCY_DEFAULT.to_owned(), is_guess: true, contradicted }
+        self.refuse(field, &CellError::new("unclear_currency", reason));
+        None
     }
 
     /// The currency signs in the row's prices, and in the headings of those prices.
@@ -121,30 +47,31 @@ impl RowReader<'_> {
             .collect()
     }
 
-    /// The currency signs in the heading of the original price, if the row has no such price.
-    fn heading_of_absent_original_price(&self) -> &[Codes] {
+    /// The currency signs in the heading of the original prices. They also count for a row without
+    /// one, unless no row has one. An empty column may be left over from a template.
+    fn heading_of_original_prices(&self) -> &[Codes] {
         match self.table.column(Field::OriginalPrice) {
-            Some(column) if self.given(Field::OriginalPrice).is_none() => {
-                &column.meaning.unit.currencies
-            }
+            Some(column) if self.table.has_original_prices => &column.meaning.unit.currencies,
             _ => &[],
         }
     }
-}
 
-/// The codes that all of the `signs` can stand for.
-fn common_codes(signs: &[Codes]) -> impl Iterator<Item = &'static str> {
-    let candidates = signs.first().copied().unwrap_or_default().split('|');
-    candidates.filter(|code| !code.is_empty() && signs.iter().all(|sign| is_one_of(code, sign)))
-}
+    /// The currency of the sale that the row corrects. Of several slots, that is the next one.
+    fn sale_currency(&mut self, schedule: &Schedule) -> Option<String> {
+        let now = self.table.options.now;
+        let start = match schedule {
+            Schedule::Once(start) => start.as_ref(),
+            Schedule::Slots(slots) => {
+                let next = slots.iter().find(|slot| slot.end.timestamp() > now);
+                next.or(slots.last()).map(|slot| &slot.start)
+            }
+        };
 
-/// The currency that the `signs` state together, if they leave exactly one.
-fn only_code(signs: &[Codes]) -> Option<&'static str> {
-    let mut codes = common_codes(signs);
-    let first = codes.next()?;
-    codes.next().is_none().then_some(first)
-}
-
-fn overlap(one: Codes, other: Codes) -> bool {
-    common_codes(&[one, other]).next().is_some()
+        let id = if self.table.id_parts.is_empty() {
+            self.row.promotion_id.clone()
+        } else {
+            self.id_at(start, "")
+        };
+        self.table.existing(&id?)?["price"]["currency"].as_str().map(str::to_owned)
+    }
 }

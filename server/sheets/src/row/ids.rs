@@ -53,8 +53,10 @@ impl RowReader<'_> {
 
                 (IdPart::Column(at), _) => {
                     let text = table.text(self.row.number, at);
-                    let parsed =
-                        if trimmed(text).is_empty() { Err(missing()) } else { cell::id(text) };
+                    let parsed = match trimmed(text) {
+                        "" => Err(missing()),
+                        _ => table.check_encoding(text).and_then(|()| cell::id(text)),
+                    };
                     let refuse = |error| self.row.refuse_cell(table.heading(at), text, &error);
                     parsed.map_err(refuse).ok()?
                 }

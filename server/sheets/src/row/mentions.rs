@@ -72,7 +72,7 @@ impl RowReader<'_> {
         let whole_id = if self.table.id_parts.is_empty() { name.clone() } else { None };
         let mut ids = Vec::from_iter(whole_id);
 
-        let (starts, end) = match self.times() {
+        let (starts, end) = match self.checked_times() {
             Ok(Schedule::Once(start)) => (vec![start], time_of(&self.promotion["ends_at"])),
             Ok(Schedule::Slots(slots)) => {
                 let first = slots.first().map(|slot| &slot.start);

@@ -26,8 +26,8 @@ use serde_json::{Value, json};
 use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
+use super::questions::Question;
 use super::{Outcome, Result, Row, SheetError, Unread, Warning, check_count};
-pub use currency::Currency;
 use ids::UsedIds;
 pub(crate) use ids::without_start;
 pub(crate) use mentions::{Mention, read_mentions};
@@ -137,6 +137,10 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
     }
 
     omissions::check(&mut result.rows, table);
+    for row in result.rows.iter_mut().filter(|row| table.is_deleted(row.number)) {
+        row.outcome = Outcome::Removed;
+        row.problems.clear();
+    }
     Ok(result)
 }
 
@@ -183,6 +187,8 @@ struct RowReader<'a> {
     today: Timestamp,
     /// In a plan: the marks of the years that were chosen for such dates.
     year_marks: Vec<String>,
+    /// One of those years is a guess, because the plan has no mark for it yet.
+    has_new_year: bool,
     row: Row,
 }
 
@@ -195,6 +201,7 @@ impl<'a> RowReader<'a> {
             zone: None,
             today: table.options.now,
             year_marks: Vec::new(),
+            has_new_year: false,
             row: Row { number, ..Row::default() },
         }
     }
@@ -203,8 +210,8 @@ impl<'a> RowReader<'a> {
     fn terms(&mut self) -> Result<Schedule> {
         self.check_appearance();
         self.recall_year();
-        let schedule = self.times()?;
-        self.price();
+        let schedule = self.checked_times()?;
+        self.price(&schedule);
         self.other_terms();
         self.list_unread();
         Ok(schedule)
@@ -252,20 +259,22 @@ impl<'a> RowReader<'a> {
             .range((row, 0)..(row + 1, 0))
             .map(|((_, at), text)| (*at, None, text.as_str()));
 
-        let unread = comments.chain(values).filter_map(|(at, heading, text)| {
-            let (cell, code) = match heading {
-                _ if trimmed(text).is_empty() => return None,
-                Some(_) => (cell_name(at, row), Warning::UnreadRemark),
-                None if table.ignores_note(&cell_name(at, row), text) => return None,
-                None => (cell_name(at, row), Warning::UnreadComment),
+        for (at, heading, text) in comments.chain(values) {
+            let (code, question) = match heading {
+                _ if trimmed(text).is_empty() => continue,
+                Some(_) if table.suggestion(at).is_some() => {
+                    self.row.warn(Warning::UnreadTerm);
+                    (Warning::UnreadRemark, Question::UnreadTerm)
+                }
+                Some(_) => (Warning::UnreadRemark, Question::UnreadContent),
+                None if table.ignores_note(&cell_name(at, row), text) => continue,
+                None => (Warning::UnreadComment, Question::UnreadContent),
             };
-            Some(Unread::new(code, Some(cell), heading, text))
-        });
-        self.row.unread = unread.take(UNREAD_MAX).collect();
 
-        let is_unread_term = |at: u32| table.suggestion(at).is_some() && table.is_unread(at);
-        if self.cells.filled.iter().any(|(at, _)| is_unread_term(*at)) {
-            self.row.warn(Warning::UnreadTerm);
+            self.row.ask(question);
+            if self.row.unread.len() < UNREAD_MAX {
+                self.row.unread.push(Unread::new(code, Some(cell_name(at, row)), heading, text));
+            }
         }
     }
 
@@ -295,6 +304,9 @@ impl<'a> RowReader<'a> {
                 let reason = "is a formula without a value: open the file in a spreadsheet, \
                               correct or recalculate it, and save it";
                 Err(CellError::new("error_cell", reason))
+            }
+            _ if matches!(field, Field::Id | Field::Skus | Field::Pools) => {
+                self.table.check_encoding(cell).and_then(|()| parse(cell, unit))
             }
             // A space may group thousands. Spreadsheets write non-breaking spaces for that.
             None | Some("\u{a0}" | "\u{202f}" | "\u{2009}") => parse(cell, unit),

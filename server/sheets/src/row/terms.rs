@@ -6,13 +6,14 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::RowReader;
+use super::times::Schedule;
 use crate::Warning;
 use crate::cell::number::{count, duration, limit};
 use crate::cell::{self, COMMAS, CellError, Parsed, Unit, money, trimmed};
 
 impl RowReader<'_> {
     /// Sets `price`. If the row has only a sale price, that also serves as the original price.
-    pub(super) fn price(&mut self) {
+    pub(super) fn price(&mut self, schedule: &Schedule) {
         let both = [Field::OriginalPrice, Field::Price];
         let cells = both.map(|field| self.given(field));
 
@@ -29,19 +30,20 @@ impl RowReader<'_> {
         }
 
         self.require(Field::Price, "the sale price (活动价)");
-        let currency = self.currency();
+        let Some(currency) = cells[1].and_then(|_| self.currency(schedule)) else {
+            return;
+        };
 
         for field in both {
             let mut cents =
-                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency.code));
+                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency));
             if field == Field::OriginalPrice && cents == Some(0) {
                 let literal = ("/price/original_cents", cents.take().into());
                 self.row.literal_terms.push(literal);
             }
             self.set(field, cents);
         }
-        self.set(Field::Currency, &currency.code);
-        self.row.currency = currency;
+        self.set(Field::Currency, &currency);
     }
 
     /// Sets the fields that each come from a single cell, except the quantity.

@@ -53,6 +53,38 @@ pub(super) fn api_time(at: &Zoned) -> String {
 }
 
 impl RowReader<'_> {
+    /// Reads the times, and refuses a new row of a plan that is past only by a guessed year. The
+    /// plan would ignore it, or sell it at once, although it may be a coming sale.
+    pub(super) fn checked_times(&mut self) -> Result<Schedule> {
+        let schedule = self.times()?;
+        let options = self.table.options;
+        let start = schedule.first_start().map(Zoned::timestamp);
+
+        // A row without an end is past once its first day is.
+        let end = match &schedule {
+            Schedule::Once(_) => time::time_of(&self.promotion["ends_at"]),
+            Schedule::Slots(slots) => slots.iter().map(|slot| slot.end.timestamp()).max(),
+        };
+        let end = end.or_else(|| start?.checked_add(DAY).ok());
+
+        // An id without a start may also be that of an earlier sale of the same goods.
+        let existing = self.row.earlier_id.as_ref().and_then(|id| options.existing.get(id));
+        let has_sale = existing.is_some_and(|sale| {
+            !self.table.id_parts.is_empty() || time::time_of(&sale["starts_at"]) == start
+        });
+
+        if !self.has_new_year || has_sale || end.is_none_or(|end| end > options.now) {
+            return Ok(schedule);
+        }
+
+        let dates = [Field::StartDay, Field::Start, Field::EndDay];
+        let field = dates.into_iter().find(|field| self.given(*field).is_some());
+        let reason = "has no year, and may be past or coming: write the year";
+        self.refuse(field.unwrap_or(Field::End), &CellError::new("unclear_year", reason));
+        self.year_marks.clear();
+        Ok(Schedule::Once(None))
+    }
+
     /// Sets `draw`. For a row that is one promotion, it also sets `starts_at` and `ends_at`.
     pub(super) fn times(&mut self) -> Result<Schedule> {
         self.zone = self.read(Field::Zone, |cell, _| {
@@ -112,8 +144,7 @@ impl RowReader<'_> {
         Ok(starts_at)
     }
 
-    /// The end for a date without a time: the end of that day if the options say so, or else its
-    /// beginning.
+    /// The end for a date without a time: the end of that day, unless its cell shows 0:00.
     fn end_on_day(
         &mut self,
         field: Field,
@@ -121,10 +152,8 @@ impl RowReader<'_> {
         start: Option<&Zoned>,
     ) -> Result<Option<Zoned>> {
         let table = self.table;
-        let options = self.table.options;
         let style = table.column(field).map(|column| table.grid.style(self.row.number, column.at));
-        let is_included = options.plan().is_some() || options.saved.includes_end_date;
-        if !is_included || style.is_some_and(|style| style.shows_midnight) {
+        if style.is_some_and(|style| style.shows_midnight) {
             self.row.warn(Warning::EndsAsDayBegins);
             return self.moment(Some((field, day)), start);
         }
@@ -260,6 +289,7 @@ impl RowReader<'_> {
                 self.refuse(field, &CellError::new("unclear_year", reason));
             } else {
                 self.year_marks.push(key.mark(date.year()));
+                self.has_new_year |= stored_year.is_none();
             }
         }
         Some(at)

@@ -179,17 +179,16 @@ fn start_and_end_may_share_a_cell_or_a_day() {
 }
 
 #[test]
-fn an_end_that_leaves_its_last_day_out_is_warned_of() {
-    for (headings, cells, is_warned) in [
-        ("开始日期,结束日期", "2127/11/1,2127/11/11", true),
-        ("活动时间", "2127/11/1-2127/11/11", true),
-        ("开始日期,结束日期", "2127/11/1,2127/11/11 0:00", false),
-        ("开始时间,结束时间", "2127/11/1,2127年11月11日0点", false),
+fn an_end_without_a_time_includes_its_day() {
+    for (headings, cells) in [
+        ("开始日期,结束日期", "2127/11/1,2127/11/10"),
+        ("活动时间", "2127/11/1-2127/11/10"),
+        ("开始日期,结束日期", "2127/11/1,2127/11/11 0:00"),
+        ("开始时间,结束时间", "2127/11/1,2127年11月11日0点"),
     ] {
         let file = format!("id,qty,limit,{headings}\nA,1,1,{cells}");
-        assert_eq!(rows(&file)[0][1]["ends_at"], MIDNIGHT);
-        let expected = Vec::from_iter(is_warned.then_some(Warning::EndsAsDayBegins));
-        assert_eq!(warnings(file), expected, "{cells}");
+        assert_eq!(rows(&file)[0][1]["ends_at"], MIDNIGHT, "{cells}");
+        assert_eq!(warnings(file), [], "{cells}");
     }
 }
 

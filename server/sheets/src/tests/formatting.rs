@@ -132,10 +132,10 @@ fn hidden_decimals_and_a_date_marked_as_utc_get_a_warning() {
 }
 
 #[test]
-fn an_end_in_a_date_cell_gets_its_warning() {
+fn an_end_in_a_date_cell_includes_its_day() {
     let file = alone(&data("id|qty|Start|End\na|2|83226@7|83228@7"));
-    assert_eq!(rows(&file)[0][1]["ends_at"], "2127-11-12T16:00:00.000Z");
-    assert_eq!(warnings(file), [Warning::EndsAsDayBegins]);
+    assert_eq!(rows(&file)[0][1]["ends_at"], "2127-11-13T16:00:00.000Z");
+    assert_eq!(warnings(file), []);
 }
 
 #[test]

@@ -3,17 +3,17 @@
 
 mod cells;
 mod currencies;
+mod encodings;
 mod formatting;
 mod mappings;
 mod notes;
 mod plans;
+mod questions;
 mod schedules;
 mod shop_exports;
 mod suggestions;
 
 use std::cell::Cell;
-
-use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, WINDOWS_1252};
 
 use super::*;
 
@@ -34,7 +34,7 @@ pub(super) fn count_visit() {
 }
 
 /// The options for flags such as `quantity=C`, `-D` (ignore a column), `!A1` (ignore a note),
-/// `?D=yes` (a filter) and `@one` (a sheet).
+/// `?D=yes` (a filter) and `@one` (a sheet). The currency is CNY.
 fn options(flags: &[&str]) -> SheetOptions {
     let (mut mapping, mut sheet) = (Mapping::default(), None);
     for flag in flags {
@@ -46,7 +46,8 @@ fn options(flags: &[&str]) -> SheetOptions {
             _ => mapping.columns.push((*flag).to_owned()),
         }
     }
-    SheetOptions { sheet, mapping, ..fuzz_tests::options_in("Asia/Shanghai") }
+    let currency = Some("CNY".to_owned());
+    SheetOptions { currency, sheet, mapping, ..fuzz_tests::options_in("Asia/Shanghai") }
 }
 
 fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {
@@ -173,6 +174,17 @@ fn headings_in_two_rows_are_combined() {
     check("/price/promotion_cents", &prices);
     let times = "id,数量,开始,,结束,\n,,日期,时间,日期,时间\na,1,2127/11/11,20:00,2127/11/11,22:00";
     check("/ends_at", &[(times, json!(TEN))]);
+}
+
+#[test]
+fn a_row_of_units_is_read_or_names_its_unknown_unit() {
+    let file = |unit| format!("SKU,Quantity,Sale price\n-,{unit},EUR\na,5,9\n");
+    let read = first(&file("-"), &[]);
+    assert_eq!(json!([read["quantity"], read["price"]["currency"]]), json!([5, "EUR"]));
+
+    let error = sheet(file("Stk"), &[]).unwrap_err().to_string();
+    assert!(error.contains("column B") && error.ends_with("applied: \"Stk\""), "{error}");
+    assert_eq!(first(&file("Stk"), &["quantity=B"])["quantity"], 5);
 }
 
 #[test]
@@ -335,32 +347,6 @@ fn implausible_rows_get_a_warning() {
     assert_eq!(warnings("id,qty,备注\na,1,主推\nb,2,\nc,3,"), []);
     let joined = "id,title,qty\na,\"Big,10\nb,Case,20\nc,27\",30\n";
     assert_eq!(first(joined, &[]), "stray_quote");
-}
-
-#[test]
-fn short_gbk_is_read_and_other_code_pages_are_refused() {
-    let file = |title| format!("id,qty,title\na,1,{title}\n");
-    for title in ["茅台", "手机", "iPhone手机壳", "手機殼", "苹果", "大米"] {
-        let bytes = GBK.encode(&file(title)).0.into_owned();
-        let row = sheet(&bytes, &[]).unwrap().rows.remove(0);
-        assert_eq!(row.promotion.unwrap()["title"], title);
-        assert_eq!(warnings(bytes), [warnings::Warning::DoubtfulEncoding]);
-    }
-    assert_eq!(warnings(GBK.encode("编号,数量,标题\na,1,茅台\n").0), []);
-    for title in ["Café", "Größe", "£5 × 2", "Скидка", "été"] {
-        assert_eq!(first(&file(title), &[])["title"], title);
-        assert_eq!(warnings(file(title)), [], "{title}");
-    }
-    for (encoding, title) in [
-        (BIG5, "手機殼"),
-        (BIG5, "限時特賣"),
-        (EUC_KR, "휴대폰 케이스"),
-        (SHIFT_JIS, "スマホケース"),
-        (WINDOWS_1252, "Größe"),
-    ] {
-        let refused = sheet(encoding.encode(&file(title)).0, &[]).err();
-        assert_eq!(refused, Some(file::OTHER_ENCODING), "{title}");
-    }
 }
 
 #[test]

@@ -103,14 +103,14 @@ fn removing_the_last_row_leaves_its_sale_over() {
 
 #[test]
 fn a_past_row_is_ignored_whatever_its_cells_say() {
-    let rows = "M,lots,9,2127/5/1,2127/5/1,,y\nM,5,9,5月2日,5月2日,,y\nM,5,9,6月2日,,10:00,y\n\
+    let rows = "M,lots,9,2127/5/1,2127/5/1,,y\nM,5,9,6月2日,,10:00,y\n\
         M,lots,9,2127/5/3,2127/5/30,10:00,y";
     let mut options = plan(SlotQuantity::Each);
     options.bounds.rows = 9;
     let Sheet { rows, past_slots, .. } = read_rows(rows, &options);
     assert_eq!(past_slots, NonZero::new(28));
     let outcomes: Vec<Outcome> = rows.iter().map(|row| row.outcome).collect();
-    assert_eq!(outcomes, [Outcome::Past, Outcome::Past, Outcome::Valid]);
+    assert_eq!(outcomes, [Outcome::Past, Outcome::Valid]);
 }
 
 #[test]
@@ -145,21 +145,24 @@ fn an_old_row_without_a_year_does_not_become_next_years_sale() {
 }
 
 #[test]
-fn a_row_that_may_be_old_or_far_ahead_is_ignored_and_listed() {
-    let rows = "M,5,9,11月20日,,10:00,y\nE,5,9,10月1日,,,y\nT,5,9,8月20日,,10:00,y\n\
-        R,5,9,2127/11/20,,10:00,y\nS,5,9,9月20日,,10:00,y";
+fn a_new_row_that_is_past_only_by_its_guessed_year_is_refused_and_gets_no_mark() {
+    let rows = "M,5,9,11月20日,,10:00,y\nE,5,9,4月1日,,,y\nS,5,9,5月2日,5月2日,,y\n\
+        T,5,9,8月20日,,10:00,y\nR,5,9,5月30日,6月5日,,y";
     let sheet = read_rows(rows, &plan(SlotQuantity::Each));
-    let current = sheet.rows.iter().filter(|row| row.outcome != Outcome::Past);
-    let ids: Vec<&str> = current.map(Row::id).collect();
-    assert_eq!(ids, ["T-21270820-1000", "R-21271120-1000"]);
-    assert_eq!(sheet.plan.unwrap().old_rows, ["2-3", "6"]);
+
+    let codes = sheet.rows.iter().map(|row| row.problems.first().map(|problem| &*problem.code));
+    let refused = Some("unclear_year");
+    assert_eq!(codes.collect::<Vec<_>>(), [refused, refused, refused, None, None]);
+    assert_eq!(sheet.plan.unwrap().new_years.len(), 2);
 }
 
 #[test]
-fn an_end_date_includes_its_day() {
+fn an_end_date_includes_its_day_with_and_without_a_plan() {
     let file = "SKU,qty,start,end\nM,1,2127/11/10,2127/11/10\nT,1,2127/11/10,2127/11/11 0:00\n";
-    let ends = each(file, &plan(SlotQuantity::Each), "/ends_at");
-    assert_eq!(ends, json!([MIDNIGHT, MIDNIGHT]));
+    let saved = serde_json::from_str(r#"{"includes_end_date":false}"#).unwrap();
+    for options in [plan(SlotQuantity::Each), SheetOptions { saved, ..options(&[]) }] {
+        assert_eq!(each(file, &options, "/ends_at"), json!([MIDNIGHT, MIDNIGHT]));
+    }
 }
 
 #[test]

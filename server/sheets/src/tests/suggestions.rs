@@ -83,10 +83,19 @@ fn a_price_that_only_its_values_suggest_is_never_accepted() {
         ("Sale price,Shelf price\na,5,49,99", "D=original_price?"),
         ("Sale price,Net price\na,5,49,20", ""),
         ("Price,Cost price,进货价\na,5,99,20,20", ""),
+        ("Price,EKPreis,UnitCost,Preis (EK)\na,5,99.00,20.00,20.00,20.00", ""),
+        ("Price,Special price,Our price\na,5,99.00,0.00,0.00", ""),
     ] {
         let file = format!("id,qty,{columns}");
         assert_eq!(suggested(&file), expected, "{columns}");
         assert_eq!(json!(accepting(&file).unwrap().rows[0].promotion), first(&file, &[]));
+    }
+}
+
+#[test]
+fn an_article_number_is_preferred_to_a_barcode() {
+    for headings in ["EAN,Artikelnummer", "商品条码,产品编号"] {
+        assert_eq!(suggested(&format!("qty,{headings}\n5,4006381333931,A-1")), "C=sku_ids");
     }
 }
 

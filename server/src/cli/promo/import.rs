@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
 
 use clap::Args;
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_api::reply::plan_view::PlanAction;
@@ -30,6 +31,7 @@ use super::import_report::{
 use super::lines::{self, LineResult, Mode, Tally};
 use super::mapping::MappingArgs;
 use super::plan::{self, LeftoverArgs};
+use super::questions::LinesReview;
 use super::{mapping_step, parts, questions};
 use crate::cli::Session;
 use crate::cli::output::Output;
@@ -41,6 +43,9 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 /// The preview keeps all rows in memory.
 const BOUNDS: FileBounds = FileBounds { rows: 100_000, bytes: 256 << 20 };
 
+/// The most lookups of existing promotions in flight. A sheet may need one for each row.
+const LOOKUPS_AT_ONCE: usize = 32;
+
 /// The arguments of `promo import`.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
@@ -51,7 +56,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     #[arg(value_parser = |text: &str| time::zone(text).map(|_| text.to_owned()))]
     time_zone: Option<String>,
-    /// Currency for prices that do not name one (default: CNY)
+    /// Currency for prices that do not name one; it never changes the currency of a promotion
     #[arg(long, value_name = "CODE", value_parser = money::currency)]
     currency: Option<String>,
     /// The sheet to import, if a workbook has several with promotions
@@ -67,7 +72,7 @@ pub(crate) struct ImportArgs {
     update: bool,
     #[command(flatten)]
     leftovers: LeftoverArgs,
-    /// Refuse rows with a column, note, comment or sheet that is not read, instead of warning
+    /// Refuse rows with a column, note, comment or sheet that is not read, even with --yes
     ///
     /// In a plan, also refuse rows without a SKU, with two SKUs in one, or with a doubtful night.
     #[arg(long)]
@@ -112,6 +117,14 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
             return Err(args.refusal(&SheetError::TooLarge(size)));
         }
 
+        // A pipe cannot be read twice, so only its start is reviewed.
+        if args.file.is_file() {
+            let again = BufReader::new(File::open(&args.file).map_err(unreadable)?);
+            review_lines(again, mode, *prompt, client).await?;
+        } else {
+            review_lines(start.as_slice(), mode, *prompt, client).await?;
+        }
+
         let whole = BufReader::new(start.as_slice().chain(rest));
         lines::import(whole, mode, client, out).await?
     } else {
@@ -123,7 +136,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
                 import_sheet(*sheet, &options, args, *prompt, client, out).await?
             }
             Ok(Content::Lines(text)) => {
-                questions::review_lines(&text, mode, *prompt)?;
+                review_lines(text.as_slice(), mode, *prompt, client).await?;
                 lines::import(text.as_slice(), mode, client, out).await?
             }
             Err(error @ SheetError::Empty) => {
@@ -135,6 +148,29 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     };
 
     tally.end(mode, args.skip_bad)
+}
+
+/// Warns of the likely mistakes in JSON lines, and asks about them. Only the lines that may raise a
+/// question get a dry run, which shows what they change.
+async fn review_lines(
+    text: impl BufRead,
+    mode: Mode<'_>,
+    prompt: Prompt,
+    client: &Client,
+) -> Result<(), Failure> {
+    let mut review = LinesReview::read(text, mode)?;
+    let mut checked_rows = review.rows.clone();
+    send(&mut checked_rows, Mode { dry_run: true, ..mode }, client).await?;
+
+    // A line may be refused only because its pool is in a line that was not sent.
+    for (row, mut checked) in review.rows.iter_mut().zip(checked_rows) {
+        if checked.outcome != Outcome::Refused {
+            checked.questions.clear();
+            checked.find_questions();
+            *row = checked;
+        }
+    }
+    review.confirm(mode, prompt)
 }
 
 /// Parses a file. Some rows depend on the cluster's channels or on existing promotions. If the file
@@ -175,11 +211,16 @@ async fn existing(
     ids: &BTreeSet<String>,
     client: &Client,
 ) -> Result<HashMap<String, Value>, Failure> {
-    let mut existing = HashMap::new();
-    for id in ids {
+    let look_up = async |id: &String| {
         let path = format!("/v1/promotions/{}", url_encode(id));
-        match client.get(&path).await.and_then(|found| found.json()) {
-            Ok(promotion) => _ = existing.insert(id.clone(), promotion),
+        (id.clone(), client.get(&path).await.and_then(|found| found.json()))
+    };
+    let mut results = stream::iter(ids).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE);
+
+    let mut existing = HashMap::new();
+    while let Some((id, result)) = results.next().await {
+        match result {
+            Ok(promotion) => _ = existing.insert(id, promotion),
             Err(Failure::Refused(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -225,7 +266,6 @@ impl ImportArgs {
         Ok(SheetOptions {
             time_zone: zone.map(|text| time::zone(text)).transpose().map_err(invalid)?,
             currency: currency.map_err(|error| invalid(format!("currency: {error}")))?,
-            default_currency: None,
             sheet: self.sheet.clone(),
             channels: Some(Vec::new()),
             mapping: self.mapping.flags(),
@@ -272,9 +312,10 @@ async fn import_sheet(
     let mut tally = send(&mut sheet.rows, preview, client).await?;
     sheet.find_leftovers(options);
     args.leftovers.drop_pruned_overlaps(&mut sheet);
+    sheet.rows.iter_mut().for_each(Row::find_questions);
 
     let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
-    let has_unread = print_preview(&sheet, &tally, preview, zone, prompt, out)?;
+    print_preview(&sheet, &tally, preview, zone, prompt, out)?;
 
     let plan = if tally.failed == 0 { sheet.plan.as_ref() } else { None };
     let choice = plan.map_or(Ok(()), |plan| args.leftovers.review(plan, zone));
@@ -282,9 +323,17 @@ async fn import_sheet(
     let is_held_back = has_problems || choice.is_err();
     let sends = !args.dry_run && !is_held_back;
 
+    // An import that changes nothing has nothing to confirm.
+    let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
+    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
+    if has_changes {
+        questions::list(&sheet.rows, prompt.yes && !args.dry_run);
+    }
+
     if sends {
-        let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
-        questions::confirm(&sheet.rows, &tally, pruned, has_unread, prompt)?;
+        if has_changes {
+            questions::confirm(&sheet.rows, &tally, pruned, prompt)?;
+        }
         if prompt.has_person() && preview.update {
             check_preview(&sheet.rows, preview, client).await?;
         }
@@ -326,8 +375,7 @@ async fn import_sheet(
     Ok(tally)
 }
 
-/// Prints the rows with their warnings and advice. Returns whether any content was left out without
-/// the user asking for it.
+/// Prints the rows with their warnings and advice.
 fn print_preview(
     sheet: &Sheet,
     tally: &Tally,
@@ -335,8 +383,11 @@ fn print_preview(
     zone: &TimeZone,
     prompt: Prompt,
     out: &mut Output,
-) -> Result<bool, Failure> {
+) -> Result<(), Failure> {
     print_missed_terms(&sheet.layout);
+    if let Some(encoding) = sheet.guessed_encoding {
+        print_stderr(format_args!("warning: {}", encoding.advice()));
+    }
 
     // Print the table only if the cluster checked every row. Rows that failed with a server error
     // would wrongly appear as refused.
@@ -344,7 +395,7 @@ fn print_preview(
         print_table(&sheet.rows, zone, out)?;
     }
 
-    let has_unread = print_left_out(sheet, prompt.has_person() && !out.is_json());
+    print_left_out(sheet, prompt.has_person() && !out.is_json());
     print_advice(sheet);
     if preview.update && sheet.current_stock {
         print_stderr(
@@ -353,7 +404,7 @@ fn print_preview(
     }
     print_plan_notes(&sheet.rows, zone, out.is_json());
     questions::warn(&sheet.rows);
-    Ok(has_unread)
+    Ok(())
 }
 
 /// Fails if a promotion was edited while a person read the preview. The import could otherwise

@@ -9,6 +9,7 @@ use qiang_api::reply::live_view::{Difference, LiveJson};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::questions::Question;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Layout, Outcome, Row, Sheet, SheetError};
 use serde_json::{Value, json};
@@ -84,7 +85,20 @@ pub(super) fn print_advice(sheet: &Sheet) {
         |row: &Row| !row.is_pool && row.changes.iter().any(|change| change["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
 
+    let other_plans: BTreeSet<&str> =
+        rows.iter().filter_map(|row| row.plan.other_plan.as_deref()).collect();
+    let use_or_move = printable(&format!(
+        "if this sheet is a new version of that plan, import it with --plan {}; to move a sale to \
+         this plan, remove its row from the other plan's sheet, and import that with --keep",
+        other_plans.first().unwrap_or(&"NAME")
+    ));
+
     let advice = [
+        (
+            any("unclear_currency"),
+            "to state the currency of prices that name none, import once with --currency CODE and \
+             --save-mapping FILE, and then with --mapping FILE",
+        ),
         (any("duplicate_id"), "to sell one SKU at several times, add --id-from sku,start"),
         (exists, &correct_or_add),
         (!exists && any("promotion_exists"), &correct),
@@ -97,11 +111,7 @@ pub(super) fn print_advice(sheet: &Sheet) {
             dated().any(|row| moves(row) || has(row, &["already_started", "ended"])),
             "a new start moves the sale that exists; to add another sale, add --id-from sku,start",
         ),
-        (
-            rows.iter().any(|row| row.plan.other_plan.is_some()),
-            "to move a sale to this plan, remove its row from the other plan's sheet, and import \
-             that with --keep",
-        ),
+        (!other_plans.is_empty(), &use_or_move),
         (
             any("slots_needed"),
             "for one promotion per day and slot, add --slots each, or --slots shared if the slots \
@@ -227,22 +237,6 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
     ]
 }
 
-/// The row's warnings. A new price is also compared with an original price that only the promotion
-/// has.
-fn warnings_of(row: &Row) -> Vec<Warning> {
-    let mut warnings = row.warnings.clone();
-    let is_price = |change: &Value| cell(&change["field"]).starts_with("price.");
-    if row.changes.iter().any(is_price) {
-        let live = Warning::all_of(row.resulting_terms(), Timestamp::now());
-        for warning in [Warning::PriceAboveOriginal, Warning::PriceNearZero] {
-            if live.contains(&warning) && !row.warnings.contains(&warning) {
-                warnings.push(warning);
-            }
-        }
-    }
-    warnings
-}
-
 /// Prints the rows as a table, followed by their warnings and problems. Changed rows come first.
 pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
     let columns = [
@@ -287,16 +281,17 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             out.text(&line)?;
         }
 
-        // Unread content is listed once for the whole sheet.
-        let is_unread = |warning| {
-            warning == Warning::UnreadTerm || row.unread.iter().any(|unread| unread.code == warning)
+        // Unread content and a guessed encoding are reported once for the whole sheet.
+        let is_general = |warning| {
+            matches!(warning, Warning::UnreadTerm | Warning::DoubtfulEncoding)
+                || row.unread.iter().any(|unread| unread.code == warning)
         };
         let describe = |warning: &Warning| match warning {
             Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
             _ => warning.to_string(),
         };
         let words: Vec<String> =
-            warnings_of(row).iter().filter(|warning| !is_unread(**warning)).map(describe).collect();
+            row.warnings.iter().filter(|warning| !is_general(**warning)).map(describe).collect();
         let line = format!("row {number}, warning: it {}", words.join(", and "));
         if !words.is_empty() && line != previous {
             out.text(&line)?;
@@ -361,10 +356,9 @@ fn value_text(field: &str, value: &Value, price: &Value, zone: &TimeZone) -> Str
     }
 }
 
-/// Lists the parts of the file that are not imported, on stderr. Returns whether any content was
-/// left out without the user asking for it. Each column is named once, so none is named if the user
-/// `has_seen_columns`.
-pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
+/// Lists the parts of the file that are not imported, on stderr. Each column is named once, so none
+/// is named if the user `has_seen_columns`.
+pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) {
     let letters = |cell: &str| cell.trim_end_matches(char::is_numeric).to_owned();
     let mut named: HashSet<String> = sheet
         .layout
@@ -414,19 +408,20 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
         print_stderr(printable(warning));
     }
 
-    let has_unread = sheet.rows.iter().any(|row| !row.unread.is_empty());
-    if has_unread {
+    if sheet.rows.iter().any(|row| row.questions.contains(&Question::UnreadContent)) {
         print_stderr(
             "If content that is not read matters, add --column FIELD=COLUMN or --where \
-             COLUMN=VALUE. If not, --save-mapping FILE keeps it from warning again.",
+             COLUMN=VALUE. If not, --yes --save-mapping FILE answers this for later imports too.",
         );
     }
-    has_unread
 }
 
 /// The message for a file that cannot be imported, with the flags that resolve the error.
 pub(super) fn explain(file: &str, error: &SheetError) -> String {
     let summary = match error {
+        SheetError::AfterGuess(cause, encoding) => {
+            return format!("{}\nNote that {}.", explain(file, cause), encoding.advice());
+        }
         SheetError::MappingNeeded(_) => "parts of it need your decision".to_owned(),
         SheetError::ZoneNeeded { .. } => {
             let now = jiff::Zoned::now();

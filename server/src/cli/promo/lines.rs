@@ -22,7 +22,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::import_report::{describe_changes, describe_differences, idle_state};
-use super::shown::{print_warning, warning_text};
+use super::questions::adds_units;
+use super::shown::{print_added_units, print_warning, warning_text};
 use crate::cli::output::Output;
 
 /// What a node does with the lines.
@@ -52,6 +53,9 @@ pub(super) async fn import(
         let id = result.promotion_id.as_deref().unwrap_or_default();
         if let Some(warning) = Warning::of_changed_keys(&result.changes) {
             print_warning(id, warning);
+        }
+        if adds_units(&result.changes) {
+            print_added_units(id);
         }
         for warning in &result.pool_warnings {
             print_warning(id, warning);

@@ -8,7 +8,7 @@ use qiang_engine::ids::PlanName;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::DateOrder;
-use qiang_sheets::file::decode;
+use qiang_sheets::file::{Encoding, decode};
 use qiang_sheets::{Assignment, Mapping, SlotQuantity};
 
 const COLUMN_HELP: &str =
@@ -61,15 +61,20 @@ pub(super) struct MappingArgs {
     /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it
     #[arg(long, value_name = "mdy|dmy")]
     date_order: Option<DateOrder>,
+    /// The encoding of a text file without a byte-order mark, such as gbk or windows-1252
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<Encoding>,
     /// Import the sheet as this plan: only the cells that have changed since its last import apply
     ///
-    /// Edits by hand stay, past rows are ignored, and an end date without a time includes that day.
+    /// Edits by hand stay, and past rows are ignored.
     #[arg(long, value_name = "NAME")]
     plan: Option<PlanName>,
     /// Read the table with a saved mapping, or with the built-in one for shopify or woocommerce
     #[arg(long, value_name = "FILE")]
     mapping: Option<PathBuf>,
-    /// Save the columns, units and filters as a mapping that ignores everything that is unread now
+    /// Save the columns, units and filters as a mapping that ignores what is unread now
+    ///
+    /// It does not ignore a column that looks like a term, unless you pass --ignore-column.
     #[arg(long, value_name = "FILE")]
     save_mapping: Option<PathBuf>,
 }
@@ -85,6 +90,7 @@ impl MappingArgs {
             slots: self.slots,
             current_stock: self.current_stock,
             date_order: self.date_order,
+            encoding: self.encoding,
             plan: self.plan.clone(),
             ..Mapping::default()
         }
@@ -106,7 +112,7 @@ impl MappingArgs {
         }
 
         let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-        let text = decode(&bytes).map_err(|_| invalid("it is not a text file".to_owned()))?;
+        let text = decode(&bytes).map_err(|_| invalid("it is not text in UTF-8".to_owned()))?;
         serde_json::from_str(&text).map_err(|error| invalid(format!("it is not valid: {error}")))
     }
 

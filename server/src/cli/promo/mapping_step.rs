@@ -1,7 +1,8 @@
 //! The first step of an interactive import: shows how each column is read, and lets the user accept
 //! or correct the suggestions.
 //!
-//! Invariant: a suggestion applies only after the user has seen it and answered yes.
+//! Invariant: a suggestion applies only after the user has seen it and answered yes. A yes does not
+//! leave out a column that looks like a term.
 
 use std::io::{Write, stderr, stdin};
 
@@ -43,8 +44,12 @@ pub(super) fn run(
         print_columns(&layout, out)?;
         let answer = ask()?;
         if ["y", "Y", "yes"].contains(&answer.as_str()) {
-            *options = trial;
-            return Ok(());
+            let Some(term) = layout.missed_terms().into_iter().next() else {
+                *options = trial;
+                return Ok(());
+            };
+            print_stderr(printable(&format!("{term}: enter its field, or ignore it")));
+            continue;
         }
 
         let Some((field, column)) = answer.split_once('=') else {

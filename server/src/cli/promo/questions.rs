@@ -1,25 +1,25 @@
 //! What `qiang promo import` warns of, and asks about, before it changes anything.
 //!
-//! Invariant: whatever only a person is asked about is a warning for a script.
+//! Invariant: nothing is changed while a row has an unanswered [`Question`]. A script answers
+//! with flags.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::BufRead;
 
 use jiff::Timestamp;
 use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
+use qiang_sheets::file::BYTE_ORDER_MARK;
+use qiang_sheets::questions::Question;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Outcome, Row};
 use serde_json::Value;
 
 use super::import_report::listed;
 use super::lines::{Mode, Tally};
-use super::shown::print_warning;
+use super::shown::{print_added_units, print_warning};
 use crate::cli::values::Prompt;
-
-/// The warnings that a script gets for JSON lines. Those about absent terms would be noise, because
-/// an update keeps them.
-const FOR_SCRIPTS: [Warning; 2] = [Warning::PriceAboveOriginal, Warning::PriceNearZero];
 
 fn ids_of(rows: &[Row], is_meant: impl Fn(&Row) -> bool) -> Vec<String> {
     rows.iter().filter(|row| is_meant(row)).map(|row| row.id().to_owned()).collect()
@@ -30,6 +30,13 @@ fn leaves_no_end(row: &Row) -> bool {
     let is_set = row.outcome == Outcome::Valid
         || row.changes.iter().any(|change| change["field"] == "ends_at");
     is_set && row.resulting_terms()["ends_at"].is_null()
+}
+
+/// Whether the changes of an import raise a promotion's quantity.
+pub(super) fn adds_units(changes: &[Value]) -> bool {
+    changes.iter().any(|change| {
+        change["field"] == "quantity" && change["new"].as_u64() > change["old"].as_u64()
+    })
 }
 
 /// The ids of the sales that other plans have on the days of the new ones, by plan.
@@ -94,32 +101,62 @@ pub(super) fn warn(rows: &[Row]) {
             listed(Vec::from_iter(ids))
         )));
     }
+
+    let restocked = ids_of(rows, |row| adds_units(&row.changes));
+    if !restocked.is_empty() {
+        print_added_units(&listed(restocked));
+    }
 }
 
-/// Asks a person before anything changes. A script must confirm only that a plan may change the
-/// promotions that it adopts, because the plan cannot know which of their values were set by hand.
-/// It must also confirm a new sale that may repeat one outside any plan.
+/// Lists the questions on stderr, each with the flags that answer it. If the user `has_confirmed`,
+/// it lists only those that a confirmation does not answer.
+pub(super) fn list(rows: &[Row], has_confirmed: bool) {
+    let mut ids_by_question: BTreeMap<Question, Vec<String>> = BTreeMap::new();
+    for row in rows {
+        for question in &row.questions {
+            ids_by_question.entry(*question).or_default().push(row.id().to_owned());
+        }
+    }
+
+    for (question, ids) in ids_by_question {
+        let flags = match question {
+            Question::UnreadTerm => "--column, --ignore-column or --accept-suggestions",
+            _ if has_confirmed => continue,
+            _ => "--yes",
+        };
+        let subject = if ids.len() == 1 { "promotion" } else { "each of" };
+        let ids = listed(ids);
+        print_stderr(printable(&format!(
+            "question: {subject} {ids} {question}; answer with {flags}"
+        )));
+    }
+}
+
+fn has_questions(rows: &[Row]) -> bool {
+    rows.iter().any(|row| !row.questions.is_empty())
+}
+
+/// Asks before a sheet changes anything. A person is always asked, and a script only if a row has a
+/// question.
 pub(super) fn confirm(
     rows: &[Row],
     tally: &Tally,
     pruned: usize,
-    has_unread: bool,
     prompt: Prompt,
 ) -> Result<(), Failure> {
+    if rows.iter().any(|row| row.questions.contains(&Question::UnreadTerm)) {
+        let reason = "nothing is imported, because a column that looks like a term is not read: \
+                      add --column FIELD=COLUMN, --ignore-column COLUMN or --accept-suggestions";
+        return Err(Failure::Usage(reason.to_owned()));
+    }
+
     if prompt.has_person() {
         confirm_free(ids_of(rows, Row::makes_free).len(), prompt)?;
         for plan in other_sales(rows).into_keys() {
             let plan = printable(plan);
             prompt.confirm(&format!("Sell these goods in addition to the plan {plan}?"))?;
         }
-    }
-
-    let adopted = ids_of(rows, |row| row.plan.adopts && row.outcome == Outcome::Changed).len();
-    let overridden = ids_of(rows, |row| !row.plan.overrides.is_empty()).len();
-    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
-    let may_repeat = rows.iter().any(|row| !row.plan.unplanned.is_empty());
-    let must_ask = adopted > 0 || may_repeat || has_changes && prompt.has_person();
-    if !must_ask {
+    } else if !has_questions(rows) {
         return Ok(());
     }
 
@@ -130,51 +167,73 @@ pub(super) fn confirm(
     };
     let clauses = [
         (true, format!("{action} of {}", promotions(rows.len()))),
-        (adopted > 0, format!("including {adopted} that the plan adopts")),
-        (overridden > 0, format!("overriding {overridden} that staff edited by hand")),
-        (has_unread, "without the content that is not read".to_owned()),
-        (may_repeat, "in addition to the sales outside the plan".to_owned()),
         (pruned > 0, format!("and discard {pruned} that the sheet no longer has")),
+        (has_questions(rows), "despite the questions above".to_owned()),
     ];
     let clauses = clauses.into_iter().filter_map(|(applies, text)| applies.then_some(text));
     prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
 }
 
-/// JSON lines have no preview, so a person is asked to confirm only if there are warnings.
-pub(super) fn review_lines(text: &[u8], mode: Mode<'_>, prompt: Prompt) -> Result<(), Failure> {
-    let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
-    let mut free = Vec::new();
-    let mut endless = Vec::new();
-    let lines = text.split(|byte| *byte == b'\n');
-    for promotion in lines.filter_map(|line| serde_json::from_slice::<Value>(line).ok()) {
-        let id = || cell(&promotion["promotion_id"]);
-        if promotion["price"]["promotion_cents"] == 0 {
-            free.push(id());
+/// The likely mistakes in JSON lines, which have no preview.
+#[derive(Default)]
+pub(super) struct LinesReview {
+    /// The lines that may raise a question, each with the questions of its own terms.
+    pub(super) rows: Vec<Row>,
+    counts: BTreeMap<Warning, usize>,
+    endless: Vec<String>,
+}
+
+impl LinesReview {
+    pub(super) fn read(text: impl BufRead, mode: Mode<'_>) -> Result<Self, Failure> {
+        let mut review = LinesReview::default();
+        for line in text.split(b'\n') {
+            let line = line?;
+            let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+            if let Ok(promotion) = serde_json::from_slice(line) {
+                review.add(promotion, mode);
+            }
         }
+        Ok(review)
+    }
+
+    fn add(&mut self, promotion: Value, mode: Mode<'_>) {
+        let id = cell(&promotion["promotion_id"]);
 
         // In an update, an absent end stays as it is.
-        let has_no_end = promotion.get("ends_at").map_or(!mode.update, Value::is_null);
-        if has_no_end {
-            endless.push(id());
+        if promotion.get("ends_at").map_or(!mode.update, Value::is_null) {
+            self.endless.push(id.clone());
         }
-
         for warning in Warning::all_of(&promotion, Timestamp::now()) {
-            *counts.entry(warning).or_default() += 1;
+            *self.counts.entry(warning).or_default() += 1;
+        }
+
+        // An update may keep an original price that the line does not show.
+        let may_change_price = mode.update && !promotion["price"].is_null();
+        let mut row = Row { promotion_id: Some(id), promotion: Some(promotion), ..Row::default() };
+        row.find_questions();
+        if may_change_price || !row.questions.is_empty() {
+            self.rows.push(row);
         }
     }
 
-    let free_count = free.len();
-    warn_of_terms(free, endless);
+    /// A person is asked if there are warnings. A script would get too many, because an update
+    /// keeps the terms that a line omits. It gets only those about prices.
+    pub(super) fn confirm(mut self, mode: Mode<'_>, prompt: Prompt) -> Result<(), Failure> {
+        let free = ids_of(&self.rows, Row::makes_free);
+        let free_count = free.len();
+        warn_of_terms(free, self.endless);
 
-    let asks = !mode.dry_run && prompt.has_person();
-    counts.retain(|warning, _| asks || FOR_SCRIPTS.contains(warning));
-    for (warning, count) in &counts {
-        print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
-    }
+        let asks_person = !mode.dry_run && prompt.has_person();
+        self.counts.retain(|warning, _| asks_person || Question::of_price(*warning).is_some());
+        for (warning, count) in &self.counts {
+            print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
+        }
+        list(&self.rows, prompt.yes && !mode.dry_run);
 
-    if !asks || counts.is_empty() {
-        return Ok(());
+        if asks_person {
+            confirm_free(free_count, prompt)?;
+        }
+        let must_ask = has_questions(&self.rows) || asks_person && !self.counts.is_empty();
+        if must_ask && !mode.dry_run { prompt.confirm("Go ahead?") } else { Ok(()) }
     }
-    confirm_free(free_count, prompt)?;
-    prompt.confirm("Go ahead?")
 }

@@ -1,7 +1,7 @@
 //! Human-readable output of a promotion: formatted prices, local and relative times, and the
 //! confirmation prompt for likely mistakes.
 //!
-//! Invariant: nothing here changes what `-o json` prints, and scripts are never prompted.
+//! Invariant: nothing here changes what `-o json` prints.
 
 use std::fmt::Display;
 
@@ -15,10 +15,12 @@ use qiang_programs::client::Received;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::questions::Question;
 use qiang_sheets::warnings::Warning;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::terms::merged;
 use crate::cli::cells::{money_cell, shown};
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
@@ -186,13 +188,24 @@ fn distance(seconds: i64) -> String {
     if seconds > 0 { format!("in {length}") } else { format!("{length} ago") }
 }
 
-/// Asks an interactive user to confirm likely mistakes in a promotion. For an update, `before` is
-/// the old promotion, and warnings that already applied to it are skipped.
+/// Reminds the user that the shop's own stock limits what the promotions `ids` can deliver.
+pub(super) fn print_added_units(ids: &str) {
+    print_stderr(printable(&format!(
+        "note: this adds units to {ids}. Set them aside in your shop first, or buyers pay for \
+         units that the shop does not have"
+    )));
+}
+
+/// Asks a person to confirm the likely mistakes in a request `body`, and a script only the costly
+/// ones. For an update, `before` is the old promotion, and warnings that already applied to it are
+/// skipped.
 pub(super) fn ask_about(
-    promotion: &Value,
+    id: &str,
+    body: &Value,
     before: Option<&Value>,
     prompt: Prompt,
 ) -> Result<(), Failure> {
+    let promotion = &merged(before.cloned().unwrap_or_default(), body);
     let now = Timestamp::now();
     let mut warnings = Warning::all_of(promotion, now);
     let mut is_dearer = false;
@@ -210,11 +223,15 @@ pub(super) fn ask_about(
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
     }
 
+    if !prompt.has_person() {
+        warnings.retain(|warning| Question::of_price(*warning).is_some());
+    }
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    if is_dearer {
+    doubts.extend(Question::of_durations(body, &[]).as_ref().map(Question::to_string));
+    if is_dearer && prompt.has_person() {
         doubts.push("costs more than before".to_owned());
     }
-    if doubts.is_empty() || !prompt.has_person() {
+    if doubts.is_empty() || prompt.yes {
         return Ok(());
     }
 
@@ -227,7 +244,7 @@ pub(super) fn ask_about(
         print_stderr(format_args!("price: {}", prices(price)));
     }
 
-    let id = cell(&promotion["promotion_id"]);
+    let id = printable(id);
     prompt.confirm(&format!("Promotion {id} {}. Go ahead?", doubts.join(", and ")))
 }
 

@@ -14,13 +14,11 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::time_of;
 use qiang_sheets::cell::{COMMAS, ids, money};
+use qiang_sheets::questions::{DURATIONS, PLAUSIBLE_MS_MIN};
 use serde_json::{Value, json};
 
 use super::field_flags::FieldFlags;
 use crate::cli::values::read_json;
-
-/// A payment timeout or a period below this value was probably meant in another unit.
-const PLAUSIBLE_MS_MIN: u64 = 1000;
 
 /// The flags that `create` and `update` share, apart from the generated `FieldFlags`.
 #[derive(Debug, Args)]
@@ -57,8 +55,8 @@ pub(super) struct TermsArgs {
     #[arg(long, value_name = "CENTS", requires = "currency")]
     #[arg(hide = true, value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
     promotion_cents: Option<u64>,
-    /// ISO 4217 currency code; defaults to the promotion's current currency, or CNY
-    #[arg(long, value_name = "CODE", requires = "prices")]
+    /// ISO 4217 currency code; needed unless the price names one, or the promotion has one
+    #[arg(long, value_name = "CODE", requires = "prices", value_parser = money::currency)]
     currency: Option<String>,
 }
 
@@ -100,6 +98,8 @@ pub(crate) struct UpdateArgs {
     #[arg(value_name = "PROMOTION_ID")]
     pub(super) promotion: PromotionId,
     /// Adjust the stock by this many units; a negative number removes at most those that remain
+    ///
+    /// Set added units aside in your shop first.
     #[arg(long, value_name = "UNITS", allow_negative_numbers = true)]
     add_quantity: Option<i64>,
     #[command(flatten)]
@@ -131,13 +131,18 @@ impl TermsArgs {
         let mut price = json!({"currency": self.currency});
         let mut amounts = [self.promotion_cents, self.original_cents];
         if self.has_amounts() {
-            let currency = self.currency.as_deref().or(before["currency"].as_str());
-            let currency = money::currency(currency.unwrap_or(money::CURRENCY_DEFAULT))
-                .map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
+            let named = [&self.price, &self.original_price]
+                .into_iter()
+                .find_map(|amount| money::currency_in(amount.as_deref()?));
+            let Some(currency) = self.currency.as_deref().or(named).or(before["currency"].as_str())
+            else {
+                let reason = "the price has no currency: add --currency with a code such as USD";
+                return Err(Failure::Usage(reason.to_owned()));
+            };
 
             let cents = |flag: &str, amount: Option<&str>| {
                 let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));
-                let parse = |text| money::cents(text, &currency).map_err(|why| wrong(text, why));
+                let parse = |text| money::cents(text, currency).map_err(|why| wrong(text, why));
                 amount.map(parse).transpose()
             };
             amounts = [
@@ -202,7 +207,7 @@ fn warn_of_slips(fields: &Value) {
         print_stderr(format_args!("warning: --sku {sku:?} is one SKU; --skus takes several"));
     }
 
-    for field in [Field::PaymentTimeout, Field::ListPaymentTimeout, Field::LimitPeriod] {
+    for field in DURATIONS {
         let ms = field.get(fields).as_u64().filter(|ms| *ms < PLAUSIBLE_MS_MIN);
         if let (Some(ms), Some(flag)) = (ms, field.spec().flag) {
             print_stderr(format_args!(

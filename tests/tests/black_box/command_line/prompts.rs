@@ -26,7 +26,7 @@ fn saved(node: &Node, name: &str, content: &str) -> String {
 fn the_promotion_commands_work_after_a_slow_answer() {
     let node = Node::start();
     let sale = node.promotion_by_id("A");
-    confirm(&node, "promo create A --quantity 5 --price 1 --original-price 4");
+    confirm(&node, "promo create A --quantity 5 --price 1 --original-price 4 --currency EUR");
     confirm(&node, "promo update A --price 2 --add-quantity 1");
     assert_eq!(sale.remaining(), 6);
 
@@ -50,7 +50,7 @@ fn an_import_works_after_slow_answers() {
     let node = Node::start();
     let sheet = "SKU,Qty,Price,Promo Start Date\nA,5,79,2127-11-11 0:00\n";
     let sheet = saved(&node, "sheet.csv", sheet);
-    confirm(&node, &format!("promo import {sheet} --time-zone +08:00"));
+    confirm(&node, &format!("promo import {sheet} --time-zone +08:00 --currency EUR"));
     let lines = saved(&node, "lines", r#"{"promotion_id":"B","quantity":5}"#);
     confirm(&node, &format!("promo import {lines}"));
     for id in ["A", "B"] {

@@ -38,6 +38,10 @@ const RELEASED_BREAKS: [(&str, &[&str]); 3] = [
     ("0.5.0", &["Promotion.warnings[] gains any value"]),
 ];
 
+/// The breaks that the changelog gives an upgrade step. The currency of a price is never guessed,
+/// so a request that asks for a guess must fail.
+const ANNOUNCED_BREAKS: [&str; 1] = ["POST /v1/sheets/preview: parameter default_currency is gone"];
+
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
 
@@ -301,7 +305,8 @@ fn versions() -> Vec<String> {
 #[test]
 fn the_document_breaks_no_client_of_the_last_release() {
     let last = versions().pop().expect("a release");
-    let found = breaks(&released(&last), &read("../server/openapi.json"));
+    let mut found = breaks(&released(&last), &read("../server/openapi.json"));
+    found.retain(|found| !ANNOUNCED_BREAKS.contains(&found.as_str()));
     assert!(
         found.is_empty(),
         "clients of {last} would fail; see \"Change the API\" in CONTRIBUTING.md: {found:#?}"

@@ -60,12 +60,13 @@ fn the_command_line_shows_the_warnings_and_adds_a_missing_end() {
         run.ok();
         run
     };
-    let created = promo("create A --quantity 5 --price 3 --original-price 2 -o json");
+    let created =
+        promo("create A --quantity 5 --price 3 --original-price 2 --currency EUR --yes -o json");
     created.fails_naming(0, &["A costs more than its original price", "A has no end"]);
     assert_eq!(created.json()["warnings"], json!(["price_above_original"]));
     assert_eq!(promo("update A --title Tea").stderr, "");
     assert_eq!(promo("update A --ends-at +1h").stderr, "");
-    promo("update A --no-end --price 0").fails_naming(0, &["A is free", "A has no end"]);
+    promo("update A --no-end --price 0 --yes").fails_naming(0, &["A is free", "A has no end"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Preparing a sale on the command line. A person gets confirmation prompts, and a script does not.
+//! Preparing a sale on the command line. A person gets more confirmation prompts than a script.
 
 use std::process::Command;
 
@@ -42,7 +42,8 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
     let table = "活动编号,数量,开始时间,原价,活动价,SKU,备注\r\n\
         phone,500,2127/11/11 0:00,4999,3999,1，2,\r\ncase,200,,,,1.00012E+11,\r\n";
     let file = saved(&node, gb18030(table));
-    let import = |flags| in_shanghai(&node, &format!("promo import '{file}' {flags}"));
+    let import =
+        |flags| in_shanghai(&node, &format!("promo import '{file}' --currency CNY {flags}"));
     import("--skip-bad").fails_naming(2, &["C2", "--time-zone Asia/Shanghai"]);
     let held_back = import("--time-zone +08:00 --yes");
     held_back.fails_naming(1, &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"]);
@@ -88,9 +89,9 @@ fn an_error_about_the_whole_file_is_reported_once() {
 }
 
 #[test]
-fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
+fn a_person_is_asked_about_likely_mistakes() {
     let node = Node::start();
-    let hasty = "promo create A --quantity 5 --price 2 --original-price 1";
+    let hasty = "promo create A --quantity 5 --price 2 --original-price 1 --currency CNY";
     shows(
         typed(&node, hasty, "n").exits(2),
         &["begins at once", "costs more", "no limit per person", "2.00 CNY"],
@@ -106,7 +107,7 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
     }
     let unread = format!("promo import '{}'", saved(&node, "id,qty,OK\nA,5,no"));
     let asked = typed(&node, &unread, "n");
-    shows(asked.exits(2), &["SAMPLE", "not read", "that is not read? [y/N]"]);
+    shows(asked.exits(2), &["SAMPLE", "not read", "despite the questions above? [y/N]"]);
     assert_eq!(asked.stdout.matches("[y/N]").count(), 1);
     assert_eq!(node.promotion_by_id("A").response().status, 404);
     typed(&node, hasty, "y").ok();
@@ -125,12 +126,13 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
 fn a_person_confirms_or_corrects_the_suggested_columns_first() {
     let node = Node::start();
     let sheet = "SKU,Qty,Price,Our price,Promo Start Date\nA,5,79,49,2127-11-11 0:00\n";
-    let import = format!("promo import '{}' --time-zone +08:00", saved(&node, sheet));
+    let import =
+        format!("promo import '{}' --time-zone +08:00 --currency CNY", saved(&node, sheet));
     let declined = typed(&node, &import, "n");
     shows(declined.exits(2), &["starts_at (suggested)", "enter promotion_price=D"]);
     assert_eq!(declined.stdout.matches("Promo Start Date").count(), 1);
-    let confirmed = typed(&node, &import, "'price=Z\nprice=D\ny\ny'");
-    shows(confirmed.ok(), &["no column \"Z\"", "1 created"]);
+    let confirmed = typed(&node, &import, "'y\nprice=Z\nprice=D\ny\ny'");
+    shows(confirmed.ok(), &["enter its field, or ignore it", "no column \"Z\"", "1 created"]);
     let sale = node.promotion_by_id("A").view();
     assert_eq!(
         json!([sale["starts_at"], sale["price"]["promotion_cents"]]),
@@ -146,7 +148,8 @@ fn times_are_in_the_zone_of_the_user_and_prices_are_money() {
         create(&format!("--starts-at {time}"))
             .fails_naming(2, &["write 2127-11-11T00:00:00+08:00"]);
     }
-    create("--original-price 5").fails_naming(2, &["no sale price", "add --price"]);
+    create("--price 39.90").fails_naming(2, &["no currency", "--currency"]);
+    create("--original-price 5€").fails_naming(2, &["no sale price", "add --price"]);
     let created = create(&format!(
         "--starts-at {MIDNIGHT} --price 980 --original-price 1,200 --currency JPY"
     ));
@@ -204,10 +207,10 @@ fn a_promotion_with_one_price_keeps_one_price() {
         let price = &in_shanghai(&node, &format!("promo {line} -o json")).json()["price"];
         json!([price["promotion_cents"], price["original_cents"]])
     };
-    assert_eq!(prices("create A --quantity 5 --price 49"), json!([4900, 4900]));
+    assert_eq!(prices("create A --quantity 5 --price 49RMB"), json!([4900, 4900]));
     assert_eq!(prices("update A --price 59"), json!([5900, 5900]));
     assert_eq!(prices("update A --original-price 99"), json!([5900, 9900]));
-    let cents = "update A --promotion-cents 100 --currency CNY";
+    let cents = "update A --promotion-cents 100 --currency CNY --yes";
     assert_eq!(prices(cents), json!([100, 9900]));
     let one = json!({"price": {"promotion_cents": 7, "original_cents": null}});
     let changed = node.promotion_by_id("A").patch(&one).expect(200);

@@ -19,7 +19,7 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
         let file = saved(node, format!("id,qty,price,limit,SKU\n{row}\n"));
         node.cli(&[&["promo", "import", &file], flags].concat())
     };
-    import(&node, "A,100,49,2,s1", &[]).ok();
+    import(&node, "A,100,49,2,s1", &["--currency", "CNY"]).ok();
     node.grab("o-1", "alice").of("A", 2).granted();
     let by_hand = json!({"add_quantity": 20, "title": "Kept"});
     node.promotion_by_id("A").patch(&by_hand).expect(200);
@@ -30,6 +30,7 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
     for change in ["quantity 100 → 150", "49.00 CNY → 45.00 CNY", "per_pin 2 → none"] {
         assert!(preview.ok().contains(change), "{preview}");
     }
+    preview.fails_naming(0, &["adds units to A. Set them aside in your shop first"]);
     assert!(!preview.ok().contains("original price"), "{preview}");
     assert_eq!(node.promotion_by_id("A").view()["remaining"], 118);
     import(&node, corrected, &["--update"]).fails_naming(0, &["0 created, 1 updated"]);
@@ -103,19 +104,37 @@ fn the_advice_to_update_from_an_export_says_that_this_undoes_later_edits() {
 }
 
 #[test]
-fn a_correction_does_not_move_a_price_to_the_default_currency() {
+fn only_its_own_row_changes_the_currency_of_a_promotion() {
     let node = Node::start();
-    let file = saved(&node, "id,qty,price\nA,5,49\n");
-    node.cli(&["promo", "import", &file, "--currency", "USD"]).ok();
-    let unstated = node.cli(&["promo", "import", &file, "--update"]);
-    unstated.fails_naming(1, &["states no currency", "0 updated", "1 refused"]);
-    let file = saved(&node, "id,qty,原价(元),活动价\nA,5,,49\n");
-    let ambiguous = node.cli(&["promo", "import", &file, "--update"]);
-    ambiguous.fails_naming(1, &["such as USD", "1 refused"]);
-    assert_eq!(node.promotion_by_id("A").view()["price"]["currency"], "USD");
-    let file = saved(&node, "id,qty,price\nA,5,49\n");
-    let stated = node.cli(&["promo", "import", &file, "--update", "--currency", "EUR"]);
-    stated.fails_naming(0, &["1 updated"]);
+    let import = |price: &str, flags: &[&str]| {
+        let file = saved(&node, format!("id,qty,price\nA,5,{price}\n"));
+        node.cli(&[&["promo", "import", &file, "--update"], flags].concat())
+    };
+    let price = || {
+        let price = &node.promotion_by_id("A").view()["price"];
+        json!([price["promotion_cents"], price["currency"]])
+    };
+
+    import("49", &[]).fails_naming(1, &["--currency CODE and --save-mapping", "1 refused"]);
+    import("49", &["--currency", "USD"]).ok();
+    import("45", &[]).ok();
+    import("40", &["--currency", "EUR", "--yes"]).fails_naming(1, &["is in USD, not in EUR"]);
+    assert_eq!(price(), json!([4500, "USD"]));
+
+    import("€40", &[]).ok();
+    assert_eq!(price(), json!([4000, "EUR"]));
+}
+
+#[test]
+fn an_existing_sale_gets_its_last_day_only_from_an_update() {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(5).with("ends_at", "2127-11-11T00:00:00Z").create();
+    let file = saved(&node, "id,qty,End (UTC)\nA,5,2127-11-11\n");
+    node.cli(&["promo", "import", &file]).fails_naming(0, &["1 there already"]);
+
+    let updated = node.cli(&["promo", "import", &file, "--update", "--time-zone", "UTC"]);
+    assert!(updated.ok().contains("2127-11-11T00:00:00+00:00 → 2127-11-12T00:00"), "{updated}");
+    assert_eq!(sale.view()["ends_at"], "2127-11-12T00:00:00.000Z");
 }
 
 #[test]

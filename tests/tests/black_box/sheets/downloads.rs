@@ -38,9 +38,26 @@ fn promotions_are_imported_again_with_all_their_terms_and_no_cell_is_a_formula()
 }
 
 #[test]
+fn a_deleted_promotion_in_an_export_stays_deleted() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.promotion("gone").create().delete().expect(200);
+
+    for language in ["en", "zh"] {
+        let csv = node.get(&format!("/v1/promotions.csv?language={language}")).text;
+        let again = node.cli(&["promo", "import", &saved(&node, csv), "--update"]);
+        again.fails_naming(0, &["gone was discarded or deleted", "1 there already, 0 refused"]);
+    }
+}
+
+#[test]
 fn orders_of_a_promotion_have_a_row_each_with_money() {
     let node = Node::start();
-    in_shanghai(&node, "promo create A --quantity 999 --price 39.9 --original-price 59").ok();
+    in_shanghai(
+        &node,
+        "promo create A --quantity 999 --price 39.9 --original-price 59 --currency CNY",
+    )
+    .ok();
     node.promotion("B").create();
     let grab = |number: u64| {
         json!({

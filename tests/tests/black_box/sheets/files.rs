@@ -7,12 +7,10 @@ use serde_json::json;
 
 use super::{MIDNIGHT, gb18030, preview, rows, saved};
 
-fn encodings(text: &str) -> [Vec<u8>; 6] {
+fn encodings(text: &str) -> [Vec<u8>; 4] {
     let marked = format!("\u{feff}{text}");
     [
         text.into(),
-        gb18030(text),
-        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         marked.into(),
@@ -30,11 +28,28 @@ fn every_encoding_separator_and_line_end_gives_the_same_rows() {
     ]);
     for separator in [",", ";", "\t"] {
         for end in ["\n", "\r\n", "\r"] {
-            for file in encodings(&table.replace('|', separator).replace('\n', end)) {
+            let text = table.replace('|', separator).replace('\n', end);
+            for file in encodings(&text).into_iter().chain([gb18030(&text)]) {
                 assert_eq!(rows(&preview(&node, &file)), expected, "{file:?}");
             }
         }
     }
+}
+
+#[test]
+fn a_sku_outside_ascii_is_imported_only_in_a_stated_encoding() {
+    let node = Node::start();
+    let bytes = encoding_rs::SHIFT_JIS.encode("SKU,Title,Qty\nTS-黒,炊飯器,5\n").0;
+    let file = saved(&node, &bytes);
+    let advice = ["encoding was guessed to be", "CSV UTF-8", "--encoding"];
+    node.cli(&["promo", "import", &file, "--yes"]).fails_naming(1, &advice);
+
+    let stated = node.post_bytes("/v1/sheets/preview?encoding=shift_jis", &bytes);
+    assert_eq!(rows(&stated)[0][1]["sku_ids"], json!(["TS-黒"]));
+    node.post_bytes("/v1/sheets/preview?encoding=morse", &bytes).invalid_field("encoding");
+
+    node.cli(&["promo", "import", &file, "--encoding", "shift_jis"]).ok();
+    assert_eq!(node.get("/v1/promotions").json()["promotions"][0]["promotion_id"], "TS-黒");
 }
 
 #[test]
@@ -98,7 +113,7 @@ fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
         (b"\xD0\xCF\x11\xE0\xA1\xB1", "file_of_other_kind", ".xls"),
         (b"<html><table>", "file_of_other_kind", "HTML"),
         (b"\0\0\0\0\x01\x02", "file_of_other_kind", "binary"),
-        (b"id,qty\nM\xFCnchen,1", "file_of_other_kind", "encoding"),
+        (b"id,Gr\xF6\xDFe\nM\xFCnchen,1", "headings_missing", "guessed to be windows-1252"),
         (b"PK\x03\x04cut", "file_damaged", "XLSX"),
         (b"[\n{},\n{}\n", "file_damaged", "line 4"),
         (b"id,qty,notes\nA,1,\"so\nB,1,\n", "file_damaged", "row 2"),
@@ -138,10 +153,7 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     let expected = [
         json!(["valid", ["no_sku"]]),
         json!(["valid", ["starts_at_once", "price_above_original", "no_limit_per_pin", "no_sku"]]),
-        json!([
-            "valid",
-            ["started_in_the_past", "already_over", "ends_as_day_begins", "no_sku", "no_price"]
-        ]),
+        json!(["valid", ["started_in_the_past", "already_over", "no_sku", "no_price"]]),
         json!(["exists", []]),
     ];
     assert_eq!(results, expected);

@@ -1,4 +1,4 @@
-//! A unit that is not applied stops the import. Other unread content gets a warning, until the user
+//! A unit that is not applied stops the import. Other unread content is asked about, until the user
 //! maps it, filters by it or saves a mapping.
 
 use qiang_tests::Node;
@@ -19,15 +19,16 @@ fn the_command_names_what_it_does_not_understand_and_flags_resolve_it() {
     import("--skip-bad").fails_naming(2, &["\"单位：打\" in A1", "--ignore-note A1"]);
     let unread = ["\"核定库存\" with \"50\" in C3", "\"每日限购\" with \"2\" in D3"];
     import("--ignore-note A1 --dry-run").fails_naming(0, &unread);
-    import("--ignore-note A1 --strict").fails_naming(1, &unread);
+    import("--ignore-note A1 --strict --yes").fails_naming(1, &unread);
     import("--column quantity=总量").fails_naming(2, &["no column \"总量\"", "C (核定库存)"]);
     import("--column colour=C").fails_naming(2, &["\"colour\" is not a field"]);
     assert_eq!(node.promotion_by_id("a").response().status, 404);
 
-    import("--column quantity=核定库存 --ignore-column 每日限购 --ignore-note A1").fails_naming(
-        0,
-        &["1 created", "\"库存\" with \"5000\" in B3", "total rows that are skipped: 4"],
-    );
+    import("--column quantity=核定库存 --ignore-column 每日限购 --ignore-note A1 --yes")
+        .fails_naming(
+            0,
+            &["1 created", "\"库存\" with \"5000\" in B3", "total rows that are skipped: 4"],
+        );
     assert_eq!(node.promotion_by_id("a").view()["quantity"], 50);
 }
 

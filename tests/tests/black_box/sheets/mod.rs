@@ -8,6 +8,7 @@ mod mapping;
 mod plan_model;
 mod plans;
 mod previews;
+mod questions;
 mod weekly;
 mod workbooks;
 
@@ -19,7 +20,7 @@ const MIDNIGHT: &str = "2127-11-10T16:00:00.000Z";
 
 #[track_caller]
 fn preview(node: &Node, file: impl AsRef<[u8]>) -> Response {
-    node.post_bytes("/v1/sheets/preview?time_zone=Asia/Shanghai", file.as_ref())
+    node.post_bytes("/v1/sheets/preview?time_zone=Asia/Shanghai&currency=CNY", file.as_ref())
 }
 
 /// For each row, its number and either its promotion or `"CELL code"` for each problem.

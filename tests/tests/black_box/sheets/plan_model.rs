@@ -222,6 +222,7 @@ impl Shop {
         let mut command = Command::new(binary());
         command.args(["promo", "import", &saved(&self.node, lines.join("\n"))]);
         command.args(["--plan", "weekly", "--id-from", "sku,start", "--strict", "-o", "json"]);
+        command.args(["--currency", "CNY", "--yes"]);
         command.args(flags.split_whitespace()).envs(self.clock.environment());
         run(command.env("QIANG_SERVER", self.node.http_address()))
     }

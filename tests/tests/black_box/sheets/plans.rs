@@ -28,7 +28,7 @@ fn the_first_import_asks_before_it_changes_what_it_adopts() {
     let node = Node::start();
     import(&node, SHEET, "").ok();
     raise_price(&node, "M");
-    import(&node, SHEET, PLAN).fails_naming(2, &["1 that the plan adopts", "--yes"]);
+    import(&node, SHEET, PLAN).fails_naming(2, &["promotion M is adopted by the plan", "--yes"]);
     assert_eq!(price(&node, "M"), 9900);
     import(&node, SHEET, &format!("{PLAN} --yes")).fails_naming(0, &["0 created, 1 updated"]);
     assert_eq!(price(&node, "M"), 900);
@@ -45,7 +45,8 @@ fn a_plan_cannot_change_or_prune_the_sales_of_another() {
     import(&node, SHEET, PLAN).ok();
     let (other, tea) =
         (PLAN.replace("weekly", "tea"), SHEET.replace("M,5,9,2127/11/11 10:00\n", ""));
-    import(&node, &tea, &other).fails_naming(1, &["belongs to the plan weekly", "--keep"]);
+    let advice = ["belongs to the plan weekly", "--plan weekly", "--keep"];
+    import(&node, &tea, &other).fails_naming(1, &advice);
     let prune = json!({"action": "prune", "promotion_ids": [TEA]});
     assert_eq!(node.post("/v1/plans/tea", &prune).expect(200)["skipped"], json!([TEA]));
 
@@ -171,7 +172,7 @@ fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
     let copy = restored(&backup, &node.scratch("copy"));
     let flags = format!("--mapping {}", mapping.display());
     import(&copy, SHEET, &flags).fails_naming(0, &["0 created, 0 updated"]);
-    let preview = import(&copy, &SHEET.replace(",9,", ",8,"), &flags);
+    let preview = import(&copy, &SHEET.replace(",9,", ",8,"), &format!("{flags} --yes"));
     assert!(preview.ok().contains("overrides an edit by hand of sale price"));
     assert_eq!((ids(&copy), price(&copy, MILK)), (json!([MILK]), json!(800)));
 }
@@ -221,12 +222,15 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
         node.post("/v1/plans/weekly", &body).expect(200)["skipped"].clone()
     };
     // A fixed day would be a coming, a running or a past sale, depending on today's date.
-    let past = rfc3339(-212 * 86_400_000);
-    let [month, day] = [&past[5..7], &past[8..10]].map(|part| part.trim_start_matches('0'));
+    let soon = rfc3339(30 * 86_400_000);
+    let [month, day] = [&soon[5..7], &soon[8..10]].map(|part| part.trim_start_matches('0'));
     let sheet = format!("{SHEET}R,5,9,{month}月{day}日\n");
-    let flags = format!("{PLAN} --keep");
+    let flags = format!("{PLAN} --prune");
+    let path = "/v1/sheets/preview?time_zone=UTC&currency=CNY&plan=weekly";
+    let preview = node.post_text(path, &sheet).expect(200);
+    let mark = preview["plan"]["new_years"][0].as_str().expect("a year mark").to_owned();
     import(&node, &sheet, &flags).ok();
-    let mark = marks().pop().expect("a year mark");
+    assert_eq!(marks(), [mark.as_str()]);
     let older = format!("{}2020", &mark[..mark.len() - 4]);
     assert_eq!(act("forget", &mark), json!([]));
     assert_eq!(act("remember", &older), json!([]));
@@ -275,7 +279,7 @@ fn following_the_advice_corrects_the_sku_of_a_running_sale() {
     import(&node, CORRECTED, PLAN).fails_naming(1, &advice);
     import(&node, CORRECTED, &format!("{PLAN} --prune --strict --dry-run"))
         .fails_naming(0, &advice);
-    let path = "/v1/sheets/preview?time_zone=%2B08:00&plan=weekly&id_from=sku,start";
+    let path = "/v1/sheets/preview?time_zone=%2B08:00&currency=CNY&plan=weekly&id_from=sku,start";
     let preview = node.post_text(path, CORRECTED).expect(200);
     assert_eq!(preview["plan"]["leftovers"][0]["sku_correction"], "update");
 

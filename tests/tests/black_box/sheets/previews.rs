@@ -14,13 +14,13 @@ fn price(node: &Node, id: &str) -> Value {
 }
 
 fn previewed(node: &Node, sheet: &str, query: &str) -> Value {
-    let path = format!("/v1/sheets/preview?time_zone=Asia/Shanghai&{query}");
+    let path = format!("/v1/sheets/preview?time_zone=Asia/Shanghai&currency=CNY&{query}");
     node.post_text(&path, sheet).expect(200)["rows"].take()
 }
 
 /// The arguments that import `sheet`.
 fn arguments(node: &Node, sheet: &str, flags: &str) -> String {
-    format!("promo import '{}' --time-zone +08:00 {flags}", saved(node, sheet))
+    format!("promo import '{}' --time-zone +08:00 --currency CNY {flags}", saved(node, sheet))
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_preview_names_a_sale_that_stays_stopped() {
 }
 
 #[test]
-fn a_person_is_asked_about_a_new_price_of_0_and_a_script_is_warned() {
+fn a_person_is_asked_about_a_new_price_of_0() {
     let node = Node::start();
     let free = SHEET.replace("9.90", "0.00");
     let question = "1 promotion will have a sale price of 0. Give these goods away? [y/N]";
@@ -89,10 +89,10 @@ fn a_person_is_asked_about_a_new_price_of_0_and_a_script_is_warned() {
     import(&node, &SHEET.replace("9.90", "0.01"), "").fails_naming(0, &["without an end: M, T"]);
     let update = arguments(&node, &free, "--update");
     shows(typed(&node, &update, "n").exits(2), &[question]);
-    node.cli(&["promo", "update", "M", "--original-price", "9"]).ok();
+    node.cli(&["promo", "update", "M", "--original-price", "9", "--yes"]).ok();
     shows(typed(&node, "promo update M --price 0", "n").exits(2), &["M is free"]);
     assert_eq!(price(&node, "M"), 1);
-    import(&node, &free, "--update -o json").fails_naming(0, &["a new price of 0: M\n"]);
+    import(&node, &free, "--update -o json --yes").fails_naming(0, &["a new price of 0: M\n"]);
     assert_eq!(price(&node, "M"), 0);
     typed(&node, &update, "n").ok();
 }
@@ -114,7 +114,8 @@ fn a_new_plan_asks_about_the_sales_of_other_plans_on_the_same_days() {
     assert_eq!(ids(&node), json!(["M-21271111-2000", "M-21271112-2000"]));
     let warning =
         "the plan week2 sells the same SKUs on the same days: M-21271111-2000, M-21271112-2000";
-    import(&node, &moved, flags).fails_naming(0, &[warning, "2 created"]);
+    import(&node, &moved, flags).fails_naming(2, &[warning, "--yes"]);
+    import(&node, &moved, &format!("{flags} --yes")).fails_naming(0, &[warning, "2 created"]);
     let rows = previewed(&node, &sheet(week, "8:00-9:00;10:00-11:00"), "plan=final&slots=each");
     assert_eq!((&rows[1]["outcome"], rows[1].get("other_sales")), (&json!("valid"), None));
 }
@@ -123,7 +124,9 @@ fn a_new_plan_asks_about_the_sales_of_other_plans_on_the_same_days() {
 fn a_person_overwrites_no_edit_by_hand_without_being_asked() {
     let node = Node::start();
     import(&node, SHEET, "--plan weekly").ok();
-    let import = arguments(&node, &SHEET.replace("9.90", "8"), "--plan weekly");
+    let cheaper = SHEET.replace("9.90", "8");
+    let script = || import(&node, &cheaper, "--plan weekly");
+    let import = arguments(&node, &cheaper, "--plan weekly");
     let screen = node.scratch("screen");
     let screen = screen.display();
     // A colleague changes the price while the question is open.
@@ -136,95 +139,14 @@ fn a_person_overwrites_no_edit_by_hand_without_being_asked() {
         ),
     );
     shows(raced.exits(1), &["M has changed since the preview"]);
+    script().fails_naming(2, &["promotion M loses an edit by hand; answer with --yes"]);
     assert_eq!(price(&node, "M"), 700);
     shows(
         typed(&node, &import, "y").ok(),
-        &["Update 1 of 2 promotions, overriding 1 that staff edited by hand? [y/N]"],
+        &[
+            "M loses an edit by hand",
+            "Update 1 of 2 promotions, despite the questions above? [y/N]",
+        ],
     );
     assert_eq!(price(&node, "M"), 800);
-}
-
-/// The price of each row, such as `990 USD`, or the code of its first problem.
-fn previewed_prices(node: &Node, sheet: &str, query: &str) -> Vec<String> {
-    let describe = |row: &Value| {
-        let price = &row["promotion"]["price"];
-        let text = match row["problems"].get(0) {
-            Some(problem) => problem["code"].to_string(),
-            None => format!("{} {}", price["promotion_cents"], price["currency"]),
-        };
-        text.replace('"', "")
-    };
-    previewed(node, sheet, query).as_array().expect("rows").iter().map(describe).collect()
-}
-
-#[test]
-fn a_default_currency_applies_only_to_prices_that_name_none() {
-    let node = Node::start();
-    let signs = "id,qty,price\na,5,9.90\nb,5,€9.90\nc,5,¥9.90\nd,5,$9.90\n";
-    let column = "id,qty,price,currency\na,5,9.90,GBP\nb,5,9.90,\n";
-    let heading = "id,qty,price (EUR)\na,5,9.90\n";
-    let dollar_heading = "id,qty,price ($)\na,5,9.90\n";
-    let note = "单位：元\nid,qty,price\na,5,9.90\n";
-    let note_and_sign = "Prices in CNY\nid,qty,price\na,5,¥9\nb,5,99\n";
-    let other_heading = "id,qty,price,original price (元)\na,5,9,\n";
-    let bare = "id,qty,price\na,5,990\n";
-    let saving = "200 off\nid,qty,price,original price\na,5,1300,1500\n";
-    let other_note = "Prices in EUR\nid,qty,price\na,5,€9\nb,5,99\n";
-    let note_and_heading = "Prices in USD\nid,qty,price,original price ($)\na,5,9,\n";
-    let empty_original = "id,qty,price,original price (EUR)\na,5,9,12\nb,5,9,\n";
-    let dollar_note = "Prices in $\nid,qty,price\na,5,9\n";
-
-    for (sheet, query, expected) in [
-        (signs, "default_currency=USD", &["990 USD", "990 EUR", "990 CNY", "unclear_currency"][..]),
-        (signs, "update=true", &["990 CNY", "990 EUR", "990 CNY", "unclear_currency"]),
-        (column, "default_currency=USD", &["990 GBP", "990 USD"]),
-        (heading, "default_currency=USD", &["990 EUR"]),
-        (dollar_heading, "default_currency=HKD", &["unclear_currency"]),
-        (note, "default_currency=USD", &["990 CNY"]),
-        (note, "default_currency=JPY", &["990 CNY"]),
-        (note, "default_currency=HKD", &["990 CNY"]),
-        (saving, "default_currency=JPY", &["1300 JPY"]),
-        (other_note, "default_currency=EUR", &["900 EUR", "9900 EUR"]),
-        (note_and_sign, "default_currency=USD", &["900 CNY", "9900 CNY"]),
-        (other_heading, "default_currency=USD", &["900 CNY"]),
-        (note_and_heading, "default_currency=USD", &["900 USD"]),
-        (empty_original, "default_currency=USD", &["900 EUR", "900 EUR"]),
-        (empty_original, "update=true", &["900 EUR", "900 EUR"]),
-        (bare, "default_currency=JPY", &["990 JPY"]),
-        (bare, "default_currency=JPY&currency=GBP", &["99000 GBP"]),
-    ] {
-        assert_eq!(previewed_prices(&node, sheet, query), expected, "{query}: {sheet}");
-    }
-
-    for (sheet, default) in [(other_note, "USD"), (other_note, "CNY"), (dollar_note, "USD")] {
-        let path = format!("/v1/sheets/preview?default_currency={default}");
-        node.post_text(&path, sheet).refused(400, "mapping_needed");
-    }
-
-    let invalid = node.post_text("/v1/sheets/preview?default_currency=coins", bare);
-    invalid.invalid_field("default_currency");
-}
-
-#[test]
-fn a_default_currency_never_changes_the_currency_of_a_promotion() {
-    let node = Node::start();
-    let sheet = |prices: [&str; 3]| {
-        let row = |(id, price)| format!("{id},5,{price},2127/11/11 10:00\n");
-        let rows: String = ["euro", "yuan", "dollar"].into_iter().zip(prices).map(row).collect();
-        format!("id,qty,price,start\n{rows}")
-    };
-    import(&node, &sheet(["€99", "99", "US$99"]), "--plan weekly").ok();
-
-    for rule in ["plan=weekly", "update=true"] {
-        let query = format!("default_currency=USD&{rule}");
-        let bare = sheet(["99", "99", "89"]);
-        let refused = ["unclear_currency", "unclear_currency", "8900 USD"];
-        assert_eq!(previewed_prices(&node, &bare, &query), refused, "{rule}");
-
-        let detail = previewed(&node, &bare, &query)[0]["problems"][0]["detail"].to_string();
-        assert!(detail.contains("is not in USD"), "{detail}");
-
-        let named = sheet(["€89", "US$89", "89"]);
-        assert_eq!(previewed_prices(&node, &named, &query), ["8900 EUR", "8900 USD", "8900 USD"]);
-    }
 }

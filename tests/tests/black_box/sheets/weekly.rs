@@ -9,7 +9,8 @@ use super::{MIDNIGHT, saved};
 pub(super) fn import(node: &Node, sheet: &str, flags: &str) -> Run {
     let file = saved(node, sheet);
     let arguments = ["promo", "import", &file, "--time-zone", "+08:00"].into_iter();
-    node.cli(&arguments.chain(flags.split_whitespace()).collect::<Vec<_>>())
+    let currency = if flags.contains("--currency") { None } else { Some("--currency=CNY") };
+    node.cli(&arguments.chain(currency).chain(flags.split_whitespace()).collect::<Vec<_>>())
 }
 
 pub(super) fn ids(node: &Node) -> Value {
@@ -40,7 +41,7 @@ fn a_sku_sells_again_and_a_row_with_its_sku_and_start_is_the_existing_promotion(
     assert_eq!(ids(&node), json!(["M", "M-21271118-1000"]));
     assert_eq!(node.promotion_by_id("M").view()["price"]["promotion_cents"], 800);
 
-    let path = "/v1/sheets/preview?time_zone=%2B08:00&id_from=sku,start";
+    let path = "/v1/sheets/preview?time_zone=%2B08:00&currency=CNY&id_from=sku,start";
     let preview = node.post_text(path, &sheet(&[(11, 10), (18, 20), (19, 20)], 9));
     let rows = &preview.expect(200)["rows"];
     assert_eq!(rows[0]["promotion"]["promotion_id"], "M");
@@ -98,7 +99,8 @@ fn a_sale_that_started_by_mistake_is_moved_or_discarded_until_it_has_an_order() 
     let mut node = Node::start();
     let sheet = "SKU,qty,Promo Start Date\nA,5,2127-11-11\nB,5,2127-11-11\nC,5,2127-11-11\n";
     let lead = "the sale starts now, but column C (Promo Start Date)";
-    import(&node, sheet, "").fails_naming(0, &[lead, "--accept-suggestions"]);
+    import(&node, sheet, "").fails_naming(2, &[lead, "--accept-suggestions"]);
+    import(&node, sheet, "--ignore-column C").ok();
     node.grab("o-1", "ann").of("C", 1).granted();
     node.cli(&["promo", "discard", "B", "--yes"]).ok();
     assert_eq!(node.promotion_by_id("B").response().status, 404);

@@ -54,7 +54,8 @@ fn a_workbook_is_read_as_it_is_seen() {
     let file = include_bytes!("../../../data/sale.xlsx");
     let unchosen = preview(&node, file).refused(400, "sheet_needed");
     assert_eq!(unchosen["sheets"], json!(["双11", "双12"]));
-    let response = node.post_bytes("/v1/sheets/preview?time_zone=+08:00&sheet=%E5%8F%8C11", file);
+    let path = "/v1/sheets/preview?time_zone=+08:00&currency=CNY&sheet=%E5%8F%8C11";
+    let response = node.post_bytes(path, file);
     let phone = json!({
         "promotion_id": "phone", "quantity": 1200, "sku_ids": ["100012043978"],
         "starts_at": MIDNIGHT, "ends_at": "2127-11-11T15:59:59.000Z",
@@ -118,14 +119,14 @@ fn a_formula_that_was_never_calculated_is_no_empty_cell() {
 }
 
 #[test]
-fn in_a_plan_an_end_includes_its_day_unless_the_cell_shows_midnight() {
+fn an_end_includes_its_day_unless_the_cell_shows_midnight() {
     let node = Node::start();
     let styles = r#"<cellXfs><xf/><xf numFmtId="14"/><xf numFmtId="22"/></cellXfs>"#;
     let row = |style| {
         format!(r#"<row><c><v>{style}</v></c><c><v>5</v></c><c s="{style}"><v>73051</v></c></row>"#)
     };
     let file = workbook(&[1, 2].map(row).concat(), "", styles);
-    let path = "/v1/sheets/preview?time_zone=UTC&plan=p&column=ends_at=C";
+    let path = "/v1/sheets/preview?time_zone=UTC&column=ends_at=C";
     let rows = rows(&node.post_bytes(path, &file));
     assert_eq!(rows[0][1]["ends_at"], "2100-01-02T00:00:00.000Z");
     assert_eq!(rows[1][1]["ends_at"], "2100-01-01T00:00:00.000Z");

@@ -93,6 +93,7 @@ pub(crate) async fn preview(
 
     drop(batch);
     sheet.find_leftovers(&options);
+    sheet.rows.iter_mut().for_each(Row::find_questions);
     Ok(Reply::json(200, &sheet))
 }
 
@@ -136,14 +137,17 @@ fn parse_query(
     let repeated = ["column", "ignore_column", "ignore_note", "where"];
     let mut query = Query::parse_with_repeats(query, &repeated)?;
 
-    let currency = take_currency(&mut query, "currency")?;
+    let currency = query
+        .take("currency")
+        .map(|text| money::currency(&text))
+        .transpose()
+        .map_err(|error| Problem::invalid("currency", &error.to_string()))?;
 
     let id_from = query.take("id_from").unwrap_or_default();
     let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
         saved: take_built_in(&mut query, currency.is_some())?,
         currency,
-        default_currency: take_currency(&mut query, "default_currency")?,
         sheet: query.take("sheet"),
         mapping: Mapping {
             columns: query.take_all("column"),
@@ -154,6 +158,7 @@ fn parse_query(
             slots: take_parsed(&mut query, "slots")?,
             current_stock: query.take_flag("current_stock")?,
             date_order: take_parsed(&mut query, "date_order")?,
+            encoding: take_parsed(&mut query, "encoding")?,
             plan: plans::take_plan(&mut query)?,
             ..Mapping::default()
         },
@@ -169,11 +174,6 @@ fn parse_query(
 
     query.finish()?;
     Ok(options)
-}
-
-fn take_currency(query: &mut Query<'_>, name: &'static str) -> Result<Option<String>, Problem> {
-    let currency = query.take(name).map(|text| money::currency(&text)).transpose();
-    currency.map_err(|error| Problem::invalid(name, &error.to_string()))
 }
 
 fn take_parsed<T: FromStr<Err = String>>(
