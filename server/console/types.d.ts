@@ -19,7 +19,8 @@ type Timeline = Schemas["Timeline"];
 type Terms = Partial<NewPromotion>;
 
 /** Terms that are seldom meant. */
-type Doubt = Preview["rows"][number]["warnings"][number] | "adopts" | "overrides" | "unplanned" | "no_end";
+type Doubt =
+  Preview["rows"][number]["warnings"][number] | "short_duration" | "adopts" | "overrides" | "unplanned" | "no_end";
 
 type Maybe<T> = T | null | undefined;
 

@@ -344,7 +344,7 @@ const channelsOf = (values) => [...CHANNELS.filter((name) => values[name]), ...n
 function priceOf(values) {
   const names = ["price.promotion_cents", "price.original_cents"];
   if (names.every((name) => !values[name])) return null;
-  const currency = values["price.currency"].toUpperCase();
+  const currency = values["price.currency"].toUpperCase().replace(/^RMB$/, "CNY");
   if (!/^[A-Z]{3}$/.test(currency)) throw mistake("price.currency", t("mistake.currency"));
   if (!values[names[0]]) throw mistake(names[0], t("mistake.half_a_price"));
   // Without a usual price, the promotion has one price.

@@ -13,20 +13,23 @@ import { button, choice, heading, link, list, pages, paragraph, small, subheadin
 import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
-import { lastCurrency } from "./remembered.js";
 import { Mapping } from "./sheet_columns.js";
 import {
   doubledSales,
   enteredPlan,
   filteredSales,
+  isTooLong,
   Leftovers,
+  lastUsed,
   planOf,
   planWarnings,
   rememberPlan,
+  rememberUsed,
 } from "./sheet_plan.js";
 import { Questions } from "./sheet_questions.js";
 import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
 import {
+  addsUnits,
   differs,
   doubtsOfRow,
   isPending,
@@ -46,20 +49,20 @@ const BYTES_MAX = 1 << 20;
 /** The maximum number of rows that one request creates. */
 const ROWS_AT_ONCE = 200;
 
-/** The currency that a node assumes if it is given no other default. */
-const NODE_CURRENCY = "CNY";
+/** The encodings in which spreadsheet programs usually save text. */
+const ENCODINGS = ["UTF-8", "GBK", "Big5", "Shift_JIS", "EUC-KR", "windows-1250", "windows-1251", "windows-1252"];
 
-/** @type {Values} The options for reading the file. */
-let settings = { time_zone: ZONE, currency: "", plan: "" };
+/** @type {Values} The options for reading the file. The time zone and the currency are never guessed. */
+let settings = { time_zone: "", currency: "", plan: "" };
+
+/** @type {Values} The time zone and the currency, if the user has entered them for this file. */
+let entered = {};
 
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
 /** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers, problem?: Problem }} */
 let read = {};
-
-/** The remembered currency when the file was read. The form may have saved another one since. */
-let rememberedAtRead = "";
 
 let mapping = new Mapping(readFile);
 
@@ -92,9 +95,10 @@ export const show = (_, place) => [
       "label",
       {},
       t("field.currency"),
-      element("input", { name: "currency", value: settings.currency, size: 4, placeholder: defaultCurrency() }),
+      element("input", { name: "currency", value: settings.currency, size: 4 }),
     ),
     formatChoice(),
+    chosen.file && !/\.xlsx$/i.test(chosen.file.name) && encodingChoice(),
     chosen.sheets && sheetChoice(chosen.sheets),
     chosen.file &&
       element(
@@ -104,8 +108,8 @@ export const show = (_, place) => [
         element("input", { name: "plan", value: settings.plan, size: 12 }),
       ),
   ),
-  chosen.file && currencyNote(),
   chosen.file && paragraph("note", t(settings.plan ? "sheet.about_plan" : "sheet.without_plan")),
+  guessNote() && paragraph("notice warning", guessNote()),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
@@ -114,15 +118,9 @@ export const show = (_, place) => [
     : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
 
-/** The currency of prices that name none, while the user has entered none. */
-const defaultCurrency = () => (chosen.file ? rememberedAtRead : lastCurrency()) || NODE_CURRENCY;
-
-function currencyNote() {
-  // A shop's export has no default, and needs an entered currency.
-  if (settings.currency || settings.mapping) return null;
-
-  const key = rememberedAtRead ? "sheet.remembered_currency" : "sheet.default_currency";
-  return paragraph("note", t(key, { currency: defaultCurrency() }));
+function guessNote() {
+  const encoding = read.guessed_encoding ?? read.problem?.told.guessed_encoding;
+  return encoding && t("sheet.guessed_encoding", { encoding });
 }
 
 /** The columns that look like terms of the sale, but are not imported. */
@@ -134,6 +132,9 @@ function whyUnread(problem) {
   if (field === "time_zone") return explain(mistake(field, t("cell.unknown_zone")), t("word.zone"));
   if (field === "currency") return explain(mistake(field, t("mistake.currency")), t("field.currency"));
   if (field === "column") return explain(mistake(field, t("mapping.invalid")));
+  if (problem.code === "time_zone_needed") {
+    return [explain(problem), button(t("sheet.use_zone", { zone: ZONE }), useOwnZone)];
+  }
   if (problem.code !== "headings_missing") return explain(problem);
   // A SKU serves as the ID too, and without one, no product page finds the sale.
   const names = (problem.told.missing ?? []).map((name) =>
@@ -151,6 +152,12 @@ function formatChoice() {
   return element("label", {}, t("sheet.format"), choice("mapping", t("sheet.format"), options, settings.mapping));
 }
 
+function encodingChoice() {
+  const options = { "": t("sheet.any_encoding"), ...Object.fromEntries(ENCODINGS.map((name) => [name, name])) };
+  const label = t("sheet.encoding");
+  return element("label", {}, label, choice("encoding", label, options, settings.encoding));
+}
+
 /** @param {string[]} sheets */
 function sheetChoice(sheets) {
   const options = { "": "–", ...Object.fromEntries(sheets.map((name) => [name, name])) };
@@ -159,9 +166,15 @@ function sheetChoice(sheets) {
 
 /** @param {{ target: HTMLInputElement }} event */
 function choose({ target }) {
-  chosen = { file: target.files?.[0] };
+  const file = target.files?.[0];
+  const plan = file ? planOf(file) : "";
+  const isCorrection = plan ? plan === settings.plan : file?.name === chosen.file?.name;
+  if (chosen.file && !isCorrection) entered = {};
+
+  chosen = { file };
   settings.sheet = "";
-  settings.plan = chosen.file ? planOf(chosen.file) : "";
+  settings.encoding = "";
+  setPlan(plan);
   mapping = new Mapping(readFile);
   // Clearing the input lets the user choose the same file again after correcting it.
   target.value = "";
@@ -170,16 +183,34 @@ function choose({ target }) {
 
 /** @param {Event} event */
 function changeSettings(event) {
-  const { sheet = "", plan } = settings;
+  const before = settings;
   settings = valuesOf(event.currentTarget);
-  if (chosen.file && plan !== settings.plan) rememberPlan(chosen.file, settings.plan);
-  if (sheet !== (settings.sheet ?? "")) mapping = new Mapping(readFile);
+  /** @param {string} name */
+  const isChanged = (name) => (before[name] ?? "") !== (settings[name] ?? "");
+
+  for (const name of ["time_zone", "currency"].filter(isChanged)) entered[name] = settings[name];
+  if (isChanged("sheet") || isChanged("encoding")) mapping = new Mapping(readFile);
+  if (isChanged("plan")) usePlan(settings.plan);
+  else readFile();
+}
+
+function useOwnZone() {
+  entered.time_zone = ZONE;
+  settings.time_zone = ZONE;
   readFile();
+}
+
+/**
+ * Sets the plan, and fills in what this browser last used for it.
+ * @param {string} plan
+ */
+function setPlan(plan) {
+  settings = { ...settings, plan, ...lastUsed(plan), ...entered };
 }
 
 /** @param {string} name */
 function usePlan(name) {
-  settings.plan = name;
+  setPlan(name);
   if (chosen.file) rememberPlan(chosen.file, name);
   readFile();
 }
@@ -191,27 +222,21 @@ async function readFile() {
   const { signal } = reading;
 
   read = {};
-  rememberedAtRead = lastCurrency();
   questions = new Questions();
   location.hash = "sheet";
   redraw();
   if (!chosen.file) return;
 
   try {
+    if (isTooLong(settings.plan)) throw mistake("plan", t("sheet.plan_too_long"));
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
-    const query = {
-      ...settings,
-      ...mapping.query,
-      default_currency: rememberedAtRead,
-      accept_suggestions: true,
-      update: true,
-    };
+    const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
     const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
 
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
     if (sheet.is_export && sheet.plan && !enteredPlan(chosen.file)) {
-      settings.plan = "";
+      setPlan("");
       return readFile();
     }
     if (mapping.update(sheet, false)) return readFile();
@@ -227,7 +252,7 @@ async function readFile() {
 
     // No plan exists until an upgrade is final. Any other 503 must not turn the plan off.
     if (settings.plan && !enteredPlan(chosen.file) && problem.message.includes("needs peer protocol")) {
-      settings.plan = "";
+      setPlan("");
       return readFile();
     }
 
@@ -251,7 +276,7 @@ function rankOf(row) {
 }
 
 /** @type {(repeats: Repeats, place: Place) => Child} */
-function preview({ rows: all, ids }, place) {
+function preview({ rows: all, ids, isOpen }, place) {
   const rows = questions.chosen(all);
   const undecided = read.leftovers?.undecided(ids) ?? [];
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
@@ -273,7 +298,7 @@ function preview({ rows: all, ids }, place) {
   );
 
   const isOnlyPlanBehind = pending.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
-  const isDecided = undecided.length === 0 && !questions.areOpen(all);
+  const isDecided = undecided.length === 0 && !isOpen && !questions.areOpen(all);
   return [
     mapping.offers(rows),
     questions.show(all, usePlan),
@@ -346,12 +371,15 @@ function ask(rows, bad) {
     about: [
       t("sheet.as_shown"),
       update && t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference"),
+      rows.some(addsUnits) && t("sheet.set_aside"),
     ],
     fields: bad
       ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
       : [],
     doubts: () => [
-      ...missed(),
+      ...(rows.some(({ warnings }) => warnings.includes("doubtful_encoding")) ? [guessNote() ?? ""] : []),
+      // Rows may be missing after the last one, even if that changes nothing itself.
+      ...(read.rows?.at(-1)?.questions?.includes("short_last_line") ? [t("doubt.short_last_line")] : []),
       ...doubledSales(read.plan).map(({ text }) => text),
       // A changed pool may also stop a sale whose own row is unchanged.
       ...new Set(read.rows?.flatMap(poolWarningsOf)),
@@ -382,7 +410,9 @@ function importer(rows, query) {
   const parts = Array.from({ length: Math.ceil(all.length / ROWS_AT_ONCE) }, (_, at) =>
     all.slice(at * ROWS_AT_ONCE, (at + 1) * ROWS_AT_ONCE),
   );
+  const used = settings;
   return async (_, tell) => {
+    rememberUsed(used);
     if (query.update || query.plan) for (const part of parts) await checkPreview(part, query);
     for (const [at, part] of parts.entries()) {
       tell(t("sheet.progress", { count: at * ROWS_AT_ONCE, all: all.length }));

@@ -8,7 +8,7 @@ import { button, choice, paragraph, small, subheading, table } from "../parts/pa
 import { FIELDS } from "../texts/fields.js";
 import { t } from "../texts/language.js";
 import { ID_WITH_START } from "./sheet_repeats.js";
-import { lettersOf, unreadColumns } from "./sheet_rows.js";
+import { hasUnreadTerm, lettersOf, unreadColumns } from "./sheet_rows.js";
 
 /** @typedef {Schemas["SheetColumn"]} Column */
 /** @typedef {Schemas["SheetUnread"]} Note */
@@ -77,7 +77,7 @@ export class Mapping {
     const isOpenQuestion = ({ cell, field, suggestion }) => (suggestion && field) || unread.has(lettersOf(cell));
     this.#unconfirmed = isRefusal ? [] : columns.filter(isOpenQuestion);
     this.#isCurrentStock = current_stock;
-    this.#isOpen ||= isRefusal || this.needsConfirmation;
+    this.#isOpen ||= isRefusal || this.needsConfirmation || rows.some(hasUnreadTerm);
     return false;
   }
 
@@ -85,7 +85,7 @@ export class Mapping {
     return this.#unconfirmed.length > 0;
   }
 
-  /** Keeps the suggestions, and leaves out the other columns. A mere guess keeps its warning. */
+  /** Keeps the suggestions, and leaves out the other columns. A mere guess needs a choice of its own. */
   #confirm() {
     for (const { cell, field, suggestion } of this.#unconfirmed) {
       if (field || !suggestion) this.#choices.set(cell, { ...this.#choices.get(cell), field: field ?? IGNORE });

@@ -14,14 +14,17 @@ import { t } from "../texts/language.js";
 /** The most promotions in one request, and in the table. */
 const IDS_AT_ONCE = 200;
 
-/** This many characters always fit into a plan's name. */
-const NAME_CHARS_MAX = 32;
+/** A plan's name is an ID, which has at most this many bytes. */
+const NAME_BYTES_MAX = 128;
+
+/** @param {string} plan */
+export const isTooLong = (plan) => new Blob([plan]).size > NAME_BYTES_MAX;
 
 /**
  * A file's name without its extension, and without the number that a browser gives to a copy.
  * @param {File} file
  */
-const stemOf = ({ name }) => [...name.replace(/(\s*\(\d+\))?\.\w+$/, "")].slice(0, NAME_CHARS_MAX).join("").trim();
+const stemOf = ({ name }) => name.replace(/(\s*\(\d+\))?\.\w+$/, "").trim();
 
 /** @param {File} file */
 const storageKey = (file) => `sheet_plan ${stemOf(file)}`;
@@ -37,6 +40,22 @@ export const rememberPlan = (file, name) => localStorage.setItem(storageKey(file
 
 /** @param {File} file */
 export const planOf = (file) => enteredPlan(file) ?? (/\.(nd)?jsonl?$/i.test(file.name) ? "" : stemOf(file));
+
+/**
+ * The time zone and the currency of the plan's last import in this browser. Both are empty for a new plan.
+ * @param {string} plan
+ */
+export const lastUsed = (plan) => ({
+  time_zone: localStorage.getItem(`sheet_zone ${plan}`) ?? "",
+  currency: localStorage.getItem(`sheet_currency ${plan}`) ?? "",
+});
+
+/** @param {Values} settings */
+export function rememberUsed({ plan, time_zone, currency }) {
+  if (!plan) return;
+  localStorage.setItem(`sheet_zone ${plan}`, time_zone);
+  localStorage.setItem(`sheet_currency ${plan}`, currency);
+}
 
 /** @typedef {{ id: string, text: string }} PlanWarning */
 
@@ -103,6 +122,7 @@ export class Leftovers {
   /** @param {Leftover[]} open */
   show(open) {
     const prunable = open.filter(({ obstacle }) => !obstacle);
+    const selling = open.filter(({ obstacle }) => obstacle === "started" || obstacle === "has_orders");
     const rows = open.slice(0, IDS_AT_ONCE).map(({ promotion_id: id, starts_at, obstacle }) => ({
       key: id,
       cells: [link(id, "promotion", { id }), moment(starts_at), t(`obstacle.${obstacle ?? "none"}`)],
@@ -117,6 +137,7 @@ export class Leftovers {
         "div",
         { class: "actions" },
         prunable.length > 0 && button(t("prune.title", { count: prunable.length }), () => this.#ask("prune", prunable)),
+        selling.length > 0 && button(t("leftovers.stop", { count: selling.length }), () => this.#askToStop(selling)),
         button(t("keep.title", { count: open.length }), () => this.#ask("keep", open)),
       ),
       table(question, [t("word.promotion"), t("terms.starts"), t("word.state")], rows),
@@ -145,6 +166,26 @@ export class Leftovers {
         return done.length;
       },
       done: (count) => t(`${action}.done`, { count }),
+    });
+  }
+
+  /**
+   * A sale that cannot be discarded is stopped and kept, so that the plan does not ask about it again.
+   * @param {Leftover[]} chosen
+   */
+  #askToStop(chosen) {
+    const ids = chosen.map(({ promotion_id }) => promotion_id);
+    return openDialog({
+      title: t("leftovers.stop", { count: ids.length }),
+      about: [list(ids, "names"), t("stop.about")],
+      action: t("stop.button"),
+      danger: true,
+      send: async () => {
+        for (const id of ids) await api.stopPromotion(id);
+        await this.#send("keep", ids);
+        for (const id of ids) this.#open.delete(id);
+      },
+      done: () => t("leftovers.stopped", { count: ids.length }),
     });
   }
 

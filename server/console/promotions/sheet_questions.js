@@ -1,12 +1,12 @@
-// Two mistakes in a spreadsheet that cost too much for a warning among others: a new price of 0, and
-// a new plan that repeats the sales of another one.
+// The node's questions that need an answer of their own: a column that looks like a term, a new price
+// of 0, and a new plan that repeats the sales of another one. The dialog of the import asks the others.
 //
-// Invariant: no row is imported until the user has answered both questions.
+// Invariant: no row is imported until the user has answered all three.
 
 import { element, redraw } from "../base/dom.js";
 import { button, list, paragraph } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { isPending } from "./sheet_rows.js";
+import { hasUnreadTerm, isPending } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 
@@ -51,12 +51,17 @@ export class Questions {
 
   /** @param {Row[]} rows */
   areOpen(rows) {
+    if (rows.some(hasUnreadTerm)) return true;
     return (!this.#aboutFree && rows.some(makesFree)) || (!this.#sellsBoth && otherSales(rows).length > 0);
   }
 
   /** @type {(rows: Row[], usePlan: (name: string) => void) => Child} */
   show(rows, usePlan) {
-    return [this.#askAboutPlans(rows, usePlan), this.#askAboutFree(rows.filter(makesFree))];
+    return [
+      rows.some(hasUnreadTerm) && question(t("sheet.decide_terms"), [], null),
+      this.#askAboutPlans(rows, usePlan),
+      this.#askAboutFree(rows.filter(makesFree)),
+    ];
   }
 
   /**

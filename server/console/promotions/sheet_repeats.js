@@ -1,7 +1,7 @@
 // Rows that have the ID of an existing promotion, but another start. Each may be a new sale of the
 // same goods, or a correction.
 //
-// Invariant: such a row is imported only after the user has said which it is.
+// Invariant: nothing is imported until the user has said which each such row is.
 
 import { element, redraw } from "../base/dom.js";
 import { button, choice, link, moment, numbers, paragraph, table } from "../parts/parts.js";
@@ -52,6 +52,11 @@ export class Repeats {
       if (!asNew || answer === "correction") return row;
       return answer ? asNew : [];
     });
+  }
+
+  /** Whether a row still needs an answer. */
+  get isOpen() {
+    return [...this.#asNewSales.keys()].some((row) => !this.#answers.get(row));
   }
 
   /** The IDs that the rows have, or may have once the user has answered. */

@@ -6,7 +6,7 @@ import { badge, link, moment, momentAndHowFar, numbers, small, table } from "../
 import { t, textIfKnown } from "../texts/language.js";
 import { changeText, label, valueText } from "./audit.js";
 import { flags, limit, prices } from "./cells.js";
-import { doubtsOf, poolText } from "./doubts.js";
+import { poolText } from "./doubts.js";
 
 /** @typedef {Preview["rows"][number]} Read */
 /** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" | "updated" }} Row */
@@ -23,24 +23,37 @@ export const isPending = ({ outcome }) => outcome === "valid" || outcome === "ch
  */
 export const differs = ({ outcome, live }) => outcome !== "refused" && Boolean(live?.differences.length);
 
+/** @param {Row} row */
+export const hasUnreadTerm = ({ questions = [] }) => questions.includes("unread_term");
+
+/** @param {Row} row */
+export const addsUnits = ({ changes = [] }) =>
+  changes.some((change) => change.field === "quantity" && Number(change.new) > Number(change.old));
+
+/** These are shown once for the whole sheet, with their details. */
+const OF_SHEET = ["unread_term", "unread_content", "doubtful_encoding", "short_last_line", "other_sales"];
+
 /**
- * The node's warnings plus the page's own. A start may have passed since the file was read, and a new
- * price may be above an original price that only the promotion has.
+ * The node's warnings and questions, and the page's own warning about a missing end.
  * @param {Row} row
  */
-export function doubtsOfRow(row) {
-  const { warnings, promotion, live, changes = [], outcome, unread, is_pool, adopts, overrides, unplanned } = row;
-  /** @param {string} name */
-  const sets = (name) => !is_pool && (outcome === "valid" || changes.some(({ field }) => field.startsWith(name)));
-  /** @type {Doubt[]} */
-  const own = sets("price") ? doubtsOf(live ? { price: live.price } : (promotion ?? {})) : [];
-  if (sets("ends_at") && !(live ?? promotion)?.ends_at) own.push("no_end");
-  // Unread content is shown with its text instead.
-  const shown = ["unread_term", ...(unread ?? []).map(({ code }) => code)];
-  /** @type {Doubt[]} */
-  const ofPlan = outcome !== "changed" ? [] : adopts ? ["adopts"] : overrides ? ["overrides"] : [];
-  if (unplanned) ofPlan.push("unplanned");
-  return [...new Set([...warnings, ...own, ...ofPlan])].filter((doubt) => !shown.includes(doubt));
+export function doubtsOfRow({
+  warnings,
+  questions = [],
+  promotion,
+  live,
+  changes = [],
+  outcome,
+  unread = [],
+  is_pool,
+}) {
+  const doubts = new Set([...warnings, ...questions]);
+  const shown = [...OF_SHEET, ...unread.map(({ code }) => code)];
+  const own = /** @type {Doubt[]} */ ([...doubts].filter((doubt) => !shown.includes(doubt)));
+
+  const setsEnd = !is_pool && (outcome === "valid" || changes.some(({ field }) => field === "ends_at"));
+  if (setsEnd && !(live ?? promotion)?.ends_at) own.push("no_end");
+  return own;
 }
 
 /**

@@ -263,6 +263,7 @@ export const en = {
   "doubt.looks_like_total": "This may be a total row",
   "doubt.unread_remark": "A column will not be imported",
   "doubt.short_last_line": "The last row is incomplete. The file may be truncated",
+  "doubt.short_duration": "A payment window or limit period is under a second",
   "doubt.quoted_line_break": "A quoted cell may contain other rows",
   "doubt.doubtful_encoding": "The text encoding is unclear. Check that the text looks right",
   "doubt.year_assumed": "A date has no year. Check the year that was chosen",
@@ -398,10 +399,15 @@ export const en = {
     "Upload an XLSX or CSV file with one promotion per row. ID and quantity are required. You can review everything before importing.",
   "sheet.choose_again": "Upload a corrected or different file.",
   "sheet.zone": "Time zone of the file",
-  "sheet.remembered_currency":
-    "Prices that name no currency are read as {currency}, which you last saved in this browser.",
-  "sheet.default_currency":
-    "Prices that name no currency are read as {currency}. For another currency, enter its code.",
+  "sheet.use_zone": "Use {zone}",
+  "sheet.encoding": "Text encoding",
+  "sheet.any_encoding": "Automatic",
+  "sheet.guessed_encoding":
+    "The text encoding was guessed to be {encoding}. Check the text. If it is wrong, save the file as XLSX or CSV UTF-8, or select its encoding.",
+  "sheet.plan_too_long": "The name of the plan is too long. Enter a shorter one in “Plan”.",
+  "sheet.decide_terms": "In the column mapping, select a field or “Do not import” for each column named above.",
+  "sheet.set_aside":
+    "This adds units. Set them aside in your shop first, or customers pay for units that it does not have.",
   "sheet.sheet": "Sheet",
   "sheet.row": "Row",
   "sheet.outcome": "Status",
@@ -472,6 +478,8 @@ export const en = {
   "free.skipped": "Skipped: {count|promotion|promotions} with a price of 0.",
   "leftovers.question":
     "The sheet no longer describes {count|sale|sales} of this plan. Discard or keep before you import.",
+  "leftovers.stop": "Stop {count|sale|sales}",
+  "leftovers.stopped": "{count|sale|sales} stopped.",
   "prune.title": "Discard {count|sale|sales}",
   "prune.about": "These sales have not started and have no orders. They will be removed.",
   "prune.action": "Discard",
@@ -569,6 +577,10 @@ export const en = {
   "cell.too_long": "This value is too long.",
   "cell.unknown_channel": "Use App, WeChat, QQ, Web or a channel from the cluster configuration.",
   "cell.unclear_currency": "The currency is unclear. Enter its code in “Currency”, and use it for both prices.",
+  "cell.other_currency":
+    "This promotion has another currency. Enter that in “Currency”, or write the new currency in the row.",
+  "cell.unclear_encoding":
+    "This text may be garbled. Save the file as XLSX or CSV UTF-8, or select its encoding above.",
   "cell.error_cell": "This formula has no result.",
   "cell.extra_cells": "This row has more columns than the header row.",
   "cell.duplicate_id": "This ID is already used in an earlier row.",

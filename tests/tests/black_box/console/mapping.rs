@@ -10,7 +10,8 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         return;
     };
     let node = Node::start();
-    page.open(&node, "sheet").upload("tea.csv", FILE.as_bytes()).sees("Missing: SKU");
+    page.open(&node, "sheet").fill("Currency", "CNY");
+    page.upload("tea.csv", FILE.as_bytes()).sees("Missing: SKU");
     page.fill("Aktion", "sku_ids")
         .sees("Review the column mapping below")
         .sees("Ignore A1: Amounts in cents")
@@ -46,6 +47,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
     page.fill("Filter for OK", "yes")
         .sees("1 row filtered out")
         .press("Update 1 promotion")
+        .sees("Set them aside in your shop first")
         .press("Update")
         .sees("1 updated");
     assert_eq!(node.promotion_by_id("tea").view()["remaining"], 60);
@@ -58,4 +60,16 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .press("忽略 A1：单位：打")
         .sees("1 个待创建")
         .sees("以下列不会导入：核定库存");
+}
+
+#[test]
+fn a_guessed_encoding_is_named_and_can_be_stated() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let file = encoding_rs::SHIFT_JIS.encode("SKU,Title,Qty\nTS-黒,炊飯器,5\n").0;
+    page.open(&node, "sheet").upload("tea.csv", &file);
+    page.sees("The text encoding was guessed to be").sees("This text may be garbled");
+    page.fill("Text encoding", "Shift_JIS").sees("炊飯器 TS-黒").does_not_see("was guessed");
 }

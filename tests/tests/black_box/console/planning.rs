@@ -4,6 +4,11 @@
 use qiang_tests::{Browser, Node};
 use serde_json::json;
 
+/// Opens the import, and states the time zone and the currency.
+fn open_import<'a>(page: &'a Browser, node: &Node) -> &'a Browser {
+    page.open(node, "sheet").fill("Time zone of the file", "Asia/Shanghai").fill("Currency", "CNY")
+}
+
 #[test]
 fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
     let Some(page) = Browser::with_language("en") else {
@@ -16,19 +21,23 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
         let sheet = format!("{headings}\n{}{}", row("tea"), row("rice"));
         page.upload("week.csv", sheet.as_bytes());
     };
-    page.open(&node, "sheet");
+    open_import(&page, &node);
     upload(11);
     page.sees("Column E (Our price) looks like “Sale price”")
         .does_not_see("to create")
+        .press("Confirm and preview")
+        .sees("select a field or “Do not import”")
+        .does_not_see("Create 2")
         .press("Import as Sale price")
         .sees("Unit or time zone")
         .until("return !front.innerText.includes('looks like') && front.innerText.includes('Optional: cents')");
-    page.press("Confirm and preview").sees("5 CN¥49.00 CN¥79.00 1 2099-11-11 10:00:00");
+    page.sees("5 CN¥49.00 CN¥79.00 1 2099-11-11 10:00:00");
     page.press("Create 2 promotions").press("Create").sees("2 created");
 
     upload(18);
     page.sees("New sale or correction?").does_not_see("Update 2");
-    page.fill("Meaning of tea", "new").fill("Meaning of rice", "correction");
+    page.fill("Meaning of rice", "correction").sees("1 to update").does_not_see("Update 1");
+    page.fill("Meaning of tea", "new");
     page.sees("no longer describes 1 sale").press("Keep 1 sale").press("Keep");
     page.sees("Ends rice SKU rice 3 Modified")
         .press("Update 1 and create 1")
@@ -55,14 +64,15 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
             format!("SKU,Qty,Limit,Price,Start\n{rows}").replace("10:00", "10:00-12:00").as_bytes(),
         );
     };
-    page.open(&node, "sheet");
+    open_import(&page, &node);
     upload("week.csv", "tea,5,1,9,2099-11-11 10:00\nrice,5,1,9,2099-11-11 10:00\n");
     page.press("Create 2 promotions").press("Create").sees("2 created");
     let limit = json!({"limits": {"per_pin": 2}});
     node.promotion_by_id("tea").patch(&limit).expect(200);
 
     upload("new.csv", "tea,5,1,8,2099-11-11 10:00\n");
-    page.press("Use the plan “week”")
+    page.press("Use Asia/Shanghai")
+        .press("Use the plan “week”")
         .sees("no longer describes 1 sale")
         .does_not_see("Update 1 promotion");
     page.press("Discard 1 sale").press("Discard").sees("1 sale discarded");
@@ -90,6 +100,8 @@ fn a_renamed_file_and_a_price_of_0_are_asked_about(page: &Browser, node: &Node) 
     let row = |id, price| format!("{id}-2,{id},5,1,{price},2099-11-11 14:00-16:00\n");
     let sheet = format!("ID,SKU,Qty,Limit,Price,Start\n{}{}", row("tea", 8), row("mug", 0));
     page.upload("final.csv", sheet.as_bytes())
+        .press("Use Asia/Shanghai")
+        .fill("Currency", "CNY")
         .sees("Another plan already sells these SKUs on the same days")
         .sees("Use the plan “week”")
         .press("No, sell both")
@@ -126,7 +138,7 @@ fn a_corrected_sku_of_a_running_sale_is_warned_about_until_the_import() {
         let row = format!("{sku},5,1,9,2020-11-11 10:00,2099-11-11 10:00");
         page.upload("week.csv", format!("SKU,Qty,Limit,Price,Start,End\n{row}\n").as_bytes());
     };
-    page.open(&node, "sheet");
+    open_import(&page, &node);
     upload("L1");
     page.press("Create 1 promotion").press("Create");
     page.press("I have reviewed these warnings").press("Create").sees("1 created");
@@ -138,12 +150,47 @@ fn a_corrected_sku_of_a_running_sale_is_warned_about_until_the_import() {
 }
 
 #[test]
+fn a_running_sale_whose_row_was_removed_can_be_stopped() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.post_text("/v1/promotions/import?plan=week", r#"{"promotion_id":"tea","quantity":5}"#);
+
+    page.open(&node, "sheet").upload("week.csv", b"SKU,Qty\nrice,5\n").does_not_see("Create 1");
+    page.press("Stop 1 sale").press("Stop").sees("1 sale stopped").sees("Create 1 promotion");
+    assert_eq!(node.promotion_by_id("tea").state(), "stopped");
+}
+
+#[test]
+fn a_plan_has_the_whole_name_of_its_file_and_its_own_currency_and_time_zone() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let name = "Flash sales of the northern stores, week";
+    let upload = |week: &str, sku: &str| {
+        let sheet = format!("SKU,Qty,Limit,Price,Start\n{sku},5,1,9,2099-11-11 10:00-12:00\n");
+        page.upload(&format!("{name} {week}.csv"), sheet.as_bytes())
+    };
+    open_import(&page, &node);
+    upload("06", "tea").press("Create 1 promotion").press("Create").sees("1 created");
+
+    upload("07", "rice").press("Use Asia/Shanghai").sees("The currency is unclear");
+    page.fill("Currency", "EUR").sees("€9.00").does_not_see("no longer describes");
+
+    page.reload().open(&node, "sheet");
+    upload("06 (2)", "rice").sees("CN¥9.00").sees("no longer describes 1 sale");
+    upload(&"7".repeat(100), "rice").sees("The name of the plan is too long");
+}
+
+#[test]
 fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
-    page.open(&node, "sheet").until(
+    open_import(&page, &node).until(
         "const real = fetch;
         const problem = { status: 503, code: 'unavailable', detail: 'needs peer protocol 17' };
         return window.fetch = async (url, options) => String(url).includes('plan=week')

@@ -17,7 +17,8 @@ fn a_sale_is_imported_from_a_spreadsheet_and_the_page_shows_when_it_sold_out() {
     let node = Node::start();
     page.open(&node, "promotions").press("导入表格");
     page.upload("双11.pdf", b"%PDF-1.7\n").sees("请另存为 XLSX 或 CSV");
-    page.upload("双11.csv", SPREADSHEET).press("确认并预览").sees("2 个待创建 · 1 行有误");
+    page.upload("双11.csv", SPREADSHEET).fill("币种", "CNY").press("使用 Asia/Shanghai");
+    page.press("确认并预览").sees("2 个待创建 · 1 行有误");
     page.sees("H6 SKU 1.00012E+11 数字已被表格软件截断").sees("以下列不会导入：备注");
     page.sees("旗舰手机").sees("1,200 ¥3,999.00 ¥4,999.00");
     page.press("创建 2 个活动").press("创建").does_not_see("立即开抢");
@@ -62,7 +63,8 @@ fn every_column_of_the_template_is_read_in_both_languages() {
     for (download, other_language) in [("Download template", "中文"), ("下载模板", "English")]
     {
         let filled = page.press(download).downloaded() + ROW;
-        let preview = node.post_text("/v1/sheets/preview?time_zone=UTC", &filled).expect(200);
+        let preview =
+            node.post_text("/v1/sheets/preview?time_zone=UTC&currency=EUR", &filled).expect(200);
         assert_eq!(preview["ignored"], json!([]), "{filled}");
         assert_eq!(preview["rows"][0]["outcome"], "valid", "{preview}");
         assert_eq!(preview["rows"][0]["warnings"], json!([]), "{preview}");
@@ -78,7 +80,8 @@ fn the_preview_has_times_and_money_as_the_file_means_them() {
         return;
     };
     let node = Node::start();
-    page.open(&node, "sheet").upload("tea.csv", FILE).sees("2099-11-11 00:00:00");
+    page.open(&node, "sheet").upload("tea.csv", FILE).fill("Currency", "CNY");
+    page.press("Use Asia/Shanghai").sees("2099-11-11 00:00:00");
     page.fill("Time zone of the file", "UTC").sees("2099-11-11 08:00:00");
     for (currency, shown) in [("JPY", "¥19 ¥29"), ("IQD", "IQD 19.000"), ("IDR", "IDR 19.00")] {
         page.fill("Currency", currency).sees(shown);

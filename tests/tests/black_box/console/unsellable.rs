@@ -52,30 +52,17 @@ fn the_form_remembers_the_currency_and_whether_the_shop_uses_skus() {
 }
 
 #[test]
-fn the_import_reads_bare_prices_in_the_remembered_currency_and_shows_it() {
+fn the_form_reads_rmb_as_cny_and_the_import_does_not_take_its_currency() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
-    let upload = |rows: &str| {
-        let rows = rows.replace('\n', ",5,1,2099-11-11 10:00,2099-11-11 12:00\n");
-        let sheet = format!("SKU,Sale price,Quantity,Limit,Start,End\n{rows}");
-        page.open(&node, "sheet").upload("week.csv", sheet.as_bytes())
-    };
-    let currency = |id| node.promotion_by_id(id).view()["price"]["currency"].clone();
-
-    upload("mug,9.90\n").sees("CN¥9.90").sees("Prices that name no currency are read as CNY.");
-
-    new_sale(&page, &node, "cap").fill("SKUs", "cap").fill("Currency", "USD");
+    new_sale(&page, &node, "cap").fill("SKUs", "cap").fill("Currency", "rmb");
     page.press("Create").sees("cap created");
-    // The preview stays as it was read, and so does its note.
-    page.open(&node, "sheet").sees("CN¥9.90").sees("are read as CNY.");
+    assert_eq!(node.promotion_by_id("cap").view()["price"]["currency"], "CNY");
 
-    upload("mug,9.90\nhat,€99\n").sees("are read as USD, which you last saved");
-    page.press("Create 2 promotions").press("Create").sees("2 created");
-    assert_eq!([currency("mug"), currency("hat")], ["USD", "EUR"]);
-
-    upload("mug,9.90\nhat,99\n").sees("The currency is unclear").sees("1 unchanged");
+    page.open(&node, "sheet").upload("week.csv", b"SKU,Price,Qty\nmug,9.90,5\n");
+    page.sees("The currency is unclear").does_not_see("to create");
 }
 
 #[test]
@@ -112,7 +99,8 @@ fn the_forms_and_the_preview_warn_of_a_pool_that_runs_at_another_time() {
     page.press(CONFIRMATION).press("Create").sees(&format!("Please check: {ENDED}"));
 
     let sheet = "promotion_id,quantity,pools,starts_at\nchild,5,hall,2099-11-18 12:00\n";
-    page.reload().open(&node, "sheet").upload("sale.csv", sheet.as_bytes()).sees(ENDED);
+    page.reload().open(&node, "sheet").fill("Time zone of the file", "Asia/Shanghai");
+    page.upload("sale.csv", sheet.as_bytes()).sees(ENDED);
     page.press("Create 1 promotion").press("Create").sees(CONFIRMATION).sees(ENDED);
 }
 
