@@ -377,7 +377,6 @@ function ask(rows, bad) {
       ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
       : [],
     doubts: () => [
-      ...(rows.some(({ warnings }) => warnings.includes("doubtful_encoding")) ? [guessNote() ?? ""] : []),
       // Rows may be missing after the last one, even if that changes nothing itself.
       ...(read.rows?.at(-1)?.questions?.includes("short_last_line") ? [t("doubt.short_last_line")] : []),
       ...doubledSales(read.plan).map(({ text }) => text),

@@ -31,7 +31,7 @@ export const addsUnits = ({ changes = [] }) =>
   changes.some((change) => change.field === "quantity" && Number(change.new) > Number(change.old));
 
 /** These are shown once for the whole sheet, with their details. */
-const OF_SHEET = ["unread_term", "unread_content", "doubtful_encoding", "short_last_line", "other_sales"];
+const OF_SHEET = ["unread_term", "unread_content", "short_last_line", "other_sales"];
 
 /**
  * The node's warnings and questions, and the page's own warning about a missing end.

@@ -2,7 +2,7 @@
 
 use qiang_api::Problem;
 
-use super::file::Encoding;
+use super::file::Guess;
 use super::headings::Layout;
 
 /// Why a file cannot be imported.
@@ -35,8 +35,8 @@ pub enum SheetError {
     #[error("it has no sheet {0:?}, only {names}", names = .1.join(", "))]
     NoSuchSheet(String, Vec<String>),
     /// Any other error, in a file whose encoding was guessed. A wrong guess may be its cause.
-    #[error("{0}; {advice}", advice = .1.advice())]
-    AfterGuess(Box<SheetError>, Encoding),
+    #[error("{0}; {1}")]
+    AfterGuess(Box<SheetError>, Guess),
 }
 
 pub(crate) type Result<T, E = SheetError> = std::result::Result<T, E>;
@@ -91,8 +91,8 @@ fn problem_of(error: &SheetError, reason: &str) -> Problem {
         SheetError::SeveralSheets(names) | SheetError::NoSuchSheet(_, names) => {
             Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
         }
-        SheetError::AfterGuess(cause, encoding) => {
-            problem_of(cause, reason).with_member("guessed_encoding", encoding)
+        SheetError::AfterGuess(cause, guess) => {
+            problem_of(cause, reason).with_member("guessed_encoding", guess)
         }
     }
 }

@@ -44,7 +44,7 @@ pub use row::is_pool_of_slots;
 
 use cell::time::DateOrder;
 use error::{Result, check_count};
-use file::{Encoding, FileBounds, Grid, Opened};
+use file::{FileBounds, Grid, Guess, Opened};
 use headings::{Fit, Scorer, Table};
 use plan::{Planned, SheetPlan};
 use questions::Question;
@@ -97,8 +97,8 @@ impl SheetOptions {
         if self.mapping.id_from.is_empty() { &self.saved.id_from } else { &self.mapping.id_from }
     }
 
-    fn encoding(&self) -> Option<Encoding> {
-        self.mapping.encoding.or(self.saved.encoding)
+    fn encoding(&self) -> Option<&str> {
+        self.mapping.encoding.as_deref().or(self.saved.encoding.as_deref())
     }
 
     fn date_order(&self) -> Option<DateOrder> {
@@ -122,7 +122,7 @@ pub struct Sheet {
     pub name: Option<String>,
     /// The encoding of the file, if that is a guess.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub guessed_encoding: Option<Encoding>,
+    pub guessed_encoding: Option<Guess>,
     /// The `cell` and `heading` of each column that is neither read nor used by a filter.
     pub ignored: Vec<Value>,
     /// The other sheets of the workbook, except empty ones.
@@ -163,12 +163,12 @@ pub struct Sheet {
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let guess = if options.encoding().is_none() { file::guess_encoding(bytes) } else { None };
     read_with(bytes, options, guess).map_err(|error| match guess {
-        Some(encoding) => SheetError::AfterGuess(Box::new(error), encoding),
+        Some(guess) => SheetError::AfterGuess(Box::new(error), guess),
         None => error,
     })
 }
 
-fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Encoding>) -> Result<Content> {
+fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Result<Content> {
     let assignments = options
         .mapping
         .columns
@@ -179,7 +179,7 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Encoding>) -> R
         .map_err(|why| SheetError::InvalidMapping("column", why))?;
 
     let score = &|grid: &Grid| headings::score(grid, &assignments);
-    let encoding = options.encoding().or(guess);
+    let encoding = options.encoding().or(guess.map(|guess| guess.0));
     let (mut visible, hidden) = match file::open(bytes, encoding, options.bounds, score)? {
         // The node reads the lines, and cannot tell which ids a wrong guess has garbled.
         Opened::Lines(_) if guess.is_some() => {

@@ -46,8 +46,6 @@ pub enum Warning {
     ShortLastLine,
     #[error("has a quoted cell that may contain other rows (check the quotation marks)")]
     QuotedLineBreak,
-    #[error("has text whose encoding was guessed")]
-    DoubtfulEncoding,
     #[error("has a value in a column that is not read")]
     UnreadRemark,
     #[error("has a title or note that is not read")]

@@ -12,7 +12,7 @@ pub(super) use grid::{
     Cells, Grid, Oddity, Shown, Strike, cell_name, column_letters, parse_cell_name,
 };
 pub use json::has_lines as has_json_lines;
-pub use text::{BYTE_ORDER_MARK, Encoding, decode};
+pub use text::{BYTE_ORDER_MARK, Guess, decode};
 
 use super::headings::{Fit, Score, Scorer};
 use super::{Result, SheetError, check_count};
@@ -65,7 +65,7 @@ fn other_kind(bytes: &[u8]) -> Option<&'static str> {
 }
 
 /// Guesses the encoding of a file. `None` if the file needs no guess.
-pub(super) fn guess_encoding(bytes: &[u8]) -> Option<Encoding> {
+pub(super) fn guess_encoding(bytes: &[u8]) -> Option<Guess> {
     if bytes.starts_with(WORKBOOK_MAGIC) || other_kind(bytes).is_some() {
         return None;
     }
@@ -75,7 +75,7 @@ pub(super) fn guess_encoding(bytes: &[u8]) -> Option<Encoding> {
 /// Opens a file. For CSV, it tries each separator and keeps the one that gives the best headings.
 pub(super) fn open(
     bytes: &[u8],
-    encoding: Option<Encoding>,
+    encoding: Option<&str>,
     bounds: FileBounds,
     score: Scorer<'_>,
 ) -> Result<Opened> {

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::meaning::Meaning;
 use crate::cell::time::DateOrder;
 use crate::cell::{normalized, shortened};
-use crate::file::Encoding;
 
 /// Overrides the importer's own reading of the headings.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -44,7 +43,7 @@ pub struct Mapping {
     pub date_order: Option<DateOrder>,
     /// The encoding of a text file without a byte-order mark.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub encoding: Option<Encoding>,
+    pub encoding: Option<String>,
     /// Stored mappings may have this key. It has no effect.
     #[serde(skip_serializing)]
     pub includes_end_date: bool,

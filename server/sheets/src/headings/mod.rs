@@ -37,7 +37,7 @@ use super::cell::time::DateOrders;
 use super::cell::{
     CellError, Parsed, is_none, is_one_of, normalized, number, shortened, trimmed, unguarded,
 };
-use super::file::{Cells, Encoding, Grid, cell_name, column_letters};
+use super::file::{Cells, Grid, Guess, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
 use locate::Candidate;
 use mapping::{is_same, matches};
@@ -74,7 +74,7 @@ pub(super) struct Table<'a> {
     /// The numbers of the rows that a filter leaves out, in ascending order.
     pub(super) filtered_rows: Vec<u32>,
     /// The file's encoding, if it is a guess that no heading confirms.
-    pub(super) doubtful_encoding: Option<Encoding>,
+    doubtful_encoding: Option<Guess>,
     suggestions: Vec<Suggestion>,
     /// Empty if each id is the text of its cell.
     pub(super) id_parts: Vec<IdPart>,
@@ -94,7 +94,7 @@ impl<'a> Table<'a> {
         grid: &'a Grid,
         mapped: &[Assignment],
         options: &'a SheetOptions,
-        guess: Option<Encoding>,
+        guess: Option<Guess>,
     ) -> Result<Self> {
         let top = *grid.rows.keys().next().ok_or(SheetError::Empty)?;
         let candidate = Candidate::find(grid, mapped);
@@ -192,7 +192,7 @@ impl<'a> Table<'a> {
     pub(super) fn check_encoding(&self, text: &str) -> Parsed<()> {
         match self.doubtful_encoding {
             Some(guess) if !trimmed(text).is_ascii() => {
-                let reason = format!("may be garbled, because {}", guess.advice());
+                let reason = format!("may be garbled, because {guess}");
                 Err(CellError::new("unclear_encoding", reason))
             }
             _ => Ok(()),
@@ -385,7 +385,7 @@ impl<'a> Table<'a> {
         mapping.slots = self.slots();
         mapping.current_stock = self.is_current_stock;
         mapping.date_order = self.options.date_order();
-        mapping.encoding = self.options.encoding();
+        mapping.encoding = self.options.encoding().map(str::to_owned);
         mapping.plan = self.options.plan().cloned();
 
         add_new(&mut mapping.ignore_columns, unread.map(|heading| name(heading.at)));

@@ -17,19 +17,11 @@ const STRAY_QUOTE: &str = "quotation marks have joined rows into one cell: remov
 
 impl RowReader<'_> {
     pub(super) fn check_appearance(&mut self) {
-        let table = self.table;
-        let cells = self.cells;
-
         self.check_line();
-        for column in &table.columns {
+        for column in &self.table.columns {
             if self.given(column.meaning.field).is_some() {
                 self.check_cell(column);
             }
-        }
-
-        let mut texts = table.columns.iter().map(|column| cells.at(column.at));
-        if table.doubtful_encoding.is_some() && !texts.all(str::is_ascii) {
-            self.row.warn(Warning::DoubtfulEncoding);
         }
     }
 

@@ -14,7 +14,7 @@ fn a_local_code_page_is_read_and_named_as_a_guess() {
         let text = format!("id,qty,title\na,1,{title}\n");
         let read = sheet(encoding.encode(&text).0, &[]).unwrap();
         assert_eq!(read.rows[0].term("title"), title);
-        assert_eq!(read.guessed_encoding.map(Encoding::name), Some(encoding.name()));
+        assert_eq!(read.guessed_encoding, Some(Guess(encoding.name())));
         assert_eq!(sheet(text, &[]).unwrap().guessed_encoding, None);
     }
 }
@@ -27,10 +27,10 @@ fn an_id_outside_ascii_needs_a_stated_encoding_or_a_known_heading() {
     assert_eq!(rows(&three), json!([[2, refused[0]], [3, refused[1]], [4, refused[2]]]));
 
     let mut stated = options(&[]);
-    stated.saved.encoding = Some("shift_jis".parse().unwrap());
+    stated.saved.encoding = Some("shift_jis".to_owned());
     let read = sheet_with(&three, &stated).unwrap();
     assert_eq!(read.rows[1].term("sku_ids"), &json!(["TS-黒"]));
-    assert_eq!(json!(read.mapping)["encoding"], "Shift_JIS");
+    assert_eq!(json!(read.mapping)["encoding"], "shift_jis");
 
     let mut built = options(&[]);
     built.mapping.id_from = vec!["sku".to_owned(), "Store".to_owned()];

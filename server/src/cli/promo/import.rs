@@ -385,8 +385,8 @@ fn print_preview(
     out: &mut Output,
 ) -> Result<(), Failure> {
     print_missed_terms(&sheet.layout);
-    if let Some(encoding) = sheet.guessed_encoding {
-        print_stderr(format_args!("warning: {}", encoding.advice()));
+    if let Some(guess) = sheet.guessed_encoding {
+        print_stderr(format_args!("warning: {guess}"));
     }
 
     // Print the table only if the cluster checked every row. Rows that failed with a server error

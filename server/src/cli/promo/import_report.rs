@@ -281,17 +281,16 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             out.text(&line)?;
         }
 
-        // Unread content and a guessed encoding are reported once for the whole sheet.
-        let is_general = |warning| {
-            matches!(warning, Warning::UnreadTerm | Warning::DoubtfulEncoding)
-                || row.unread.iter().any(|unread| unread.code == warning)
+        // Unread content is listed once for the whole sheet.
+        let is_unread = |warning| {
+            warning == Warning::UnreadTerm || row.unread.iter().any(|unread| unread.code == warning)
         };
         let describe = |warning: &Warning| match warning {
             Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
             _ => warning.to_string(),
         };
         let words: Vec<String> =
-            row.warnings.iter().filter(|warning| !is_general(**warning)).map(describe).collect();
+            row.warnings.iter().filter(|warning| !is_unread(**warning)).map(describe).collect();
         let line = format!("row {number}, warning: it {}", words.join(", and "));
         if !words.is_empty() && line != previous {
             out.text(&line)?;
@@ -419,8 +418,8 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) {
 /// The message for a file that cannot be imported, with the flags that resolve the error.
 pub(super) fn explain(file: &str, error: &SheetError) -> String {
     let summary = match error {
-        SheetError::AfterGuess(cause, encoding) => {
-            return format!("{}\nNote that {}.", explain(file, cause), encoding.advice());
+        SheetError::AfterGuess(cause, guess) => {
+            return format!("{}\nNote that {guess}.", explain(file, cause));
         }
         SheetError::MappingNeeded(_) => "parts of it need your decision".to_owned(),
         SheetError::ZoneNeeded { .. } => {

@@ -8,7 +8,7 @@ use qiang_engine::ids::PlanName;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::DateOrder;
-use qiang_sheets::file::{Encoding, decode};
+use qiang_sheets::file::decode;
 use qiang_sheets::{Assignment, Mapping, SlotQuantity};
 
 const COLUMN_HELP: &str =
@@ -63,7 +63,7 @@ pub(super) struct MappingArgs {
     date_order: Option<DateOrder>,
     /// The encoding of a text file without a byte-order mark, such as gbk or windows-1252
     #[arg(long, value_name = "NAME")]
-    encoding: Option<Encoding>,
+    encoding: Option<String>,
     /// Import the sheet as this plan: only the cells that have changed since its last import apply
     ///
     /// Edits by hand stay, and past rows are ignored.
@@ -90,7 +90,7 @@ impl MappingArgs {
             slots: self.slots,
             current_stock: self.current_stock,
             date_order: self.date_order,
-            encoding: self.encoding,
+            encoding: self.encoding.clone(),
             plan: self.plan.clone(),
             ..Mapping::default()
         }

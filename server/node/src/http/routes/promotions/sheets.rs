@@ -158,7 +158,7 @@ fn parse_query(
             slots: take_parsed(&mut query, "slots")?,
             current_stock: query.take_flag("current_stock")?,
             date_order: take_parsed(&mut query, "date_order")?,
-            encoding: take_parsed(&mut query, "encoding")?,
+            encoding: query.take("encoding"),
             plan: plans::take_plan(&mut query)?,
             ..Mapping::default()
         },
