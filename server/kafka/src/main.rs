@@ -209,8 +209,8 @@ fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// Why a client cannot be created. The library's own message quotes the value of a rejected setting,
-/// which is a password if the name of `sasl.password` is misspelt.
+/// Why a client cannot be created. The library's own message quotes the value of a rejected
+/// setting, which is a password if the name of `sasl.password` is misspelt.
 fn creation_error(error: KafkaError) -> String {
     match error {
         KafkaError::ClientConfig(_, why, name, _) => format!("cannot set {name}: {why}"),

@@ -195,7 +195,8 @@ fn postgresql_keeps_every_use_of_an_id() {
     keeps_every_season(DatabaseKind::Postgres);
 }
 
-/// The sink misses the purge, and either reads the reuse or misses it too. Then a restore undoes both.
+/// The sink misses the purge, and either reads the reuse or misses it too. Then a restore undoes
+/// both.
 fn reconciles_reused_ids(kind: DatabaseKind, misses_reuse: bool) {
     let (Some(database), Some(mut seasons)) = (Database::start(kind), Seasons::start()) else {
         return;

@@ -92,7 +92,7 @@ impl FromStr for DatabaseUrl {
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
         let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
         // A `/` or a `?` in a password ends the authority early, so the password looks like a port.
-        let port = authority.rsplit_once(':').map(|(_, port)| port);
+        let port = authority.rsplit_once(':').and_then(|(_, ports)| ports.split(',').next());
         let has_cut_password = rest[authority.len()..].contains('@')
             && port.is_some_and(|port| port.parse::<u16>().is_err() && !port.ends_with(']'));
         if user.contains(':') || has_cut_password {
@@ -197,8 +197,8 @@ impl DatabaseLogin {
         Ok(DatabaseLogin { password, password_file: password_file.cloned(), timeout })
     }
 
-    /// The password for a new connection. The file is read again, because the password may have been
-    /// rotated since the start.
+    /// The password for a new connection. The file is read again, because the password may have
+    /// been rotated since the start.
     fn current_password(&self) -> Option<String> {
         // A pipe, as in `<(command)`, can be read only once.
         let Some(path) = self.password_file.as_ref().filter(|path| path.is_file()) else {

@@ -3,8 +3,9 @@
 //! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
 //! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
-//! Only the [failed](held_back) changes of other orders and promotions may be overtaken. Delivery is
-//! at least once. After a restart, requests since the last checkpoint are resent with the same ids.
+//! Only the [failed](held_back) changes of other orders and promotions may be overtaken. Delivery
+//! is at least once. After a restart, requests since the last checkpoint are resent with the same
+//! ids.
 
 mod held_back;
 mod refresh;
@@ -18,7 +19,6 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -254,7 +254,7 @@ impl Webhook {
 
     /// Waits for the sender's next page, and retries its failed flows meanwhile.
     async fn next_page(&self, sender: u16, source: &mut SinkSource) -> Result<SinkPage, Failure> {
-        let mut page = pin!(source.next(0));
+        let mut page = Box::pin(source.next(0));
         loop {
             self.retry_due(sender).await?;
             if let Ok(page) = timeout(POLL_INTERVAL, &mut page).await {

@@ -17,7 +17,7 @@ const BACKOFF_MAX: Duration = Duration::from_mins(10);
 /// A short `--give-up-after` lowers the maximum backoff, but not below this.
 const BACKOFF_MAX_LOWEST: Duration = Duration::from_secs(10);
 
-/// No `Retry-After` is followed for longer than this, so that the time of the retry cannot overflow.
+/// The longest `Retry-After` that is followed, so that the time of the retry cannot overflow.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(30 * 24);
 
 /// How often an overdue change must fail after another was accepted. A receiver that has only just

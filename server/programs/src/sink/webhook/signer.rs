@@ -25,10 +25,10 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Signer {
     /// The file to read again.
     file: Option<PathBuf>,
-    keys: Mutex<Keys>,
+    secrets: Mutex<Secrets>,
 }
 
-struct Keys {
+struct Secrets {
     keys: Vec<hmac::Key>,
     read_at: Instant,
     /// Whether the last read has failed, which is logged only once.
@@ -38,28 +38,29 @@ struct Keys {
 impl Signer {
     /// Reads the secrets from a file, or else from the environment.
     pub(super) fn new(file: Option<&Path>) -> Result<Self, Failure> {
-        let keys = Keys { keys: read_keys(file)?, read_at: Instant::now(), is_outdated: false };
+        let secrets =
+            Secrets { keys: read_keys(file)?, read_at: Instant::now(), is_outdated: false };
         // A pipe, as in `<(command)`, can be read only once.
         let file = file.filter(|path| path.is_file()).map(Path::to_owned);
-        Ok(Signer { file, keys: Mutex::new(keys) })
+        Ok(Signer { file, secrets: Mutex::new(secrets) })
     }
 
     /// The value of the `webhook-signature` header, with one signature per key.
     pub(super) fn sign(&self, id: &str, timestamp: i64, body: &str) -> String {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = &self.file
-            && keys.read_at.elapsed() >= FRESH_FOR
+            && secrets.read_at.elapsed() >= FRESH_FOR
         {
-            keys.reload(file);
+            secrets.reload(file);
         }
 
         let signed = format!("{id}.{timestamp}.{body}");
         let sign = |key| BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
-        keys.keys.iter().map(|key| format!("v1,{}", sign(key))).collect::<Vec<_>>().join(" ")
+        secrets.keys.iter().map(|key| format!("v1,{}", sign(key))).collect::<Vec<_>>().join(" ")
     }
 }
 
-impl Keys {
+impl Secrets {
     fn reload(&mut self, file: &Path) {
         let read = read_keys(Some(file));
         let was_outdated = std::mem::replace(&mut self.is_outdated, read.is_err());
@@ -109,7 +110,7 @@ mod tests {
         std::fs::write(&file, "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap();
         let signer = Signer::new(Some(file.path())).unwrap();
         std::fs::write(&file, "").unwrap();
-        signer.keys.lock().unwrap().reload(file.path());
+        signer.secrets.lock().unwrap().reload(file.path());
 
         let id = "msg_p5jXN8AQM9LWM0D4loKWxJek";
         assert_eq!(

@@ -37,7 +37,7 @@ const _: () = assert!(
 
 /// About how many lines of a promotion one statement renames. A large sale could otherwise exceed
 /// the timeout of a statement, however often it is retried.
-const LINES_PER_RENAME: usize = 50_000;
+const LINES_PER_RENAME: usize = 20_000;
 
 /// A time after every grant.
 const END_OF_TIME: &str = "9999-01-01 00:00:00.000";

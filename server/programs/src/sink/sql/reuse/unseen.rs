@@ -1,5 +1,5 @@
-//! Prepares the tables for purges and reuses that the feed does not show. A gap in the feed may hide
-//! them, and a restore may have undone them. The snapshot shows what has each id now.
+//! Prepares the tables for purges and reuses that the feed does not show. A gap in the feed may
+//! hide them, and a restore may have undone them. The snapshot shows what has each id now.
 //!
 //! Invariant: this runs before the flows up to the snapshot are copied. So no flow of a successor
 //! changes its predecessor's rows.
