@@ -7,8 +7,9 @@ import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
 import { adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
 import { badge, button, heading, link, paragraph } from "./parts/parts.js";
+import { stopsSales } from "./parts/rate.js";
 import { explain } from "./parts/refusal.js";
-import { askForToken } from "./parts/token.js";
+import { askForToken, signOut } from "./parts/token.js";
 import { switchLanguage, t } from "./texts/language.js";
 
 /**
@@ -30,7 +31,7 @@ export const page = (views, place, known) => [
     element("a", { class: "brand", href: linkTo("promotions") }, "qiang ", element("span", { lang: "zh" }, "抢")),
     element("nav", {}, tabs(views, place)),
     paragraph("node", nodeName(known)),
-    tokenButton(),
+    tokenButtons(),
     button(t("language.other"), speakTheOther),
   ),
   element("div", { role: "status" }, notices(known, place)),
@@ -42,10 +43,11 @@ export const page = (views, place, known) => [
 const content = (view, place, known) =>
   known.loaded ? view.show(known.loaded.value, place) : [heading(view.title(place)), whyNothing(known)];
 
-/** Names the token in use, and asks for another one when pressed. */
-function tokenButton() {
+/** The first button names the token in use, and asks for another one. */
+function tokenButtons() {
   const { name, roles = [] } = currentToken() ?? {};
-  return name && button(t("token.in_use", { name, roles: roles.join(", ") }), () => askForToken({ again: true }));
+  const label = t("token.in_use", { name, roles: roles.join(", ") });
+  return name && [button(label, () => askForToken({ again: true })), button(t("token.sign_out"), signOut)];
 }
 
 function speakTheOther() {
@@ -79,12 +81,14 @@ const whyNothing = (known) =>
 
 /** @type {(known: Known, place: Place) => Child} */
 function notices(known, { view }) {
-  const { config, cluster, loaded, done } = known;
-  const hold = cluster?.expiry_hold;
-  // The cluster's page says more about a quorum.
+  const { config, loaded, done } = known;
+  const hold = currentToken()?.expiry_hold;
+  // The cluster's page says more about a stop and about a quorum.
+  const isStopped = config && stopsSales(config) && view !== "cluster";
   const wrong = isCutOff(known) && view !== "cluster" ? noQuorum(known) : trouble(known);
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
+    isStopped && paragraph("notice trouble", t("health.rate_is_zero"), " ", link(t("config.title"), "config")),
     config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
     hold && paragraph("notice warning", t(`held.${hold.reason}`, { time: time(hold.until) })),
     wrong && element("div", { class: "notice trouble" }, wrong, age),

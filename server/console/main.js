@@ -5,14 +5,15 @@
 
 import { knowsPermissions, may, readPermissions } from "./base/access.js";
 import { api, Problem } from "./base/api.js";
-import { element, show } from "./base/dom.js";
-import { placeOf } from "./base/place.js";
+import { element, resetSearch, show } from "./base/dom.js";
+import { placeOf, withoutPaging } from "./base/place.js";
 import { now } from "./base/time.js";
 import * as config from "./cluster/config.js";
 import { lacksQuorum } from "./cluster/health.js";
 import * as cluster from "./cluster/view.js";
 import { page } from "./frame.js";
 import * as orders from "./orders/view.js";
+import { closeDialogs } from "./parts/dialog.js";
 import { askForToken } from "./parts/token.js";
 import * as day from "./promotions/day.js";
 import * as promotions from "./promotions/list.js";
@@ -96,12 +97,16 @@ function move() {
   const before = place;
   place = placeOf(location.hash);
   if (!Object.hasOwn(VIEWS, place.view)) place.view = "promotions";
-  if (before.view !== place.view || before.id !== place.id) {
-    known.loaded = known.problem = undefined;
-    draw();
-    // Whoever does not see the page hears where they are now.
-    if (before.view) document.querySelector("h1")?.focus();
-  }
+
+  if (withoutPaging(before) !== withoutPaging(place)) closeDialogs();
+
+  const isOtherView = before.view !== place.view || before.id !== place.id;
+  if (isOtherView) known.loaded = known.problem = undefined;
+  draw();
+  resetSearch();
+  // Whoever does not see the page hears where they are now.
+  if (isOtherView && before.view) document.querySelector("h1")?.focus();
+
   refresh();
 }
 

@@ -18,6 +18,9 @@ type Timeline = Schemas["Timeline"];
 /** What a promotion is given, or a part of that. */
 type Terms = Partial<NewPromotion>;
 
+/** A promotion as its form edits it. `hasOriginalPrice` also holds while both prices are equal. */
+type Editable = Promotion & { hasOriginalPrice: boolean };
+
 /** Terms that are seldom meant. */
 type Doubt =
   Preview["rows"][number]["warnings"][number] | "short_duration" | "adopts" | "overrides" | "unplanned" | "no_end";
@@ -87,6 +90,19 @@ interface Fieldset {
 
 /** What fields hold, by name. A box that is not ticked holds the empty text. */
 type Values = Record<string, string>;
+
+/** What a dialog acts on. Somebody else may change it while the dialog is open. */
+interface Subject<State> {
+  /** The state that the page shows. Without it, the dialog first reads the state. */
+  shown?: State;
+  /** Throws if the action no longer applies. */
+  read(): Promise<State>;
+  /** What must be as it was shown, or else the dialog asks again. It is compared as JSON. */
+  essence(state: State, values: Values): unknown;
+}
+
+/** A warning that needs a confirmation, or a field that is shown with the warnings. */
+type Question = string | Node | Field;
 
 interface WindowEventMap {
   /** Something was changed; the text says what. */

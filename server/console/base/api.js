@@ -23,13 +23,15 @@ const id = encodeURIComponent;
 export const api = {
   /** @type {(signal: AbortSignal) => Promise<Schemas["Token"]>} */
   token: (signal) => ask("GET", `/v1/token`, { signal }),
+  /** @type {(token: string) => Promise<Schemas["Token"]>} */
+  otherToken: (token) => ask("GET", `/v1/token`, { token }),
 
-  /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["Promotions"]>} */
+  /** @type {(query: Query, signal?: AbortSignal) => Promise<Schemas["Promotions"]>} */
   promotions: (query, signal) => ask("GET", `/v1/promotions`, { query, signal }),
   /** @type {(name: string, signal?: AbortSignal) => Promise<Promotion>} */
   promotion: (name, signal) => ask("GET", `/v1/promotions/${id(name)}`, { signal }),
-  /** @type {(body: NewPromotion) => Promise<Promotion>} */
-  createPromotion: (body) => ask("POST", `/v1/promotions`, { body }),
+  /** @type {(body: NewPromotion) => Promise<Promotion & { status: number }>} */
+  createPromotion: (body) => ask("POST", `/v1/promotions`, { body, withStatus: true }),
   /** @type {(name: string, body: Schemas["PromotionChange"]) => Promise<Promotion>} */
   changePromotion: (name, body) => ask("PATCH", `/v1/promotions/${id(name)}`, { body, type: MERGED }),
   /** @type {(name: string) => Promise<Promotion>} */
@@ -136,20 +138,29 @@ export class Problem extends Error {
 /** @param {string} token It is sent from now on. */
 export const useToken = (token) => sessionStorage.setItem(TOKEN, token);
 
+export const forgetToken = () => sessionStorage.removeItem(TOKEN);
+
 /**
  * @param {string} method
  * @param {string} path
  * @param {{ query?: Query, body?: object, type?: string, signal?: AbortSignal,
- *   withinMs?: number }} request
+ *   withinMs?: number, token?: string | null, withStatus?: boolean }} request
  */
 async function ask(
   method,
   path,
-  { query = {}, body, type = "application/json", signal, withinMs = ANSWER_WITHIN_MS } = {},
+  {
+    query = {},
+    body,
+    type = "application/json",
+    signal,
+    withinMs = ANSWER_WITHIN_MS,
+    token = sessionStorage.getItem(TOKEN),
+    withStatus,
+  } = {},
 ) {
   const isFile = body instanceof Blob;
   const deadline = AbortSignal.timeout(withinMs);
-  const token = sessionStorage.getItem(TOKEN);
   // Relative to the page, which a gateway may serve below a path of its own.
   const address = new URL(`.${path}`, location.href);
   address.search = parameters(query);
@@ -172,7 +183,7 @@ async function ask(
   // What took long was written long ago.
   if (Date.now() - askedAt < 1000) keepTime(answer.headers.get("date") ?? "");
 
-  if (answer.ok) return told;
+  if (answer.ok) return withStatus ? { ...told, status: answer.status } : told;
   // A gateway in between has words of its own.
   const foreign = { code: `http_${answer.status}`, detail: answer.statusText };
   throw new Problem({ ...(told.code ? told : foreign), status: answer.status });

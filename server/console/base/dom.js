@@ -46,6 +46,14 @@ export function valuesOf(form) {
   );
 }
 
+/** Sets the fields of the search forms to what was drawn, which a refresh does not do while somebody types. */
+export function resetSearch() {
+  for (const field of document.querySelectorAll(/** @type {"input"} */ ("[role=search] :is(input, select)"))) {
+    const drawn = field.getAttribute("value") ?? "";
+    if (field.value.trim() !== drawn) field.value = drawn;
+  }
+}
+
 /** @type {<Made extends Element>(made: Made, attributes: Attributes, children: Child) => Made} */
 function filled(made, attributes, children) {
   made.append(...flattened(children));

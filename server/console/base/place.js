@@ -13,6 +13,12 @@ export function linkTo(view, shown = {}) {
   return query ? `#${view}?${query}` : `#${view}`;
 }
 
+/**
+ * The address of a place, without the page of its list.
+ * @param {Place} place
+ */
+export const withoutPaging = ({ view, after, skip, ...shown }) => linkTo(view, shown);
+
 /** @param {Query} query */
 export const parameters = (query) =>
   Object.entries(query)

@@ -52,6 +52,24 @@ export function midnight(date, later = 0) {
 export const offsetMs = (at) => -new Date(at).getTimezoneOffset() * MINUTE_MS;
 
 /**
+ * A moment as the reader's clock shows it, in milliseconds. On this scale every day has 24 hours.
+ * @param {Moment} at
+ */
+export const onClockMs = (at) => new Date(at).getTime() + offsetMs(at);
+
+/**
+ * Moves a moment on the reader's clock, so that a move by whole days keeps the time of day when the
+ * clocks change.
+ * @type {(at: string, ms: number) => string}
+ */
+export function movedOnClock(at, ms) {
+  // An hour occurs twice when the clocks go back, and the second one must not become the first.
+  if (ms === 0) return at;
+  const withoutZone = new Date(onClockMs(at) + ms).toJSON().slice(0, -1);
+  return new Date(withoutZone).toJSON();
+}
+
+/**
  * `2 days 03:04:05`; nothing below zero.
  * @param {number} ms
  */

@@ -8,8 +8,11 @@ import { DAY_MS, fromField, HOUR_MS, now, span, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
-import { rateFields, rateOf, rateText } from "../parts/rate.js";
+import { rateFields, rateOf, rateText, stopsSales } from "../parts/rate.js";
+import { loadAudit } from "../promotions/audit.js";
 import { t, textIfKnown } from "../texts/language.js";
+
+/** @typedef {Pick<Config, "rate" | "channels" | "order_retention_ms" | "flow_retention_ms">} Settings */
 
 export const needs = "read_cluster";
 
@@ -21,16 +24,21 @@ export const title = () => t("config.title");
  */
 export async function load(_place, signal) {
   const [config, { versions }] = await Promise.all([api.config(signal), api.configHistory(signal)]);
-  return { config, versions };
+  const filter = { action: "config", limit: versions.length };
+  const audit = may("read_audit") && (await loadAudit(filter, config.version, {}, signal));
+  return { config, versions, audit };
 }
 
 /** @param {Loaded<typeof load>} loaded */
-export function show({ config, versions }) {
+export function show({ config, versions, audit }) {
+  const authors = audit && new Map(audit.entries.map(({ version, by }) => [version, by ?? t("audit.no_token")]));
+  const columns = [t("word.version"), t("config.since"), ...(authors ? [t("audit.by")] : []), t("config.changed")];
   const rows = versions.map((past, at) => ({
     key: past.version,
     cells: [
       t("config.version", past),
       past.at ? moment(past.at) : t("config.from_the_beginning"),
+      ...(authors ? [authors.get(past.version) ?? "–"] : []),
       versions[at + 1] && changes(versions[at + 1], past),
       past.version === config.version
         ? t("config.in_force")
@@ -50,9 +58,9 @@ export function show({ config, versions }) {
       ],
     ),
     paragraph("lead", inForce(config)),
-    facts(members(config)),
+    facts(members(isHeld(config) ? config : withoutHold(config))),
     subheading(t("config.history")),
-    table(t("config.history"), [t("word.version"), t("config.since"), t("config.changed"), numbers("")], rows),
+    table(t("config.history"), [...columns, numbers("")], rows),
   ];
 }
 
@@ -85,6 +93,29 @@ function changes(before, after) {
 
 /** @param {Config} config */
 const inForce = (config) => t("config.done", config);
+
+/**
+ * The warnings about a change that stops sales or deletes data. Every node applies it within a second.
+ * @type {(before: Config, after: Settings) => string[]}
+ */
+function questions(before, after) {
+  /** @param {Settings} settings */
+  const paceOf = ({ rate }) => (rate ? rate.attempts / rate.window_ms : Infinity);
+  /** @type {(name: "order_retention_ms" | "flow_retention_ms") => string | false} */
+  const shortened = (name) =>
+    after[name] < before[name] && t(`question.${name}`, { from: span(before[name]), to: span(after[name]) });
+
+  const lowerRate = after.rate && paceOf(after) < paceOf(before) && rateText(after.rate);
+  const removed = before.channels?.filter((name) => !after.channels?.includes(name)) ?? [];
+
+  return [
+    lowerRate &&
+      (stopsSales(after) ? t("question.default_rate_zero") : t("question.default_rate", { rate: lowerRate })),
+    removed.length > 0 && t("question.channels_removed", { names: removed.join(", ") }),
+    shortened("order_retention_ms"),
+    shortened("flow_retention_ms"),
+  ].flatMap((text) => text || []);
+}
 
 /**
  * The switch for a bad night.
@@ -176,19 +207,24 @@ const change = (config) =>
       { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DECIMAL },
     ],
     action: t("config.action"),
-    send: (values) =>
-      api.putConfig({
-        ...config,
-        grab_concurrency: Number(values.grab_concurrency),
-        degraded_percent: Number(values.degraded_percent),
-        rate: rateOf(values),
-        channels: values.channels ? namesIn(values.channels) : [],
-        outage_hold_ms_max: Math.round(Number(values.outage_hold_ms_max) * 1000),
-        order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
-        flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),
-      }),
+    doubts: (values) => questions(config, settingsOf(values)),
+    send: (values) => api.putConfig({ ...config, ...settingsOf(values) }),
     done: inForce,
   });
+
+/**
+ * The node keeps a setting that is omitted, so an empty field is sent as its default.
+ * @param {Values} values
+ */
+const settingsOf = (values) => ({
+  grab_concurrency: Number(values.grab_concurrency),
+  degraded_percent: Number(values.degraded_percent),
+  rate: rateOf(values),
+  channels: namesIn(values.channels),
+  outage_hold_ms_max: Math.round(Number(values.outage_hold_ms_max) * 1000),
+  order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
+  flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),
+});
 
 /** @type {(config: Config) => Config} */
 const withoutHold = ({ expiry_held_until, ...others }) => others;
@@ -201,6 +237,7 @@ const rollback = (present, past) =>
     about: [t("rollback.about", present), changes(withoutHold(present), withoutHold(past))],
     action: t("rollback.button"),
     danger: true,
+    doubts: () => questions(present, past),
     send: () => api.rollbackConfig({ version: past.version, expected_version: present.version }),
     done: inForce,
   });

@@ -5,6 +5,7 @@
 
 import { element } from "../base/dom.js";
 import { list, stateName, subheading } from "../parts/parts.js";
+import { stopsSales } from "../parts/rate.js";
 import { t } from "../texts/language.js";
 import { checkSummary } from "./checks.js";
 import { isWaiting, primaryProblems } from "./primary.js";
@@ -71,8 +72,8 @@ export function groupNames(groups) {
   return t(numbers.length < groups.length ? "groups.shards_and_meta" : "groups.shards", { runs });
 }
 
-/** @type {(cluster: Cluster, unready: string | null) => Child} */
-export function health(cluster, unready) {
+/** @type {(cluster: Cluster, config: Config, unready: string | null) => Child} */
+export function health(cluster, config, unready) {
   const { nodes, second_life, disk_full, not_selling, differing_replicas, awaited_voter } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
@@ -82,6 +83,7 @@ export function health(cluster, unready) {
   const full = nodes.filter(({ memory_full }) => memory_full);
 
   const wrong = [
+    stopsSales(config) && t("health.rate_remedy"),
     second_life && t("health.second_life", second_life),
     differing_replicas && t("health.replicas_differ", { sides: sideNames(differing_replicas.sides) }),
     ...adviceToKeepVoters(cluster),
@@ -100,8 +102,9 @@ export function health(cluster, unready) {
 
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
   const isRefusing = isFenced || Boolean(not_selling) || full.length > 0 || disk_full || isWaiting(cluster);
-  const sells = !isRefusing && idle.every(({ shard }) => shard === undefined);
-  const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
+  const sells = !isRefusing && !stopsSales(config) && idle.every(({ shard }) => shard === undefined);
+  const selling = stopsSales(config) ? t("health.rate_is_zero") : sells && t("health.sells");
+  const first = lacksQuorum(cluster) ? t("quorum.lost") : selling;
 
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),

@@ -27,19 +27,20 @@ export async function load(_place, signal) {
     () => null,
     (problem) => String(problem.message),
   );
-  const [cluster, { moves }, unready, samples] = await Promise.all([
+  const [cluster, config, { moves }, unready, samples] = await Promise.all([
     api.cluster({}, signal),
+    api.config(signal),
     api.moves(signal),
     why,
     may("read_metrics") && loadSamples(signal),
   ]);
-  return { cluster, moves, unready, samples };
+  return { cluster, config, moves, unready, samples };
 }
 
 /** @param {Loaded<typeof load>} loaded */
-export const show = ({ cluster, moves, unready, samples }) => [
+export const show = ({ cluster, config, moves, unready, samples }) => [
   heading(title(), mayChange(cluster) && button(t("rebalance.button"), () => rebalance(moves))),
-  health(cluster, unready),
+  health(cluster, config, unready),
   changes(cluster),
   [...new Set(cluster.nodes.map(({ dc }) => dc))].sort().map((dc) => dataCentre(cluster, dc)),
   checkTable(),

@@ -2,12 +2,11 @@
 //
 // Invariant: amounts in different currencies are never added.
 
-import { api } from "../base/api.js";
 import { money, sum } from "../base/format.js";
 import { MINUTE_MS } from "../base/time.js";
-
-/** The most promotions that one request names. */
-const IDS_AT_ONCE = 100;
+import { stateName } from "../parts/parts.js";
+import { readPromotions } from "../promotions/find.js";
+import { t } from "../texts/language.js";
 
 /** @type {Map<string, string>} The titles of promotions by ID. They are read again every minute. */
 const titles = new Map();
@@ -28,15 +27,13 @@ export const promotionsOf = ({ items, refunds = [], missing = [] }) => [
  */
 export async function loadTitles(ids, signal) {
   const found = new Map(titles);
-  const unknown = [...new Set(ids)].filter((id) => !found.has(id));
-  for (let at = 0; at < unknown.length; at += IDS_AT_ONCE) {
-    const part = unknown.slice(at, at + IDS_AT_ONCE);
-    const { promotions } = await api.promotions({ promotion_id: part }, signal);
-    for (const id of part) {
-      const title = promotions.find(({ promotion_id }) => promotion_id === id)?.title.trim() ?? "";
-      titles.set(id, title);
-      found.set(id, title);
-    }
+  const unknown = ids.filter((id) => !found.has(id));
+  const promotions = await readPromotions(unknown, signal);
+
+  for (const id of unknown) {
+    const title = promotions.get(id)?.title.trim() ?? "";
+    titles.set(id, title);
+    found.set(id, title);
   }
   return found;
 }
@@ -61,21 +58,60 @@ export function byPrice(item) {
   return [first, ...added].filter(({ quantity }) => quantity > 0).map((units) => ({ ...units, id: item.promotion_id }));
 }
 
+/** @typedef {[currency: string, cents: number][]} Amounts In minor units. */
+
 /**
- * What the order's units cost, in minor units of each currency.
- * @type {(order: Order) => [currency: string, cents: number][]}
+ * The sum of each currency.
+ * @type {(amounts: Amounts) => Amounts}
  */
-export function totalsOf({ items }) {
-  const priced = items.flatMap(byPrice).filter(({ currency }) => currency);
-  const byCurrency = [...Map.groupBy(priced, ({ currency }) => currency ?? "")];
-  return byCurrency.map(([currency, all]) => [currency, sum(all.map((one) => one.quantity * (one.price_cents ?? 0)))]);
+const summed = (amounts) =>
+  [...Map.groupBy(amounts, ([currency]) => currency)].map(([currency, all]) => [
+    currency,
+    sum(all.map(([, cents]) => cents)),
+  ]);
+
+/** @type {(amounts: Amounts) => Amounts} */
+const negated = (amounts) => amounts.map(([currency, cents]) => [currency, -cents]);
+
+/**
+ * By how much `after` exceeds `before`, in the currencies in which it does.
+ * @type {(after: Amounts, before: Amounts) => Amounts}
+ */
+export const excess = (after, before) => summed([...after, ...negated(before)]).filter(([, cents]) => cents > 0);
+
+/**
+ * What units cost. Those without a price cost nothing.
+ * @type {(units: { quantity: number, price_cents?: number, currency?: string }[]) => Amounts}
+ */
+export const costOf = (units) =>
+  summed(
+    units.flatMap(({ quantity, price_cents = 0, currency }) => (currency ? [[currency, quantity * price_cents]] : [])),
+  );
+
+/** @param {Order} order */
+export const totalsOf = ({ items }) => costOf(items.flatMap(byPrice));
+
+/**
+ * The empty text if there are no amounts.
+ * @param {Amounts} amounts
+ */
+export const amountsText = (amounts) => amounts.map(([currency, cents]) => money(cents, currency)).join(" + ");
+
+/** @param {Order} order */
+export const amountOf = (order) => amountsText(totalsOf(order));
+
+/**
+ * What the node has refunded between two readings of an order.
+ * @type {(before: Order, after: Order) => string}
+ */
+export function refundedSince(before, after) {
+  /** @type {(order: Order) => Amounts} */
+  const refundsOf = ({ refunds = [] }) => refunds.map(({ currency, refunded_cents }) => [currency, refunded_cents]);
+  return amountsText(excess(refundsOf(after), refundsOf(before)));
 }
 
 /**
- * The empty text if no item has a price.
+ * `Order o-1 is now: Paid.`
  * @param {Order} order
  */
-export const amountOf = (order) =>
-  totalsOf(order)
-    .map(([currency, cents]) => money(cents, currency))
-    .join(" + ");
+export const statusText = (order) => t("order.is_now", { id: order.order_id, state: stateName(statusOf(order)) });

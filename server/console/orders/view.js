@@ -144,11 +144,11 @@ async function followPages(place, nodeSort, signal) {
  * @param {AbortSignal} signal
  */
 export async function load(place, signal) {
-  const { order: asked } = place;
+  const asked = place;
   try {
-    if (asked) {
-      const order = await api.order(asked, among(place), signal);
-      const audit = may("read_order_audit") && (await loadAudit({ order_id: asked }, order, place, signal));
+    if (place.order) {
+      const order = await api.order(place.order, among(place), signal);
+      const audit = may("read_order_audit") && (await loadAudit({ order_id: place.order }, order, place, signal));
       const ids = [...promotionsOf(order), ...itemsIn(audit ? audit.entries : [])];
       return { asked, order, audit, titles: await loadTitles(ids, signal) };
     }
@@ -162,17 +162,24 @@ export async function load(place, signal) {
   }
 }
 
-/** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ asked, list, order, audit, titles = new Map(), problem }, place) => [
+/**
+ * The results of another search are not shown, because their buttons would act on what the form no longer names.
+ * @type {(loaded: Loaded<typeof load>, place: Place) => Child}
+ */
+export const show = (loaded, place) =>
+  loaded.asked === place
+    ? results(loaded, place)
+    : [heading(t("orders.title")), search(place, false), paragraph("empty", t("promotions.searching"))];
+
+/** @type {typeof show} */
+const results = ({ list, order, audit, titles = new Map(), problem }, place) => [
   heading(t("orders.title"), list && [downloadButton("orders", filterOf(place)), eraseButton(place.pin)]),
-  search(place),
-  asked === place.order && [
-    list && notices(list, place),
-    list && listed(list, titles, place),
-    order && found(order, titles, place),
-    audit && audit.entries.length > 0 && auditTrail(audit, place, { titles }),
-    problem && explain(problem),
-  ],
+  search(place, problem?.code === "ambiguous_order"),
+  list && notices(list, place),
+  list && listed(list, titles, place),
+  order && found(order, titles, place, audit ? audit.entries : []),
+  audit && audit.entries.length > 0 && auditTrail(audit, place, { titles }),
+  problem && explain(problem),
   list && endOfShown(place) < list.orders.length
     ? pages(place, place.after, endOfShown(place))
     : pages(place, list?.next),
@@ -195,7 +202,7 @@ function listed({ orders: loaded, next }, titles, place) {
   const orders = loaded.slice(Number(place.skip) || 0, endOfShown(place));
   if (orders.length === 0)
     return !next && paragraph("empty", t(place.after || place.skip ? "orders.no_more" : "orders.none"));
-  if (isWaitingList(place)) return waitingList(orders, titles, place);
+  if (isWaitingList(place)) return waitingList(orders, titles);
 
   const rows = orders.map((order) => ({
     key: order.order_id,
@@ -203,7 +210,7 @@ function listed({ orders: loaded, next }, titles, place) {
       link(order.order_id, "orders", { order: order.order_id }),
       [
         badge(statusOf(order)),
-        order.reason && order.reason !== "expired" && small(t(`reason.${order.reason}`)),
+        order.reason && order.reason !== "expired" && small(reasonText(order)),
         order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order, titles) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
@@ -230,8 +237,8 @@ function listed({ orders: loaded, next }, titles, place) {
   return element("div", { class: "orders" }, table(t("orders.title"), columns, rows));
 }
 
-/** @type {(orders: Order[], titles: Map<string, string>, place: Place) => Child} */
-function waitingList(orders, titles, place) {
+/** @type {(orders: Order[], titles: Map<string, string>) => Child} */
+function waitingList(orders, titles) {
   const rows = orders.map((order) => ({
     key: order.order_id,
     cells: [
@@ -240,7 +247,7 @@ function waitingList(orders, titles, place) {
       order.pin ?? "–",
       count(order.items[0]?.quantity),
       order.joined_at ? momentAndHowFar(order.joined_at) : "–",
-      element("div", { class: "actions" }, actions(order, among(place), titles)),
+      element("div", { class: "actions" }, actions(order, { promotion_id: order.items[0]?.promotion_id }, titles)),
     ],
   }));
   const [position, quantity] = [t("order.rank"), t("field.quantity")].map(numbers);
@@ -266,13 +273,39 @@ const refunded = ({ refunds = [] }, titles) =>
     )
     .join(", ");
 
-/** @param {Place} place */
-function search({ order, promotion, pin, state, due, from, to, sort = "newest" }) {
+/**
+ * A call-off has the same reason as missing stock. Only the order's history tells them apart.
+ * @type {(order: Order, history?: Schemas["AuditEntry"][]) => Maybe<string>}
+ */
+function reasonText({ reason, missing }, history = []) {
+  if (reason !== "stock" || missing) return reason && t(`reason.${reason}`);
+  if (history.some(({ action }) => action === "promotion.called_off")) return t("reason.called_off");
+  return t(history.some((entry) => entry.reason === "stock") ? "reason.stock" : "reason.called_off_or_stock");
+}
+
+/**
+ * The form finds either one order or a list, and what the user has just entered decides which. A promotion
+ * stays with an order ID only if two orders have that ID.
+ * @type {(values: Values, place: Place, isAmbiguous: boolean) => Query}
+ */
+function searchOf({ order, ...filters }, place, isAmbiguous) {
+  if (!order) return filters;
+  if (order !== place.order) return { order };
+
+  /** @type {Partial<Values>} */
+  const before = { sort: "newest", ...place };
+  const isEdited = Object.entries(filters).some(([name, value]) => value !== (before[name] ?? ""));
+  return isEdited && !isAmbiguous && may("find_orders") ? filters : { order, promotion: filters.promotion };
+}
+
+/** @type {(place: Place, isAmbiguous: boolean) => Node} */
+function search(place, isAmbiguous) {
+  const { order, promotion, pin, state, due, from, to, sort = "newest" } = place;
+
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
-    const { order, promotion, ...others } = valuesOf(event.currentTarget);
-    location.hash = linkTo("orders", { order, promotion, ...(!order && others) });
+    location.hash = linkTo("orders", searchOf(valuesOf(event.currentTarget), place, isAmbiguous));
   };
 
   const sorts = { newest: t("sort.newest"), oldest: t("sort.oldest"), amount: t("sort.amount"), due: t("sort.due") };
@@ -294,8 +327,8 @@ function search({ order, promotion, pin, state, due, from, to, sort = "newest" }
   );
 }
 
-/** @type {(order: Order, titles: Map<string, string>, place: Place) => Child} */
-function found(order, titles, place) {
+/** @type {(order: Order, titles: Map<string, string>, place: Place, history: Schemas["AuditEntry"][]) => Child} */
+function found(order, titles, place, history) {
   const { order_id, state, pin, pay_by } = order;
   const rows = order.items.flatMap(byPrice).map(({ id, quantity, price_cents = 0, currency }) => ({
     cells: [
@@ -320,7 +353,7 @@ function found(order, titles, place) {
       [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
       [t("order.refunded"), order.refunds && refunded(order, titles)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
-      [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
+      [t("order.reason"), reasonText(order, history)],
       [t("order.reusable"), order.reusable ? t("order.reusable_about") : null],
       [t("order.taken_off_sale"), order.missing?.map((id) => titles.get(id) || id).join(", ")],
     ]),

@@ -2,7 +2,8 @@
 // happen, asks once more about what looks like a mistake, and shows a refusal beside the fields.
 //
 // Invariant: nothing is sent twice by accident. Where it is unknown whether something was done, the
-// dialog sends no more.
+// dialog sends no more. A dialog with a subject reads it again before it acts, and does only what
+// it has shown.
 
 import { Problem } from "../base/api.js";
 import { element, show, valuesOf } from "../base/dom.js";
@@ -10,27 +11,71 @@ import { t } from "../texts/language.js";
 import { drawField } from "./fields.js";
 import { withPlainNumbers } from "./numbers.js";
 import { button, list, paragraph } from "./parts.js";
-import { explain } from "./refusal.js";
+import { explain, pathOf } from "./refusal.js";
 
 /**
- * @template Answer
+ * @template Answer, State
  * @param {object} asked
  * @param {string} asked.title
- * @param {Child[]} [asked.about] Texts become paragraphs.
+ * @param {Subject<State>} [asked.subject]
+ * @param {Child[] | ((shown: State, values: Values) => Child[])} [asked.about] Texts become paragraphs. A function is
+ *   called again whenever the subject or a field changes.
  * @param {(Field | Fieldset)[]} [asked.fields]
- * @param {string | false} asked.action Without one there is nothing to do but to read.
+ * @param {string | false | ((values: Values) => string)} asked.action Without one there is nothing to do but to read.
  * @param {boolean} [asked.danger]
- * @param {(values: Values) => (string | Field)[] | Promise<(string | Field)[]>} [asked.doubts] Warnings that need a
- *   confirmation, and fields that are shown with them.
- * @param {(values: Values, tell: (progress: string) => void) => Promise<Answer>} asked.send
+ * @param {boolean} [asked.isGlobal] It belongs to no page, so it stays open when the address changes.
+ * @param {(values: Values) => Question[] | Promise<Question[]>} [asked.doubts]
+ * @param {(values: Values, tell: (progress: string) => void, state: { shown: State, current: State }) =>
+ *   Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
  */
-export function openDialog({ title, about = [], fields = [], action, danger, doubts, send, done }) {
+export function openDialog({ title, subject, about = [], fields = [], action, danger, isGlobal, doubts, send, done }) {
   const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
+  const description = element("div", { class: "about" }, Array.isArray(about) && paragraphs(about));
   const question = element("div", { role: "alert" });
   const outcome = element("div", { role: "alert" });
-  const submit = element("button", { class: danger ? "danger" : "main" }, action);
+  const submit = element("button", { class: danger ? "danger" : "main" }, typeof action === "string" && action);
   const close = button(t("dialog.close"), () => dialog.close());
+
+  let shown = /** @type {State} */ (subject?.shown);
+  let hasChanged = false;
+
+  function describe() {
+    const values = valuesOf(form);
+    if (typeof about === "function" && shown) show(description, paragraphs(about(shown, values)));
+    if (typeof action === "function") show(submit, action(values));
+  }
+
+  /** @param {Subject<State>} subject */
+  async function readFirst({ read }) {
+    submit.disabled = true;
+    show(description, paragraph("note", t("frame.loading")));
+
+    try {
+      shown = await read();
+      submit.disabled = false;
+      describe();
+    } catch (thrown) {
+      show(description, element("div", { class: "notice trouble", role: "alert" }, explain(Problem.of(thrown))));
+    }
+  }
+
+  /**
+   * If the essence of the subject has changed, shows it as it is now, and withdraws any confirmation.
+   * @type {(subject: Subject<State>, values: Values) => Promise<State>}
+   */
+  async function readAgain({ read, essence }, values) {
+    const current = await read();
+    const [before, after] = [shown, current].map((state) => JSON.stringify(essence(state, values)));
+
+    if (before !== after) {
+      shown = current;
+      hasChanged = true;
+      describe();
+      show(question);
+    }
+    return current;
+  }
 
   /** @param {Event} event */
   async function onsubmit(event) {
@@ -42,24 +87,25 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     try {
       const typed = valuesOf(form);
       const values = withPlainNumbers(all, typed);
-      const open = (await doubts?.(values)) ?? [];
+      const current = subject ? await readAgain(subject, values) : shown;
+      const open = [...(hasChanged ? [t("dialog.changed")] : []), ...((await doubts?.(values)) ?? [])];
       show(question, open.length > 0 && askWhetherMeant(open));
 
       // The fields may have been edited, or the dialog closed, while the node checked them.
-      const current = valuesOf(form);
-      const isEdited = Object.keys(typed).some((name) => name !== "meant" && current[name] !== typed[name]);
-      if (!dialog.open || isEdited || (open.length > 0 && !(values.meant && current.meant))) {
+      const latest = valuesOf(form);
+      const isEdited = Object.keys(typed).some((name) => name !== "meant" && latest[name] !== typed[name]);
+      if (!dialog.open || isEdited || (open.length > 0 && !(values.meant && latest.meant))) {
         submit.disabled = close.disabled = false;
         return focus(form, "meant");
       }
 
       isSent = true;
-      const answer = await send(values, (progress) => show(outcome, paragraph("note", progress)));
+      const answer = await send(values, (progress) => show(outcome, paragraph("note", progress)), { shown, current });
       dialog.close();
       dispatchEvent(new CustomEvent("done", { detail: done(answer) }));
     } catch (thrown) {
       const problem = Problem.of(thrown);
-      showRefusal(problem, isSent && problem.mayBeDone);
+      if (isSent || dialog.open) showRefusal(problem, isSent && problem.mayBeDone);
     }
   }
 
@@ -67,35 +113,61 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
   function showRefusal(problem, mayBeDone) {
     close.disabled = false;
     submit.disabled = mayBeDone;
-    // A second Esc closes it in some browsers all the same.
+    // Back closes it while it sends, and so does a second Esc in some browsers.
     if (!dialog.open) present(dialog);
 
-    const path = problem.told.field?.split("[")[0];
-    // One field may hold a whole object, such as `limits.per_key` for `limits.per_key.card`.
-    const wrong = all.find(({ name }) => name === path) ?? all.find(({ name }) => path?.startsWith(`${name}.`));
+    const wrong = fieldOf(problem, all);
     const texts = [explain(problem, wrong?.label), mayBeDone && paragraph(null, t("dialog.may_be_done"))];
     show(outcome, element("div", { class: "notice trouble" }, texts));
     if (wrong) focus(form, wrong.name);
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
 
+  function oninput() {
+    // What was said to be meant was said of other values.
+    show(question);
+    describe();
+  }
+
   const form = element(
     "form",
     { onsubmit },
     element("h2", {}, title),
-    about.map((text) => (typeof text === "string" ? paragraph(null, text) : text)),
-    // What was said to be meant was said of other values.
-    element("div", { class: "fields", oninput: () => show(question) }, fields.map(drawField)),
-    element("footer", {}, question, outcome, element("div", { class: "actions" }, close, action && submit)),
+    description,
+    element("div", { class: "fields", oninput }, fields.map(drawField)),
+    element("footer", {}, question, outcome, element("div", { class: "actions" }, close, action !== false && submit)),
   );
 
   form.addEventListener("invalid", ({ target }) => unfold(target), { capture: true });
-  const dialog = element("dialog", { "aria-label": title }, form);
+  const dialog = element("dialog", { "aria-label": title, "data-global": isGlobal }, form);
   // What became of a change is told here: until then it stays.
   dialog.addEventListener("cancel", (event) => close.disabled && event.preventDefault());
 
+  describe();
+  if (subject && !subject.shown) void readFirst(subject);
   present(dialog);
   return dialog;
+}
+
+/** Closes the dialogs of the page that the user has left. */
+export function closeDialogs() {
+  for (const dialog of document.querySelectorAll(/** @type {"dialog"} */ ("dialog:not([data-global])"))) dialog.close();
+}
+
+/** @param {Child[]} texts */
+const paragraphs = (texts) => texts.map((text) => (text && typeof text === "string" ? paragraph(null, text) : text));
+
+/**
+ * The field that a refusal is about. One field may hold a whole object, such as `limits.per_key` for
+ * `limits.per_key.card`, or a part of one, such as `draw.at` for `draw`.
+ * @type {(problem: Problem, fields: Field[]) => Field | undefined}
+ */
+function fieldOf(problem, fields) {
+  const path = pathOf(problem);
+  return (
+    fields.find(({ name }) => name === path) ??
+    fields.find(({ name }) => path.startsWith(`${name}.`) || name.startsWith(`${path}.`))
+  );
 }
 
 /** @param {HTMLDialogElement} dialog */
@@ -107,16 +179,20 @@ function present(dialog) {
 
 /**
  * A box to tick, because a second press of the button may be a double click. Other warnings clear
- * it, but numbers are ignored, because "5 min ago" changes by itself.
- * @param {(string | Field)[]} doubts
+ * it. The numbers of a plain text are ignored, because "5 min ago" changes by itself, so a warning
+ * with an amount is an element.
+ * @param {Question[]} questions
  */
-function askWhetherMeant(doubts) {
-  const warnings = doubts.filter((doubt) => typeof doubt === "string");
+function askWhetherMeant(questions) {
+  const warnings = questions.filter((one) => typeof one === "string" || one instanceof Node);
+  const fields = questions.flatMap((one) => (typeof one === "string" || one instanceof Node ? [] : one));
+  const key = warnings.map((one) => (typeof one === "string" ? one.replace(/\d/g, "") : one.textContent)).join();
+
   return element(
     "div",
-    { class: "notice warning", "data-key": warnings.join().replace(/\d/g, "") },
+    { class: "notice warning", "data-key": key },
     list(warnings),
-    doubts.filter((doubt) => typeof doubt !== "string").map(drawField),
+    fields.map(drawField),
     drawField({ name: "meant", label: t("dialog.meant"), type: "checkbox" }),
   );
 }

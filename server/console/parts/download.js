@@ -7,24 +7,26 @@ import { t } from "../texts/language.js";
 import { openDialog } from "./dialog.js";
 import { button, facts, stateName } from "./parts.js";
 
-/** @typedef {{ promotion_id?: string, pin?: string, state?: string }} Filter */
+/** @typedef {{ promotion_id?: string, pin?: string, state?: string, search?: string, omit_deleted?: boolean }} Filter */
 
 /** @type {(what: "promotions" | "orders", filter: Filter) => Node} */
 export const downloadButton = (what, filter) => button(t("download.button"), () => download(what, filter));
 
 /** @type {(what: "promotions" | "orders", filter: Filter) => void} */
 function download(what, filter) {
-  const { promotion_id, pin, state } = filter;
+  const { promotion_id, pin, state, search, omit_deleted } = filter;
   const name = `${[t(`${what}.title`), promotion_id, dateOf(now())].filter(Boolean).join(" ")}.csv`;
 
   openDialog({
     title: t("download.button"),
     about: [
       t(`download.${what}`),
+      what === "promotions" && state !== "deleted" && t("download.importable"),
       facts([
         [t("field.promotion_id"), promotion_id],
         [t("order.pin"), pin],
-        [t("word.state"), state ? stateName(state) : t("word.all_states")],
+        [t("download.search"), search],
+        [t("word.state"), state ? stateName(state) : t(omit_deleted ? "promotions.not_deleted" : "word.all_states")],
         [t("word.zone"), ZONE],
       ]),
     ],

@@ -24,6 +24,9 @@ export const paragraph = (kind, ...text) => element("p", { class: kind }, text);
 /** @param {Child[]} text */
 export const small = (...text) => element("small", {}, text);
 
+/** @param {Child[]} text */
+export const strong = (...text) => element("strong", {}, text);
+
 /** @type {(items: Child[], kind?: string) => Node} */
 export const list = (items, kind) =>
   element(
@@ -52,9 +55,22 @@ export const pages = ({ view, after, skip, ...shown }, next, nextSkip) =>
   Boolean(after || skip || next || nextSkip) &&
   paragraph(
     "pages",
-    (after || skip) && link(t("page.first"), view, shown),
-    Boolean(next || nextSkip) && link(t("page.next"), view, { ...shown, after: next, skip: nextSkip }),
+    (after || skip) && pageLink(t("page.first"), linkTo(view, shown)),
+    Boolean(next || nextSkip) && pageLink(t("page.next"), linkTo(view, { ...shown, after: next, skip: nextSkip })),
   );
+
+/** @type {(label: string, href: string) => Node} */
+const pageLink = (label, href) => element("a", { href, onclick: scrollToHeading }, label);
+
+/**
+ * Another page of a list is read from the list's heading.
+ * @param {{ currentTarget: Element }} event
+ */
+function scrollToHeading({ currentTarget: link }) {
+  /** @param {Element} heading */
+  const isAbove = (heading) => heading.compareDocumentPosition(link) & Node.DOCUMENT_POSITION_FOLLOWING;
+  [...document.querySelectorAll(".heading")].findLast(isAbove)?.scrollIntoView();
+}
 
 /**
  * A field whose label is inside of it.

@@ -16,6 +16,12 @@ export const rateText = (rate) =>
     .map(([text, attempts]) => t(text, { attempts, span: span(rate.window_ms) }))
     .join(", ");
 
+/**
+ * Whether the rate limit of a promotion, or the default one of a configuration, refuses every grab.
+ * @param {{ rate?: Maybe<Schemas["Rate"]> }} settings
+ */
+export const stopsSales = ({ rate }) => rate?.attempts === 0;
+
 /** @type {(rate: Maybe<Schemas["Rate"]>, hint: string) => Field[]} */
 export const rateFields = (rate, hint) => [
   { name: "rate.attempts", label: t("field.rate_attempts"), number: "whole", min: 0, value: rate?.attempts, hint },

@@ -8,6 +8,7 @@ import { linkTo } from "../base/place.js";
 import { clockOf, dateOf, HOUR_MS, MINUTE_MS, now, span, time } from "../base/time.js";
 import { paragraph, small, subheading, tiles } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
+import { startOf } from "../promotions/find.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { bars, curve } from "./chart.js";
 
@@ -33,6 +34,26 @@ export async function loadPicture(whole, place, signal) {
   } catch (thrown) {
     return Problem.of(thrown);
   }
+}
+
+/**
+ * The timelines of a member's pools while the member was on sale. The node counts a sell-out of a pool, and
+ * the grabs that it then refuses, only for the pool.
+ * @type {(member: Promotion, place: Place, signal: AbortSignal) => Promise<Timeline[]>}
+ */
+export async function loadPoolPictures(member, place, signal) {
+  const { promotion_id, pools = [], ends_at } = member;
+  if (pools.length === 0) return [];
+
+  const part = await timesOf({ promotion_id }, place, signal).catch(() => /** @type {Query} */ ({}));
+  const from = Math.max(Date.parse(startOf(member)), Date.parse(String(part.from)) || 0);
+  const to = Math.min(...[ends_at, part.to].map((at) => Date.parse(String(at)) || Infinity), now());
+  if (from >= to) return [];
+
+  /** @param {string} pool */
+  const read = (pool) => api.timeline({ promotion_id: pool, ...between(from, to), steps: STEPS.part }, signal);
+  const results = await Promise.allSettled(pools.map(read));
+  return results.flatMap((result) => (result.status === "fulfilled" ? result.value : []));
 }
 
 /** @type {(whole: Query, place: Place, signal: AbortSignal) => Promise<Query>} */
@@ -68,8 +89,10 @@ async function timesOfSales(whole, signal) {
 /** @type {(from: number, to: number) => Query} */
 const between = (from, to) => ({ from: new Date(from).toJSON(), to: new Date(to).toJSON() });
 
-/** @type {(timeline: Timeline | Problem, place: Place, ranges: Range[]) => Child} */
-export function picture(timeline, { view, range = "whole", from, to, ...shown }, ranges) {
+/** @typedef {{ promotion: Promotion, pools: Timeline[] }} Sale The promotion of a timeline, with its pools. */
+
+/** @type {(timeline: Timeline | Problem, place: Place, ranges: Range[], sale?: Sale) => Child} */
+export function picture(timeline, { view, range = "whole", from, to, ...shown }, ranges, sale) {
   const links = ranges.map((name) =>
     element(
       "a",
@@ -95,31 +118,55 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
   return [
     top(`${time(timeline.from)} – ${until}`),
     missing_nodes.length > 0 && paragraph("notice warning", t("picture.missing", { nodes: missing_nodes.join(", ") })),
-    answers(timeline),
+    answers(timeline, sale),
     charts(steps, axis),
   ];
 }
 
 /**
- * What is asked next morning.
- * @param {Timeline} timeline
+ * When a sale or one of its pools first sold out.
+ * @type {(timeline: Timeline, sale: Sale) => [name: string, value: Child, note: string]}
  */
-function answers({ promotion_id, first_granted_at, sold_out_at, totals, missing_nodes }) {
-  const { sold_out = 0, ended = 0 } = totals.refused;
+function sellOut(timeline, { promotion, pools }) {
+  const [first] = [timeline, ...pools]
+    .flatMap(({ promotion_id, sold_out_at }) => (sold_out_at ? { promotion_id, at: sold_out_at } : []))
+    .sort((one, other) => one.at.localeCompare(other.at));
+  // The timeline has only the sell-outs in which an order took the last unit.
+  if (!first)
+    return [t("picture.sold_out"), "–", t(promotion.available > 0 ? "picture.not_sold_out" : "picture.emptied")];
+
+  const { promotion_id: pool, at } = first;
+  const clock = element("time", { datetime: at }, clockOf(at), " ", small(dateOf(at)));
+  if (pool !== promotion.promotion_id) return [t("picture.sold_out"), clock, t("picture.pool_sold_out", { pool })];
+
+  const tookMs = Date.parse(at) - Date.parse(timeline.first_granted_at ?? at);
+  return [t("picture.sold_out"), clock, t("picture.took", { span: span(tookMs) })];
+}
+
+/**
+ * What is asked next morning.
+ * @type {(timeline: Timeline, sale?: Sale) => Node}
+ */
+function answers(timeline, sale) {
+  const { totals, missing_nodes } = timeline;
   /** @param {number} grabs */
   const withRefused = (grabs) => (missing_nodes.length > 0 ? "≥ " : "") + count(grabs);
   const refused = sum(Object.values(totals.refused));
+
+  /** @param {Timeline} one */
+  const tooLate = ({ totals: { refused } }) => (refused.sold_out ?? 0) + (refused.ended ?? 0);
+  const inPools = sum(sale?.pools.map(tooLate) ?? []);
+  const missed = inPools > 0 ? t("picture.too_late_in_pools", { count: inPools }) : t("picture.too_late_means");
+
   // More may be granted than there ever were, which must not look like overselling.
   const back = totals.expired + totals.cancelled + totals.refunded + (totals.exchanged ?? 0);
-  const took = sold_out_at && first_granted_at && span(Date.parse(sold_out_at) - Date.parse(first_granted_at));
-  const soldOut =
-    sold_out_at && element("time", { datetime: sold_out_at }, clockOf(sold_out_at), " ", small(dateOf(sold_out_at)));
+
   return tiles([
-    promotion_id
-      ? [t("picture.sold_out"), soldOut ?? "–", took ? t("picture.took", { span: took }) : t("picture.not_sold_out")]
+    sale
+      ? sellOut(timeline, sale)
       : [t("picture.grabs"), withRefused(totals.orders + refused), t("picture.grabs_means")],
     [t("picture.granted"), count(totals.granted), t("picture.granted_means", { back })],
-    [t("picture.too_late"), withRefused(sold_out + ended), t("picture.too_late_means")],
+    [t("picture.too_late"), withRefused(tooLate(timeline) + inPools), missed],
     [t("picture.never_paid"), count(totals.expired), t("picture.never_paid_means")],
   ]);
 }

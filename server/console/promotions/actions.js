@@ -2,137 +2,170 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
-import { linkTo } from "../base/place.js";
 import { fromField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
-import { button, link } from "../parts/parts.js";
-import { t } from "../texts/language.js";
+import { halfWidth } from "../parts/numbers.js";
+import { button, link, strong } from "../parts/parts.js";
+import { mistake, objection } from "../parts/refusal.js";
+import { sentences, t } from "../texts/language.js";
+import { statusText } from "./cells.js";
+import { callOff, deletePromotion, discard, mayDiscard, stop } from "./closing.js";
 import { withWarnings } from "./doubts.js";
-import { isUnused } from "./find.js";
+import { isOpen } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
+import { questionsAboutOverlaps } from "./overlaps.js";
+import { reasonsOnceOpen, standingOf } from "./standing.js";
 
-/** @param {Promotion} promotion */
+/** @param {Editable} promotion */
 export const actions = (promotion) => [
   may("find_orders") && link(t("orders.title"), "orders", { promotion: promotion.promotion_id }, "button"),
   may("find_orders") &&
     promotion.waiting_list &&
     link(t("order.waiting_list"), "orders", { promotion: promotion.promotion_id, state: "waiting" }, "button"),
   may("change_promotions") && changes(promotion),
-  may("change_promotions") && isUnused(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
+  may("change_promotions") && mayDiscard(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
   may("administer") &&
     promotion.state !== "deleted" && [
       button(t("call_off.button"), () => callOff(promotion), "danger"),
-      button(t("delete.button"), () => confirm(promotion, "delete"), "danger"),
+      button(t("delete.button"), () => deletePromotion(promotion), "danger"),
     ],
 ];
 
-/** @param {Promotion} promotion */
+/** @param {Editable} promotion */
 function changes(promotion) {
   const { state, remaining } = promotion;
-  const deed = state === "stopped" ? "resume" : "stop";
   return [
     button(t("duplicate.button"), () => createPromotion(promotion)),
     state === "ended" && remaining > 0 && button(t("remove_units.button"), () => removeUnits(promotion)),
     state === "ended" && button(t("go_on.button"), () => goOn(promotion)),
-    !["ended", "deleted"].includes(state) && [
+    isOpen(promotion) && [
       button(t("add.button"), () => addQuantity(promotion)),
       button(t("word.change"), () => changePromotion(promotion)),
-      button(t(`${deed}.button`), () => confirm(promotion, deed), deed === "resume" ? "main" : undefined),
+      state === "stopped"
+        ? button(t("resume.button"), () => resume(promotion), "main")
+        : button(t("stop.button"), () => stop(promotion)),
     ],
   ];
 }
 
-/** @type {(promotion: Promotion, deed: "stop" | "resume" | "delete") => Node} */
-const confirm = ({ promotion_id: id, remaining, held }, deed) =>
-  openDialog({
-    title: t(`${deed}.title`, { id }),
-    about: [t(`${deed}.about`, { remaining, held })],
-    action: t(`${deed}.action`),
-    danger: deed !== "resume",
-    send: () => api[`${deed}Promotion`](id),
-    done: () => t(`${deed}.done`, { id }),
-  });
+/**
+ * @param {Promotion} promotion
+ * @param {(current: Promotion) => boolean} applies Whether the action is still possible.
+ * @param {(promotion: Promotion) => unknown} essence
+ * @returns {Subject<Promotion>}
+ */
+const subjectOf = (promotion, applies, essence) => ({
+  shown: promotion,
+  read: async () => {
+    const current = await api.promotion(promotion.promotion_id);
+    if (!applies(current)) throw objection(sentences(statusText(current), t("dialog.not_done")));
+    return current;
+  },
+  essence,
+});
 
 /** @param {Promotion} promotion */
-const discard = ({ promotion_id: id }) =>
+const hasEnded = ({ state }) => state === "ended";
+
+/**
+ * The message that a promotion is open again, with the reasons why nobody can buy all the same.
+ * @type {(done: string, saved: Promotion) => string}
+ */
+const withStanding = (done, saved) => sentences(done, ...standingOf(saved).reasons);
+
+/** @param {Promotion} promotion */
+const resume = (promotion) =>
   openDialog({
-    title: t("discard.title", { id }),
-    about: [t("discard.about")],
-    action: t("discard.action"),
-    danger: true,
-    send: () => api.discardPromotion(id),
-    done: () => {
-      location.hash = linkTo("promotions");
-      return t("discard.done", { id });
-    },
+    title: t("resume.title", { id: promotion.promotion_id }),
+    subject: subjectOf(promotion, ({ state }) => state === "stopped", reasonsOnceOpen),
+    about: (shown) => [sentences(...reasonsOnceOpen(shown)) || t("resume.about")],
+    action: t("resume.action"),
+    send: () => api.resumePromotion(promotion.promotion_id),
+    done: (saved) => withStanding(t("resume.done", { id: saved.promotion_id }), saved),
   });
 
 /**
- * It names the version that was seen: two people who restock at once do not add twice.
+ * The dialog asks again after another adjustment, so that two people who restock at once do not add twice.
  * @param {Promotion} promotion
  */
-const addQuantity = ({ promotion_id: id, remaining, version }) =>
+function addQuantity(promotion) {
+  const id = promotion.promotion_id;
+
   openDialog({
     title: t("add.title", { id }),
-    about: [t("add.about", { remaining })],
-    fields: [{ name: "add_quantity", label: t("add.label"), number: "whole", required: true, min: 0 - remaining }],
+    subject: subjectOf(promotion, isOpen, ({ added }) => added),
+    about: ({ remaining, original, added }, { add_quantity }) => [
+      added !== promotion.added && strong(t("add.adjusted", { units: signed(added - promotion.added) })),
+      t("add.about", { remaining, all: original + added }),
+      !halfWidth(add_quantity).startsWith("-") && strong(t("add.set_aside")),
+    ],
+    fields: [
+      { name: "add_quantity", label: t("add.label"), number: "whole", required: true, min: 0 - promotion.remaining },
+    ],
     action: t("add.action"),
-    send: (values) => api.changePromotion(id, { add_quantity: Number(values.add_quantity), expected_version: version }),
-    done: (saved) => withWarnings(t("add.done", { id, remaining: saved.remaining }), saved),
+    doubts: ({ add_quantity }) => {
+      if (Number(add_quantity) === 0) throw mistake("add_quantity", t("add.zero"));
+      return [];
+    },
+    send: ({ add_quantity }, _, { current }) => adjustStock(current, Number(add_quantity)),
+    done: (text) => text,
   });
+}
+
+/** @param {number} units */
+const signed = (units) => units.toLocaleString("en", { signDisplay: "always" });
+
+/**
+ * The message has no remaining units, because waiting orders take theirs only after the response.
+ * @type {(current: Promotion, units: number) => Promise<string>}
+ */
+async function adjustStock({ promotion_id: id, version, waiting }, units) {
+  const saved = await api.changePromotion(id, { add_quantity: units, expected_version: version });
+
+  const done = t(units > 0 ? "add.added" : "add.removed", { id, count: Math.abs(units) });
+  return withWarnings(sentences(done, units > 0 && Boolean(waiting) && t("add.waiting_first")), saved);
+}
 
 /** @param {Promotion} promotion */
-const removeUnits = ({ promotion_id: id, remaining, version }) =>
+function removeUnits(promotion) {
+  const { promotion_id: id, remaining } = promotion;
+  const units = { number: /** @type {const} */ ("whole"), required: true, min: 1, max: remaining };
+
   openDialog({
     title: t("remove_units.title", { id }),
-    about: [t("remove_units.about", { remaining })],
-    fields: [
-      {
-        name: "units",
-        label: t("remove_units.label"),
-        number: "whole",
-        required: true,
-        min: 1,
-        max: remaining,
-        value: String(remaining),
-      },
-    ],
+    subject: subjectOf(promotion, hasEnded, (one) => one.remaining),
+    about: (shown) => [t("remove_units.about", shown)],
+    fields: [{ name: "units", label: t("remove_units.label"), value: String(remaining), ...units }],
     action: t("remove_units.action"),
-    send: ({ units }) => api.changePromotion(id, { add_quantity: -Number(units), expected_version: version }),
-    done: (saved) => t("add.done", { id, remaining: saved.remaining }),
+    send: ({ units }, _, { current }) => adjustStock(current, -Number(units)),
+    done: (text) => text,
   });
+}
 
 /** @param {Promotion} promotion */
-const goOn = ({ promotion_id: id, remaining, version }) =>
+function goOn(promotion) {
+  const id = promotion.promotion_id;
+  /** @param {Values} values */
+  const newEnd = ({ ends_at }) => checkEnd({ ends_at: fromField(ends_at) });
+
   openDialog({
     title: t("go_on.title", { id }),
-    about: [t("go_on.about", { remaining })],
+    subject: subjectOf(promotion, hasEnded, (one) => [one.available, reasonsOnceOpen(one)]),
+    about: (shown) => [
+      sentences(...reasonsOnceOpen(shown)) || t("go_on.about", shown),
+      shown.remaining > 0 && strong(t("go_on.set_aside")),
+    ],
     fields: [timeField("ends_at", t("terms.ends"), null, t("hint.never"))],
     action: t("go_on.button"),
-    doubts: ({ ends_at }) => (ends_at ? [] : [t("question.no_end")]),
-    send: ({ ends_at }) =>
-      api.changePromotion(id, { ...checkEnd({ ends_at: fromField(ends_at) }), expected_version: version }),
-    done: (saved) => withWarnings(t("go_on.done", { id }), saved),
-  });
-
-/** @param {Promotion} promotion */
-const callOff = ({ promotion_id: id, held, confirmed }) =>
-  openDialog({
-    title: t("call_off.title", { id }),
-    about: [t("call_off.about", { held, confirmed }), t("call_off.shop")],
-    fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
-    action: t("call_off.action"),
-    danger: true,
-    // A large one takes many calls. They go on as long as each gets further.
-    send: async ({ refund }, tell) => {
-      for (let before = Infinity; ; ) {
-        const { held, confirmed, done } = await api.callOffPromotion(id, { refund: Boolean(refund) });
-        const left = done ? 0 : held + (refund ? confirmed : 0);
-        if (left === 0 || left >= before) return left;
-        tell(t("call_off.progress", { left }));
-        before = left;
-      }
+    doubts: async (values) => {
+      const changes = newEnd(values);
+      // An ended sale overlaps nothing, whatever its times are.
+      const ended = { ...promotion, sku_ids: [] };
+      const overlaps = await questionsAboutOverlaps([ended], () => ({ ...changes, sku_ids: promotion.sku_ids }));
+      return changes.ends_at ? overlaps : [t("question.no_end"), ...overlaps];
     },
-    done: (left) => t(left ? "call_off.again" : "call_off.done", { id, left }),
+    send: (values, _, { current }) => api.changePromotion(id, { ...newEnd(values), expected_version: current.version }),
+    done: (saved) => withWarnings(withStanding(t("go_on.done", { id }), saved), { ...saved, pool_warnings: [] }),
   });
+}

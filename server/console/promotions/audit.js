@@ -28,23 +28,27 @@ const LABELS = {
 /** The action already shows these fields. */
 const IMPLIED = ["stopped", "closed"];
 
-/** @type {{ key: string, at: number, page: Schemas["AuditEntries"] } | undefined} */
-let kept;
+/** @type {Map<string, { at: number, page: Schemas["AuditEntries"] }>} The pages that were read last, by request. */
+const kept = new Map();
 
 /**
  * One page of the audit records that match `filter`. It is read again at once when `version` changes. Null if the node
  * is too old to have a trail.
- * @param {{ promotion_id: string, action: Maybe<string> } | { order_id: string }} filter
+ * @param {Query} filter
  * @param {unknown} version
- * @param {Place} place
+ * @param {Partial<Place>} place
  * @param {AbortSignal} signal
  */
 export async function loadAudit(filter, version, { after }, signal) {
+  for (const [key, { at }] of kept) if (performance.now() - at >= KEPT_MS) kept.delete(key);
+
   const key = JSON.stringify([filter, version, after]);
-  if (kept?.key === key && performance.now() - kept.at < KEPT_MS) return kept.page;
+  const known = kept.get(key);
+  if (known) return known.page;
+
   try {
-    const page = await api.audit({ ...filter, after, order: "desc", limit: PAGE_ENTRIES }, signal);
-    kept = { key, at: performance.now(), page };
+    const page = await api.audit({ limit: PAGE_ENTRIES, ...filter, after, order: "desc" }, signal);
+    kept.set(key, { at: performance.now(), page });
     return page;
   } catch (thrown) {
     if (Problem.of(thrown).status === 404) return null;
@@ -62,8 +66,12 @@ export const itemsIn = (entries) =>
 /** @typedef {{ currency?: string, titles?: Map<string, string> }} Context */
 
 /** @type {(page: Schemas["AuditEntries"], place: Place, context: Context) => Child} */
-export function auditTrail({ entries, next, stale }, place, context) {
-  const rows = entries.map((entry) => ({
+export function auditTrail({ entries, next, stale }, { currency: pageCurrency, ...place }, context) {
+  // A record names the currency only if it changed. So it is traced back from today's, also from page to page.
+  const currencies = [(place.after && pageCurrency) || (context.currency ?? "")];
+  for (const [at, { changes }] of entries.entries()) currencies.push(currencyBefore(changes, currencies[at]));
+
+  const rows = entries.map((entry, at) => ({
     key: entry.cursor,
     cells: [
       moment(entry.at),
@@ -72,7 +80,7 @@ export function auditTrail({ entries, next, stale }, place, context) {
         textIfKnown(`audited.${entry.action.replace(".", "_")}`) ?? entry.action,
         entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
       ],
-      details(entry, context).map((text) => text && element("div", {}, text)),
+      details(entry, { ...context, currency: currencies[at] }).map((text) => text && element("div", {}, text)),
     ],
   }));
 
@@ -82,17 +90,16 @@ export function auditTrail({ entries, next, stale }, place, context) {
     rows.length > 0
       ? table(t("audit.title"), [t("audit.at"), t("audit.by"), t("audit.action"), t("audit.changes")], rows)
       : paragraph(null, t("audit.empty")),
-    pages(place, next),
+    pages({ ...place, currency: currencies.at(-1) }, next),
   ];
 }
 
 /** @type {(entry: Schemas["AuditEntry"], context: Context) => Maybe<string | false>[]} */
 function details({ action, changes, released, handed_over, restocked }, { currency = "", titles }) {
-  // An audit record names the currency only if it changed, so amounts are shown without one.
-  /** @param {Schemas["AuditChange"]} change */
-  const line = (change) => changeText(change, currency, { isNew: action === "promotion.created", titles });
+  const shown = changes.filter(({ field }) => !IMPLIED.includes(field));
+  const options = { isNew: action === "promotion.created", titles, oldCurrency: currencyBefore(changes, currency) };
   return [
-    ...changes.filter(({ field }) => !IMPLIED.includes(field)).map(line),
+    ...shown.map((change) => changeText(change, currency, options)),
     released && t("audit.released", released),
     handed_over && action !== "order.handed_over" && t("audited.order_handed_over"),
     restocked === false && t("audit.not_restocked"),
@@ -100,12 +107,19 @@ function details({ action, changes, released, handed_over, restocked }, { curren
 }
 
 /**
+ * The currency before some changes, given the one after them.
+ * @type {(changes: Schemas["AuditChange"][], currency: string) => string}
+ */
+const currencyBefore = (changes, currency) =>
+  String(changes.find(({ field }) => field === "price.currency")?.old ?? currency);
+
+/**
  * A field with its old and its new value.
  * @type {(change: Schemas["AuditChange"], currency: string,
- *   options?: { isNew?: boolean, titles?: Map<string, string> }) => string}
+ *   options?: { isNew?: boolean, titles?: Map<string, string>, oldCurrency?: string }) => string}
  */
-export function changeText({ field, old, new: value }, currency, { isNew, titles } = {}) {
-  const [before, after] = [old, value].map((one) => valueText(field, one, currency));
+export function changeText({ field, old, new: value }, currency, { isNew, titles, oldCurrency = currency } = {}) {
+  const [before, after] = [valueText(field, old, oldCurrency), valueText(field, value, currency)];
   return t("word.named", { name: label(field, titles), text: isNew ? after : `${before} → ${after}` });
 }
 

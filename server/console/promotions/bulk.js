@@ -1,22 +1,30 @@
 // Selecting promotions in the list, and stopping, resuming, rescheduling or discarding them together.
 //
 // Invariant: an action applies only to selected promotions that are on the screen. Each one that
-// succeeds is deselected, so a retry repeats only those that failed.
+// succeeds, or may have, is deselected, so a retry never applies a change twice.
 
 import { api, Problem } from "../base/api.js";
 import { element, redraw } from "../base/dom.js";
-import { fromField, now, time } from "../base/time.js";
+import { placeOf } from "../base/place.js";
+import { fromField, movedOnClock, now, onClockMs, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
-import { button, list } from "../parts/parts.js";
-import { mistake, refusalText } from "../parts/refusal.js";
-import { t } from "../texts/language.js";
+import { button, strong } from "../parts/parts.js";
+import { mistake, objection, refusalText } from "../parts/refusal.js";
+import { sentences, t } from "../texts/language.js";
+import { names } from "./cells.js";
 import { questionsAboutChanges } from "./doubts.js";
-import { isOpen, isUnused, mayMove } from "./find.js";
+import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
+import { findAllMembers, findOpenMembers } from "./pools.js";
 
 /** @type {Set<string>} */
 const selected = new Set();
+
+// A selection that outlived a visit to another page would surprise the user.
+addEventListener("hashchange", () => {
+  if (placeOf(location.hash).view !== "promotions") selected.clear();
+});
 
 /** @param {Promotion} promotion */
 const isSelected = ({ promotion_id }) => selected.has(promotion_id);
@@ -49,70 +57,123 @@ export function bulkActions(shown) {
   const { stopped = [], others = [] } = Object.groupBy(chosen, ({ state }) =>
     state === "stopped" ? "stopped" : "others",
   );
-  const unused = chosen.filter(isUnused);
+  const unused = discardable(chosen, shown);
   return element(
     "div",
     { class: "bulk" },
     element("label", {}, checkbox(open), chosen.length ? t("bulk.selected", { count: chosen.length }) : t("bulk.all")),
-    others.length > 0 && button(t("stop.button"), () => stopOrResume(others, "stop")),
-    stopped.length > 0 && button(t("resume.button"), () => stopOrResume(stopped, "resume")),
+    others.length > 0 && button(t("stop.button"), () => stop(others)),
+    stopped.length > 0 && button(t("resume.button"), () => resume(stopped)),
     chosen.length > 0 && button(t("reschedule.button"), () => reschedule(chosen)),
-    unused.length > 0 && button(t("discard.button"), () => discard(unused, chosen.length - unused.length)),
+    unused.length > 0 && button(t("discard.button"), () => discard(chosen, unused)),
   );
 }
 
 /** @param {Promotion[]} promotions */
-const names = (promotions) =>
-  list(
-    promotions.map(({ promotion_id: id, title }) => (title.trim() ? `${title} (${id})` : id)),
-    "names",
-  );
+const idsOf = (promotions) => promotions.map(({ promotion_id }) => promotion_id);
 
-/** @type {(promotions: Promotion[], deed: "stop" | "resume") => Node} */
-const stopOrResume = (promotions, deed) =>
+/** @param {Promotion[]} promotions */
+function stop(promotions) {
+  const batch = new Batch();
+  const read = async () =>
+    (await findOpenMembers(promotions)).filter((one) => !isSelected(one) && one.state !== "stopped");
+
   openDialog({
-    title: t(`${deed}.several`, { count: promotions.length }),
-    about: [names(promotions), t(`${deed}.about`)],
-    action: t(`${deed}.button`),
-    danger: deed === "stop",
-    send: (_, tell) => applyToEach(promotions, tell, ({ promotion_id }) => api[`${deed}Promotion`](promotion_id)),
-    done: () => t("bulk.done", { count: promotions.length }),
-  });
-
-/** @type {(promotions: Promotion[], withOrders: number) => Node} */
-function discard(promotions, withOrders) {
-  // A pool can be discarded only after its members.
-  const inOrder = promotions.toSorted((one, other) => (other.pools?.length ?? 0) - (one.pools?.length ?? 0));
-  return openDialog({
-    title: t("discard.several", { count: promotions.length }),
-    about: [
+    title: t("stop.several", { count: promotions.length }),
+    subject: { read, essence: idsOf },
+    about: (members) => [
       names(promotions),
-      t("discard.about_several"),
-      withOrders > 0 && t("discard.with_orders", { count: withOrders }),
+      t("stop.about"),
+      members.length > 0 && [strong(t("stop.other_members", { count: members.length })), names(members)],
+    ],
+    action: t("stop.button"),
+    danger: true,
+    send: (_, tell) =>
+      batch.apply(promotions, tell, {
+        send: ({ promotion_id }) => api.stopPromotion(promotion_id),
+        isApplied: (_, current) => current?.state === "stopped",
+      }),
+    done: (count) => batch.withUnknown(t("bulk.done", { count })),
+  });
+}
+
+/** @param {Promotion[]} promotions */
+function resume(promotions) {
+  const batch = new Batch();
+
+  openDialog({
+    title: t("resume.several", { count: promotions.length }),
+    about: [names(promotions), t("resume.about_several")],
+    action: t("resume.button"),
+    send: (_, tell) =>
+      batch.apply(promotions, tell, {
+        send: ({ promotion_id }) => api.resumePromotion(promotion_id),
+        isApplied: (_, current) => Boolean(current && isOpen(current) && current.state !== "stopped"),
+      }),
+    done: (count) => batch.withUnknown(t("bulk.done", { count })),
+  });
+}
+
+/**
+ * Those of `chosen` that have had no order, without the pools whose members in `others` would stay. The
+ * members come first, because a pool can be discarded only after them.
+ * @type {(chosen: Promotion[], others: Promotion[]) => Promotion[]}
+ */
+function discardable(chosen, others) {
+  const unused = chosen.filter(isUnused);
+  const ids = new Set(idsOf(unused));
+  const needed = new Set(others.filter((one) => !ids.has(one.promotion_id)).flatMap(({ pools = [] }) => pools));
+
+  return unused
+    .filter(({ promotion_id }) => !needed.has(promotion_id))
+    .sort((one, other) => (other.pools?.length ?? 0) - (one.pools?.length ?? 0));
+}
+
+/** @type {(chosen: Promotion[], unused: Promotion[]) => void} */
+function discard(chosen, unused) {
+  const batch = new Batch();
+  const read = async () => {
+    const promotions = discardable(chosen, await findAllMembers(chosen));
+    if (promotions.length === 0) throw objection(t("discard.staying", { count: chosen.length }));
+    return promotions;
+  };
+
+  openDialog({
+    title: t("discard.several", { count: unused.length }),
+    subject: { read, essence: idsOf },
+    about: (promotions) => [
+      t("discard.about_several", { count: promotions.length }),
+      names(promotions),
+      promotions.length < chosen.length && t("discard.staying", { count: chosen.length - promotions.length }),
     ],
     action: t("discard.button"),
     danger: true,
-    send: (_, tell) => applyToEach(inOrder, tell, ({ promotion_id }) => api.discardPromotion(promotion_id)),
-    done: () => t("discard.done_several", { count: promotions.length }),
+    send: (_, tell, { shown }) =>
+      batch.apply(shown, tell, {
+        send: ({ promotion_id }) => api.discardPromotion(promotion_id),
+        isApplied: (_, current) => !current,
+      }),
+    done: (count) => batch.withUnknown(t("discard.done_several", { count })),
   });
 }
 
 /** @param {Promotion} promotion */
-const startMs = ({ starts_at, created_at }) => Date.parse(starts_at ?? created_at);
+const plannedStart = ({ starts_at, created_at }) => starts_at ?? created_at;
 
 /** @param {Promotion[]} promotions */
-const earliestMs = (promotions) => Math.min(...promotions.map(startMs));
+const startsOf = (promotions) => promotions.map(plannedStart).sort();
 
 /** @param {Promotion[]} promotions */
 function reschedule(promotions) {
-  const ids = promotions.map(({ promotion_id }) => promotion_id);
+  const batch = new Batch();
+  const ids = idsOf(promotions);
   const otherPools = new Set(promotions.flatMap(({ pools = [] }) => pools).filter((id) => !ids.includes(id)));
 
   return openDialog({
     title: t("reschedule.title", { count: promotions.length }),
     about: [
       names(promotions),
-      promotions.length > 1 && t("reschedule.shifts", { time: time(earliestMs(promotions)) }),
+      promotions.length > 1 && t("reschedule.shifts", { time: time(startsOf(promotions)[0]) }),
       otherPools.size > 0 && t("reschedule.other_pools", { ids: [...otherPools].join(", ") }),
     ],
     fields: [
@@ -123,67 +184,115 @@ function reschedule(promotions) {
     doubts: (values) =>
       questionsAboutChanges(promotions.filter(isSelected), (one) => newSchedule(one, promotions, values)),
     send: (values, tell) =>
-      applyToEach(promotions, tell, (one) =>
+      batch.apply(promotions, tell, {
         // Without the version, a new end would reopen a sale that was called off in the meantime.
-        api.changePromotion(one.promotion_id, {
-          ...newSchedule(one, promotions, values),
-          expected_version: one.version,
-        }),
-      ),
-    done: () => t("bulk.done", { count: promotions.length }),
+        send: (one) =>
+          api.changePromotion(one.promotion_id, {
+            ...newSchedule(one, promotions, values),
+            expected_version: one.version,
+          }),
+        isApplied: (one, current) => {
+          const { starts_at = one.starts_at, ends_at = one.ends_at } = newSchedule(one, promotions, values);
+          return current?.starts_at === starts_at && current.ends_at === ends_at;
+        },
+      }),
+    done: (count) => batch.withUnknown(t("bulk.done", { count })),
   });
 }
 
-/** @type {(at: string, ms: number) => string} */
-const shifted = (at, ms) => new Date(Date.parse(at) + ms).toJSON();
-
 /**
- * The entered times are those of the earliest of `all`, and the others keep their distance from it.
+ * The entered times are those of the earliest of `all`, and the others keep their distance from it on the clock.
  * A new start moves the draw by the same amount, and the end too unless one is entered.
  * @type {(promotion: Promotion, all: Promotion[], values: Values) =>
  *   { starts_at?: string, ends_at?: string, draw?: { at: string } }}
  */
 function newSchedule(promotion, all, values) {
-  const { promotion_id: id, starts_at, created_at, ends_at, draw } = promotion;
+  const { promotion_id: id, starts_at, ends_at, draw } = promotion;
   const [start, end] = [values.starts_at, values.ends_at].map((typed) => fromField(typed) ?? undefined);
+  const [earliest] = startsOf(all);
+
   // A pool lasts as long as its last member. Sales that keep running all get the same end.
-  const lastMs = Math.max(...[promotion, ...all.filter(({ pools }) => pools?.includes(id))].map(startMs));
-  const enteredEnd = end && shifted(end, start || lastMs > now() ? lastMs - earliestMs(all) : 0);
+  const [last] = startsOf([promotion, ...all.filter(({ pools }) => pools?.includes(id))]).slice(-1);
+  const distanceMs = start || Date.parse(last) > now() ? onClockMs(last) - onClockMs(earliest) : 0;
+  const enteredEnd = end && movedOnClock(end, distanceMs);
+
   if (!start) {
     if (!enteredEnd) throw mistake("starts_at", t("reschedule.empty"));
     checkEnd({ starts_at, ends_at: enteredEnd });
     return { ends_at: enteredEnd };
   }
   if (!mayMove(promotion)) throw mistake("starts_at", t("reschedule.started", { id }));
+
   /** @param {string} at */
-  const moved = (at) => shifted(at, Date.parse(start) - earliestMs(all));
-  const newDraw = draw && !draw.seed ? { at: moved(draw.at) } : undefined;
+  const moved = (at) => movedOnClock(at, onClockMs(start) - onClockMs(earliest));
+  const newDraw = draw && hasPendingDraw(promotion) ? { at: moved(draw.at) } : undefined;
   if (newDraw && Date.parse(newDraw.at) <= now()) throw mistake("starts_at", t("reschedule.draw_past", { id }));
+
   const newEnd = enteredEnd ?? (ends_at && moved(ends_at));
-  return checkEnd({ starts_at: moved(starts_at ?? created_at), ...(newEnd && { ends_at: newEnd }), draw: newDraw });
+  return checkEnd({ starts_at: moved(plannedStart(promotion)), ...(newEnd && { ends_at: newEnd }), draw: newDraw });
 }
 
 /**
- * Continues after a promotion is refused, and reports all refusals at the end. Any other failure
- * would affect the remaining promotions too, so it ends the action.
- * @param {Promotion[]} promotions
- * @param {(progress: string) => void} tell
- * @param {(promotion: Promotion) => Promise<unknown>} apply
+ * @typedef {object} Change
+ * @property {(promotion: Promotion) => Promise<unknown>} send
+ * @property {(promotion: Promotion, current?: Promotion) => boolean} isApplied Whether a lost request took effect.
  */
-async function applyToEach(promotions, tell, apply) {
-  const refusals = [];
-  const progress = () =>
-    t("bulk.progress", { count: promotions.filter((one) => !isSelected(one)).length, all: promotions.length });
-  for (const promotion of promotions.filter(isSelected)) {
-    tell(progress());
-    try {
-      await apply(promotion);
-      selected.delete(promotion.promotion_id);
-    } catch (thrown) {
-      const problem = Problem.of(thrown);
-      if (![400, 404, 409, 410].includes(problem.status)) throw problem;
-      refusals.push(t("word.named", { name: promotion.promotion_id, text: refusalText(problem) }));
-    }
+
+/** The progress of one dialog, whose button can be pressed again after a failure. */
+class Batch {
+  #applied = 0;
+
+  /** @type {string[]} The IDs of the promotions whose requests may have taken effect. */
+  #unknown = [];
+
+  /** @param {string} text */
+  withUnknown(text) {
+    return sentences(text, this.#unknown.length > 0 && t("bulk.unknown", { ids: this.#unknown.join(", ") }));
   }
-  if (refusals.length > 0) throw new Problem({ detail: [progress(), ...refusals].join("\n") });
+
+  /**
+   * Changes the promotions that are still selected, and returns the number of all that it has changed. It
+   * continues after a refusal, and reports all refusals at the end. Any other failure would affect the remaining
+   * promotions too, so it ends the action.
+   * @type {(promotions: Promotion[], tell: (progress: string) => void, change: Change) => Promise<number>}
+   */
+  async apply(promotions, tell, change) {
+    const progress = () => this.withUnknown(t("bulk.progress", { count: this.#applied, all: promotions.length }));
+    const failures = [];
+
+    for (const promotion of promotions.filter(isSelected)) {
+      const id = promotion.promotion_id;
+      tell(progress());
+
+      const problem = await attempt(promotion, change);
+      if (!problem || problem.mayBeDone) selected.delete(id);
+      if (!problem) {
+        this.#applied++;
+        continue;
+      }
+
+      if (problem.isAboutToken) throw problem;
+      if (problem.mayBeDone) this.#unknown.push(id);
+      failures.push(t("word.named", { name: id, text: refusalText(problem) }));
+      if (![400, 404, 409, 410].includes(problem.status)) break;
+    }
+
+    if (failures.length > 0) throw objection([progress(), ...failures].join("\n"));
+    selected.clear();
+    return this.#applied;
+  }
+}
+
+/**
+ * Returns the problem unless the change took effect. If the response is lost, the promotion shows whether it did.
+ * @type {(promotion: Promotion, change: Change) => Promise<Problem | undefined>}
+ */
+async function attempt(promotion, { send, isApplied }) {
+  try {
+    await send(promotion);
+  } catch (thrown) {
+    const problem = Problem.of(thrown);
+    const found = problem.mayBeDone && (await readPromotions([promotion.promotion_id]).catch(() => null));
+    if (!found || !isApplied(promotion, found.get(promotion.promotion_id))) return problem;
+  }
 }

@@ -3,8 +3,10 @@
 import { element } from "../base/dom.js";
 import { count, money } from "../base/format.js";
 import { countdown, now } from "../base/time.js";
-import { link, moment, small } from "../parts/parts.js";
+import { link, list, moment, small, stateName } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { hasPendingDraw } from "./find.js";
+import { availableOf } from "./standing.js";
 
 /**
  * The title with the id below it, or only the id if there is no title.
@@ -20,6 +22,19 @@ export const named = ({ promotion_id: id, title }) =>
 export const titleAndId = (id, titles) => (titles?.get(id) ? `${titles.get(id)} (${id})` : id);
 
 /**
+ * The promotions that a dialog is about.
+ * @param {Promotion[]} promotions
+ */
+export const names = (promotions) =>
+  list(
+    promotions.map(({ promotion_id: id, title }) => (title.trim() ? `${title} (${id})` : id)),
+    "names",
+  );
+
+/** @param {Promotion} promotion */
+export const statusText = ({ promotion_id: id, state }) => t("promotions.is_now", { id, state: stateName(state) });
+
+/**
  * What remains of all units, as numbers and as a bar.
  * @type {(counters: Pick<Promotion, "original" | "added" | "remaining">) => Child}
  */
@@ -33,11 +48,15 @@ export function stock({ original, added, remaining }) {
  * Notes for a table: the units that its pools still allow, the waiting orders, and the units kept for them.
  * @type {(promotion: Promotion) => Child}
  */
-export const stockNotes = ({ remaining, available, waiting, kept }) => [
-  available < remaining && small(t("counter.only_available", { available })),
-  Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
-  kept && small(t("counter.are_kept", kept)),
-];
+export function stockNotes(promotion) {
+  const { remaining, waiting, kept } = promotion;
+  const available = availableOf(promotion);
+  return [
+    available < remaining && small(t("counter.only_available", { available })),
+    Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
+    kept && small(t("counter.are_kept", kept)),
+  ];
+}
 
 /**
  * Whether there is an original price to strike out.
@@ -62,13 +81,17 @@ export const limit = (units) => (units ? count(units) : t("word.no_limit"));
 export const flags = (doubts) => doubts.map((doubt) => element("small", { class: "doubt" }, t(`doubt.${doubt}`)));
 
 /**
- * What comes next, the start or the end of the sale.
+ * What comes next: the start, the draw or the end of the sale.
  * @type {(promotion: Promotion) => [what: string, left: string, at?: Child]}
  */
-export function saleTime({ state, starts_at, ends_at }) {
+export function saleTime(promotion) {
+  const { state, starts_at, ends_at, draw } = promotion;
   if (state === "ended" || state === "deleted")
     return [t("terms.ends"), t(`state.${state}`), state === "ended" && ends_at && moment(ends_at)];
   const isToCome = starts_at && Date.parse(starts_at) > now();
+  if (!isToCome && draw && hasPendingDraw(promotion))
+    return [t("counter.draw_in"), countdown(Date.parse(draw.at) - now()), moment(draw.at)];
+
   const at = isToCome ? starts_at : ends_at;
   if (!at) return [t("terms.ends"), t("word.never")];
   return [t(isToCome ? "counter.starts_in" : "counter.ends_in"), countdown(Date.parse(at) - now()), moment(at)];

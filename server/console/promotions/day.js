@@ -23,6 +23,7 @@ import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
 import { doubtsOfSales } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
 import { loadExchanged, revenueCells, revenueTiles } from "./revenue.js";
+import { loadStandings, standingOf } from "./standing.js";
 import { weekGrid, weekOf } from "./week.js";
 
 export const needs = "read_promotions";
@@ -59,7 +60,7 @@ export async function load(place, signal) {
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>
     startOf(one) < from ? "earlier" : "own",
   );
-  await loadExchanged([...own, ...earlier], signal);
+  await Promise.all([loadExchanged([...own, ...earlier], signal), loadStandings(found, signal)]);
   return { date, week: found, doubts: doubtsOfSales(found), own, earlier, timeline };
 }
 
@@ -130,7 +131,7 @@ function row(promotion, date, doubts) {
   const when = (at) => [dateOf(at) === date ? element("strong", {}, clockOf(at)) : moment(at), " ", small(howFar(at))];
   const cells = [
     named(promotion),
-    [badge(state), flags(doubts)],
+    [badge(standingOf(promotion).state), flags(doubts)],
     when(startOf(promotion)),
     [stock(promotion), stockNotes(promotion)],
     ...revenueCells(promotion),

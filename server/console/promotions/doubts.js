@@ -6,7 +6,7 @@ import { api, Problem } from "../base/api.js";
 import { money } from "../base/format.js";
 import { howFar, now, time } from "../base/time.js";
 import { t, textIfKnown } from "../texts/language.js";
-import { byStart, startOf } from "./find.js";
+import { overlappingAmong, questionsAboutOverlaps } from "./overlaps.js";
 
 const PREVIEW_WITHIN_MS = 4000;
 
@@ -51,26 +51,6 @@ export function doubtsOfSales(promotions) {
     return doubts;
   };
   return new Map(sales.map((sale) => [sale.promotion_id, doubtsOfSale(sale)]));
-}
-
-/**
- * The sales that offer a SKU at the same time as another one, without sharing a pool.
- * @param {Promotion[]} sales
- */
-function overlappingAmong(sales) {
-  const offers = sales.toSorted(byStart).flatMap((sale) => sale.sku_ids.map((sku) => ({ sku, sale })));
-  const found = new Set();
-  for (const own of Map.groupBy(offers, ({ sku }) => sku).values()) {
-    /** @type {Promotion[]} */
-    let running = [];
-    for (const { sale } of own) {
-      running = running.filter(({ ends_at }) => !ends_at || ends_at > startOf(sale));
-      const rivals = running.filter((other) => !other.pools?.some((id) => sale.pools?.includes(id)));
-      for (const rival of rivals) found.add(rival).add(sale);
-      running.push(sale);
-    }
-  }
-  return found;
 }
 
 /**
@@ -122,7 +102,7 @@ export async function questionsAboutNew(promotions, newPools = []) {
 
 /**
  * The warnings that changes add to existing promotions. The node previews each promotion before and
- * after its change, as if both were new.
+ * after its change, as if both were new. So it cannot tell overlaps: each would overlap itself.
  * @type {(promotions: Promotion[], changesOf: (promotion: Promotion) => Terms) => Promise<string[]>}
  */
 export async function questionsAboutChanges(promotions, changesOf) {
@@ -136,8 +116,8 @@ export async function questionsAboutChanges(promotions, changesOf) {
     const before = { quantity: original + added, starts_at, ends_at, price, limits, pools };
     const changes = changesOf(promotion);
     const after = { ...before, ...changes, limits: { ...limits, ...changes.limits } };
-    // These terms have no warnings, and a new promotion could be refused for them.
-    const omitted = { draw: undefined, rate: undefined, waiting_list: undefined };
+    // These terms have no warnings here, and a new promotion could be refused for them.
+    const omitted = { draw: undefined, rate: undefined, waiting_list: undefined, sku_ids: undefined };
     const changedPools = (changes.pools ?? pools)?.map((id) => changedIds.get(id) ?? id);
     return [
       { ...before, promotion_id: `${unusedId}-${at}-before` },
@@ -145,8 +125,11 @@ export async function questionsAboutChanges(promotions, changesOf) {
     ];
   });
 
-  const rows = await previewRows(versions);
-  if (!rows) return [t("question.unchecked")];
+  const [rows, overlaps] = await Promise.all([
+    previewRows(versions),
+    questionsAboutOverlaps(promotions, changesOf).catch(() => null),
+  ]);
+  if (!rows || !overlaps) return [t("question.unchecked")];
   const aboutPools = rows.map(({ pool_warnings = [] }) =>
     pool_warnings.map(({ pool, code }) => poolText({ pool: realIds.get(pool) ?? pool, code })),
   );
@@ -168,7 +151,7 @@ export async function questionsAboutChanges(promotions, changesOf) {
     ];
   });
 
-  return [...new Set(added)];
+  return [...new Set(added), ...overlaps];
 }
 
 /**

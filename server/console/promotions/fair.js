@@ -8,8 +8,9 @@ import { timeField } from "../parts/fields.js";
 import { link, momentAndHowFar } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
-import { isUnused } from "./find.js";
+import { hasPendingDraw, isUnused } from "./find.js";
 import { limitFacts, limitFields, listOptionFacts, listOptionFields, listOptionsOf, OTHER_LIMITS } from "./limits.js";
+import { availableOf } from "./standing.js";
 
 /** Every new promotion gets an IPv6 prefix, so the form shows it with the technical settings. */
 const FAIR_LIMITS = OTHER_LIMITS.filter((name) => name !== "ipv6_prefix");
@@ -19,7 +20,7 @@ const FAIR_LIMITS = OTHER_LIMITS.filter((name) => name !== "ipv6_prefix");
  * @type {(terms: Terms, existing?: Promotion) => Fieldset}
  */
 export function fairFields({ waiting_list, draw, pools, limits }, existing) {
-  const mayDraw = !existing || (existing.draw && !existing.draw.seed);
+  const mayDraw = !existing || hasPendingDraw(existing);
   const mayPool = !existing || isUnused(existing);
 
   /** @type {Maybe<Field | false>[]} */
@@ -69,7 +70,10 @@ export function fairTermsOf(values) {
 }
 
 /** @type {(promotion: Promotion) => [name: string, value: string, note: string][]} */
-export function fairTiles({ pools, available, waiting = 0, waiting_list, kept }) {
+export function fairTiles(promotion) {
+  const { pools, waiting = 0, waiting_list, kept } = promotion;
+  const available = availableOf(promotion);
+
   /** @type {ReturnType<typeof fairTiles>} */
   const tiles = [];
   if (pools?.length) tiles.push([t("counter.available"), count(available), t("counter.available_means")]);

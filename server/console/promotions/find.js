@@ -7,22 +7,40 @@ import { ROWS } from "../parts/parts.js";
 /** Promotions asked for at a time: a slow line has them in time. */
 const AT_ONCE = 250;
 
+/** The most promotions that one request names. */
+const IDS_AT_ONCE = 100;
+
 /**
  * Those that match, in the order of their ids, until there are `enough`.
- * @param {{ state?: string, search?: string, from?: string, to?: string, after?: string | null, enough?: number }} asked
+ * @param {{ ids?: string[], state?: string, search?: string, from?: string, to?: string, after?: string | null,
+ *   enough?: number }} asked
  * @param {(promotion: Promotion) => boolean} matches
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  */
-export async function findPromotions({ state, search, from, to, after, enough = Infinity }, matches, signal) {
+export async function findPromotions({ ids, state, search, from, to, after, enough = Infinity }, matches, signal) {
   const found = [];
   let limit = Math.min(enough, AT_ONCE);
   do {
-    const page = await api.promotions({ state, search, from, to, after, limit }, signal);
+    const page = await api.promotions({ promotion_id: ids, state, search, from, to, after, limit }, signal);
     found.push(...page.promotions.filter(matches));
     after = page.next;
     limit = AT_ONCE;
   } while (after && found.length < enough);
   return found;
+}
+
+/**
+ * Those of these promotions that exist, by ID.
+ * @type {(ids: string[], signal?: AbortSignal) => Promise<Map<string, Promotion>>}
+ */
+export async function readPromotions(ids, signal) {
+  const unique = [...new Set(ids)];
+  const found = [];
+
+  for (let at = 0; at < unique.length; at += IDS_AT_ONCE) {
+    found.push(...(await findPromotions({ ids: unique.slice(at, at + IDS_AT_ONCE) }, () => true, signal)));
+  }
+  return new Map(found.map((promotion) => [promotion.promotion_id, promotion]));
 }
 
 /**
@@ -33,6 +51,9 @@ export const startOf = ({ starts_at, created_at }) => (starts_at && starts_at > 
 
 /** @param {{ state: string }} promotion */
 export const isOpen = ({ state }) => state !== "ended" && state !== "deleted";
+
+/** @param {Promotion} promotion */
+export const hasPendingDraw = ({ draw }) => Boolean(draw && !draw.seed);
 
 /**
  * Whether it never had an order, as far as its counters show. The node has the last word.

@@ -2,7 +2,7 @@
 //
 // Invariant: a change has only the fields that were edited. See save.js.
 
-import { api } from "../base/api.js";
+import { api, Problem } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
 import { money, namesIn, toAmount } from "../base/format.js";
 import { linkTo } from "../base/place.js";
@@ -10,17 +10,16 @@ import { DAY_MS, dateOf, fromField, MINUTE_MS, now, toField } from "../base/time
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { centsIn } from "../parts/numbers.js";
-import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js";
-import { mistake } from "../parts/refusal.js";
+import { callerRateFields, promotionRateOf, rateFields, stopsSales } from "../parts/rate.js";
+import { mistake, objection, refusalText } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
-import { hasTwoPrices } from "./cells.js";
 import { questionsAboutChanges, questionsAboutNew, withWarnings } from "./doubts.js";
 import { fairFields, fairTermsOf } from "./fair.js";
 import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
 import { lacksSku, lastCurrency, questionAboutSku, remember } from "./remembered.js";
 import { createAll, isRepeated, repeated, repeatFields } from "./repeat.js";
-import { mergePatch, rebase } from "./save.js";
+import { asInForm, mergePatch, rebase } from "./save.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
@@ -30,9 +29,10 @@ const SUGGESTED = { limits: { ipv6_prefix: 64 } };
 const UNITS = /** @type {const} */ ({ number: "whole", max: 2 ** 31 });
 const MINUTES = /** @type {const} */ ({ number: "decimal", max: (30 * DAY_MS) / MINUTE_MS, required: true });
 
-/** @param {Promotion} [model] The promotion that it is a copy of. */
+/** @param {Editable} [model] The promotion that it is a copy of. */
 export function createPromotion(model) {
-  const terms = model ?? SUGGESTED;
+  /** @type {Terms} */
+  const terms = model ? asInForm(model) : SUGGESTED;
   /** @param {Values} values */
   const promotionOf = (values) => ({
     promotion_id: values.promotion_id,
@@ -50,7 +50,14 @@ export function createPromotion(model) {
     fields: [
       { name: "promotion_id", label: t("field.promotion_id"), required: true, maxlength: 128 },
       titleField(terms),
-      { name: "quantity", label: t("field.quantity"), value: terms.quantity, required: true, ...UNITS },
+      {
+        name: "quantity",
+        label: t("field.quantity"),
+        value: terms.quantity,
+        required: true,
+        hint: t("hint.set_aside"),
+        ...UNITS,
+      },
       skuField(terms),
       startField(terms),
       endField(terms),
@@ -68,11 +75,14 @@ export function createPromotion(model) {
     doubts: async (values) => {
       const promotion = promotionOf(values);
       const { pools, slots } = isRepeated(values) ? await repeated(promotion, values) : { slots: [promotion] };
-      return [...(await questionsAboutNew(slots, pools)), ...(lacksSku(promotion) ? questionAboutSku() : [])];
+      const aboutSku = lacksSku(promotion) ? questionAboutSku() : [];
+      return [...(await questionsAboutNew(slots, pools)), ...zeroRate(promotion), ...aboutSku];
     },
     send: async (values) => {
       const promotion = promotionOf(values);
-      const done = await (isRepeated(values) ? createRepeated(promotion, values) : createOne(promotion));
+      const done = await (isRepeated(values) ? createRepeated(promotion, values) : createOne(promotion)).catch(
+        blamePools(promotion),
+      );
       remember(promotion, values);
       return done;
     },
@@ -85,10 +95,25 @@ export function createPromotion(model) {
   if (model.draw) keepDistance(dialog, "draw.at", Date.parse(model.draw.at) - start);
 }
 
+/**
+ * The node refuses an unknown pool like any unknown promotion, without naming the field.
+ * @type {(terms: Terms) => (thrown: unknown) => never}
+ */
+const blamePools =
+  ({ pools }) =>
+  (thrown) => {
+    const problem = Problem.of(thrown);
+    const isAboutPool = problem.code === "promotion_not_found" && pools?.includes(problem.told.promotion_id ?? "");
+    throw isAboutPool ? mistake("pools", refusalText(problem)) : thrown;
+  };
+
 /** @param {NewPromotion} promotion */
 async function createOne(promotion) {
   const created = await api.createPromotion(promotion);
   const id = created.promotion_id;
+  // The node accepts the same terms again, also if staff have changed or closed the promotion since.
+  if (created.status !== 201) throw mistake("promotion_id", t("create.exists", { id }));
+
   location.hash = linkTo("promotion", { id });
   return withWarnings(t("create.done", { id }), created);
 }
@@ -96,9 +121,13 @@ async function createOne(promotion) {
 /** @type {(promotion: NewPromotion, values: Values) => Promise<string>} */
 async function createRepeated(promotion, values) {
   const { pools, slots } = await repeated(promotion, values);
-  await createAll([...pools, ...slots]);
+  const created = await createAll([...pools, ...slots]);
+
+  const count = slots.filter(({ promotion_id }) => created.has(promotion_id)).length;
+  if (count === 0) throw mistake("promotion_id", t("repeat.all_exist"));
+
   location.hash = linkTo("day", { date: dateOf(slots[0].starts_at ?? now()) });
-  return t("sheet.created", { count: slots.length });
+  return t(count < slots.length ? "repeat.some_existed" : "repeat.done", { count, existing: slots.length - count });
 }
 
 /**
@@ -128,7 +157,7 @@ function keepDistance(dialog, name, distanceMs) {
   });
 }
 
-/** @param {Promotion} promotion */
+/** @param {Editable} promotion */
 export function changePromotion(promotion) {
   const id = promotion.promotion_id;
   /** @type {(values: Values) => Terms} */
@@ -150,26 +179,31 @@ export function changePromotion(promotion) {
       skuField(promotion),
       ...(mayMove(promotion) ? [startField(promotion)] : []),
       endField(promotion),
-      ...laterFields(promotion),
+      ...laterFields(asInForm(promotion)),
       fairFields(promotion, promotion),
     ],
     action: t("word.save"),
     doubts: async (values) => {
-      const { current, changes } = await rebase(promotion, changed(values));
+      const edited = changed(values);
+      if (Object.values(edited).every((value) => value === undefined)) throw objection(t("change.nothing"));
+
+      const { current, changes } = await rebase(promotion, edited);
       const questions = await questionsAboutChanges([current], () => changes);
       const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
       const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : [];
       const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes)];
-      return [...repriced(current, changes), ...questions, ...aboutBuyers, ...aboutSku];
+      return [...repriced(asInForm(current), changes), ...questions, ...zeroRate(changes), ...aboutBuyers, ...aboutSku];
     },
     send: async (values) => {
       const edited = changed(values);
       const { current, changes } = await rebase(promotion, edited);
-      const saved = await api.changePromotion(id, {
-        ...changes,
-        draw: changes.draw ?? undefined,
-        expected_version: current.version,
-      });
+      const saved = await api
+        .changePromotion(id, {
+          ...changes,
+          draw: changes.draw ?? undefined,
+          expected_version: current.version,
+        })
+        .catch(blamePools(changes));
       remember(edited, values);
       return saved;
     },
@@ -198,6 +232,9 @@ function checkDraw(terms) {
   return terms;
 }
 
+/** @param {Terms} terms */
+const zeroRate = (terms) => (stopsSales(terms) ? [t("question.rate_zero")] : []);
+
 /** @type {(before: Promotion, changes: Terms) => string[]} */
 const unlisted = ({ waiting }, { waiting_list }) =>
   waiting_list === null ? [t("question.list_removed", { waiting })] : [];
@@ -221,11 +258,8 @@ function repriced({ price: before }, { price: after }) {
     return { from, to };
   };
   const sale = changeOf((price) => money(price.promotion_cents, price.currency));
-  // The node reports a single price as its own original price, which the form leaves blank.
   const original = changeOf(
-    (price) =>
-      (price === before ? hasTwoPrices(price) : price.original_cents !== null) &&
-      money(price.original_cents ?? 0, price.currency),
+    ({ original_cents: cents, currency }) => typeof cents === "number" && money(cents, currency),
   );
 
   const questions = [];
@@ -261,8 +295,7 @@ function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout
   const amount = (name, label) => ({
     name: `price.${name}`,
     label,
-    value:
-      price && (name === "promotion_cents" || hasTwoPrices(price)) ? toAmount(price[name] ?? 0, price.currency) : null,
+    value: typeof price?.[name] === "number" ? toAmount(price[name], price.currency) : null,
     number: "amount",
   });
 

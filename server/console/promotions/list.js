@@ -28,6 +28,7 @@ import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
 import { loadExchanged, revenueCells } from "./revenue.js";
+import { loadStandings, standingOf } from "./standing.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
@@ -41,7 +42,7 @@ export const title = () => t("promotions.title");
  */
 export async function load(place, signal) {
   const { rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
-  await loadExchanged(rows, signal);
+  await Promise.all([loadExchanged(rows, signal), loadStandings(rows, signal)]);
   return { promotions: rows, next, readings, asked: place };
 }
 
@@ -88,7 +89,8 @@ async function findSorted(place, signal) {
  * @type {(place: Place, signal: AbortSignal) => Promise<Found>}
  */
 async function findPage(place, signal) {
-  const found = await findPromotions({ ...place, enough: ROWS + 1 }, matching(place), signal);
+  const { state, search, after } = place;
+  const found = await findPromotions({ state, search, after, enough: ROWS + 1 }, matching(place), signal);
   const rows = found.slice(0, ROWS);
   return { rows, next: found[ROWS] && found[ROWS - 1].promotion_id, readings: readPace(rows) };
 }
@@ -109,7 +111,7 @@ export function show({ promotions, next, readings, asked }, place) {
     key: promotion.promotion_id,
     cells: [
       may("change_promotions") ? selectable(promotion, named(promotion)) : named(promotion),
-      badge(promotion.state),
+      badge(standingOf(promotion).state),
       [stock(promotion), stockNotes(promotion)],
       count(promotion.held),
       ...revenueCells(promotion),
@@ -123,7 +125,7 @@ export function show({ promotions, next, readings, asked }, place) {
   return [
     heading(
       title(),
-      downloadButton("promotions", { state: place.state }),
+      downloadButton("promotions", { state: place.state, search: place.search, omit_deleted: !place.state }),
       may("change_promotions") && [
         link(t("sheet.title"), "sheet", {}, "button"),
         button(t("create.button"), () => createPromotion(), "main"),

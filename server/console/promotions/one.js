@@ -7,14 +7,18 @@ import { count, money } from "../base/format.js";
 import { span } from "../base/time.js";
 import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
 import { rateText } from "../parts/rate.js";
-import { loadPicture, picture } from "../picture/picture.js";
-import { t, textIfKnown } from "../texts/language.js";
+import { loadPicture, loadPoolPictures, picture } from "../picture/picture.js";
+import { sentences, t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
 import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
 import { startOf } from "./find.js";
 import { loadExchanged, revenueTiles } from "./revenue.js";
+import { loadStandings, standingOf } from "./standing.js";
+
+/** How many records of the history are searched for the latest change of the price. */
+const PRICE_SEARCH_ENTRIES = 100;
 
 export const needs = "read_promotions";
 
@@ -31,18 +35,45 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  await loadExchanged([promotion], signal);
+  const [pools, hasOriginalPrice] = await Promise.all([
+    timeline && loadPoolPictures(promotion, place, signal),
+    may("change_promotions") && findOriginalPrice(promotion, signal),
+    loadExchanged([promotion], signal),
+    loadStandings([promotion], signal),
+  ]);
+
   // A merchandiser may read the changes of the promotion, but not those of its orders.
   const filter = { promotion_id: id, action: may("read_audit") ? null : "promotion" };
   const audit =
     (may("read_audit") || may("change_promotions")) && (await loadAudit(filter, promotion.version, place, signal));
-  return { promotion, timeline, audit };
+  return { promotion: { ...promotion, hasOriginalPrice }, timeline, pools: pools || [], audit };
+}
+
+/**
+ * Whether the price has an original price. The node reports a single price as its own original price, so
+ * only the history shows that the sale price was raised to an original price that stayed.
+ * @type {(promotion: Promotion, signal: AbortSignal) => Promise<boolean>}
+ */
+async function findOriginalPrice({ promotion_id, price, version }, signal) {
+  if (!price) return false;
+  if (hasTwoPrices(price)) return true;
+  if (version === 1) return false;
+
+  const history = await loadAudit(
+    { promotion_id, action: "promotion", limit: PRICE_SEARCH_ENTRIES },
+    version,
+    {},
+    signal,
+  );
+  const fields = history?.entries.map(({ changes }) => changes.map(({ field }) => field));
+  const latest = fields?.find((names) => names.some((name) => name.endsWith("_cents")));
+  return Boolean(latest && !latest.includes("price.original_cents"));
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ promotion, timeline, audit }, place) => [
+export const show = ({ promotion, timeline, pools, audit }, place) => [
   heading(promotion.title.trim() || promotion.promotion_id, actions(promotion)),
-  paragraph("lead", badge(promotion.state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
+  standing(promotion),
   tiles([
     [t("counter.remaining"), stock(promotion)],
     ...fairTiles(promotion),
@@ -51,12 +82,21 @@ export const show = ({ promotion, timeline, audit }, place) => [
     ...revenueTiles([promotion]),
     saleTime(promotion),
   ]),
-  timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
+  timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"], { promotion, pools }),
   subheading(t("terms.terms")),
   terms(promotion),
   technicalDetails(promotion),
   audit && auditTrail(audit, place, { currency: promotion.price?.currency }),
 ];
+
+/** @param {Promotion} promotion */
+function standing(promotion) {
+  const { state, reasons } = standingOf(promotion);
+  return [
+    paragraph("lead", badge(state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
+    reasons.length > 0 && paragraph(state === "blocked" ? "notice trouble" : "note", sentences(...reasons)),
+  ];
+}
 
 /** @param {Promotion} promotion */
 function terms(promotion) {

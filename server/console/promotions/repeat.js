@@ -3,9 +3,10 @@
 // Invariant: the days, slots and IDs are those of a spreadsheet row, because the node reads them as one.
 
 import { api, Problem } from "../base/api.js";
-import { clockOf, DAY_MS, dateOf, ZONE } from "../base/time.js";
+import { clockOf, DAY_MS, dateOf, now, time, ZONE } from "../base/time.js";
 import { mistake } from "../parts/refusal.js";
 import { t, textIfKnown } from "../texts/language.js";
+import { isOpen, readPromotions } from "./find.js";
 
 const PREVIEW_WITHIN_MS = 8000;
 
@@ -84,17 +85,54 @@ const problemOf = ({ code, heading, detail }) =>
       );
 
 /**
- * Creates the promotions in order, unless a dry run refuses one. It is safe to repeat this.
+ * Creates the promotions in order, unless a dry run refuses one. It is safe to repeat this. Returns the IDs
+ * of those that are new.
  * @param {NewPromotion[]} promotions
  */
 export async function createAll(promotions) {
-  for (const dry_run of [true, false]) {
-    for (let at = 0; at < promotions.length; at += AT_ONCE) {
-      // Each request also has the first promotion, which may be the pool that the others name.
-      const part = new Set([promotions[0], ...promotions.slice(at, at + AT_ONCE)]);
-      const lines = new Blob([...part].map((promotion) => `${JSON.stringify(promotion)}\n`));
-      const refused = (await api.importPromotions(lines, { dry_run })).find((result) => "code" in result);
-      if (refused) throw new Problem(refused);
+  const checked = await importAll(promotions, true);
+  await checkExisting(promotions.filter(({ promotion_id }) => checked.get(promotion_id) === "exists"));
+
+  const outcomes = await importAll(promotions, false);
+  return new Set([...outcomes].flatMap(([id, outcome]) => (outcome === "created" ? id : [])));
+}
+
+/**
+ * The outcome of each promotion, by ID. Throws if the node refuses one.
+ * @type {(promotions: NewPromotion[], dry_run: boolean) => Promise<Map<string, string>>}
+ */
+async function importAll(promotions, dry_run) {
+  const outcomes = new Map();
+
+  for (let at = 0; at < promotions.length; at += AT_ONCE) {
+    // Each request also has the first promotion, which may be the pool that the others name.
+    const part = new Set([promotions[0], ...promotions.slice(at, at + AT_ONCE)]);
+    const lines = new Blob([...part].map((promotion) => `${JSON.stringify(promotion)}\n`));
+
+    for (const result of await api.importPromotions(lines, { dry_run })) {
+      if ("code" in result) throw new Problem(result);
+      if (!outcomes.has(result.promotion_id)) outcomes.set(result.promotion_id, result.outcome);
     }
   }
+  return outcomes;
+}
+
+/**
+ * Throws unless these promotions still sell in their slots. For the node, one that staff have moved or called
+ * off exists all the same.
+ * @param {NewPromotion[]} promotions
+ */
+async function checkExisting(promotions) {
+  const live = await readPromotions(promotions.map(({ promotion_id }) => promotion_id));
+
+  /** @param {Terms} terms */
+  const slotOf = ({ starts_at, ends_at }) => [starts_at, ends_at].map(time).join();
+  const taken = promotions.filter((promotion) => {
+    const existing = live.get(promotion.promotion_id);
+    const isOver = Date.parse(promotion.ends_at ?? "") <= now();
+    return existing && (slotOf(existing) !== slotOf(promotion) || !(isOpen(existing) || isOver));
+  });
+
+  if (taken.length > 0)
+    throw mistake("promotion_id", t("repeat.taken", { id: taken[0].promotion_id, count: taken.length }));
 }

@@ -4,6 +4,7 @@
 // of the same fields meanwhile, nothing is saved.
 
 import { api, Problem } from "../base/api.js";
+import { objection } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { changeText } from "./audit.js";
 import { hasTwoPrices } from "./cells.js";
@@ -47,20 +48,28 @@ function conflicts(patch, opened, current, field = "") {
 
 /**
  * The promotion's terms as a form has them, where a single price has no original price.
- * @param {Promotion} promotion
+ * @param {Editable} promotion
  */
-const asInForm = ({ price, ...others }) => ({
+export const asInForm = ({ price, hasOriginalPrice, ...others }) => ({
   ...others,
-  price: price && { ...price, original_cents: hasTwoPrices(price) ? price.original_cents : null },
+  price: price && { ...price, original_cents: hasOriginalPrice ? price.original_cents : null },
 });
+
+/** @type {(opened: Editable) => Promise<Editable>} */
+async function readAgain(opened) {
+  const current = await api.promotion(opened.promotion_id);
+  const { price } = current;
+  const keepsOriginal = opened.hasOriginalPrice && price?.original_cents === opened.price?.original_cents;
+  return { ...current, hasOriginalPrice: Boolean(price && (hasTwoPrices(price) || keepsOriginal)) };
+}
 
 /**
  * Reads the promotion again, and fits the changes of a form to it. Throws if they conflict with what
  * somebody else has saved since the form was `opened`. The form's price has only its edited fields.
- * @type {(opened: Promotion, changes: Terms) => Promise<{ current: Promotion, changes: Terms }>}
+ * @type {(opened: Editable, changes: Terms) => Promise<{ current: Editable, changes: Terms }>}
  */
 export async function rebase(opened, changes) {
-  const current = await api.promotion(opened.promotion_id);
+  const current = await readAgain(opened);
   const [before, now] = [opened, current].map(asInForm);
   // A new end would reopen a sale that somebody has called off meanwhile.
   if (current.state === "ended") throw new Problem({ code: "ended" });
@@ -68,8 +77,9 @@ export async function rebase(opened, changes) {
   const mixesCurrencies = changes.price && (changes.price.currency || now.price?.currency !== before.price?.currency);
   const found = conflicts(mixesCurrencies ? { ...changes, price: null } : changes, before, now);
   if (found.length > 0) {
-    const text = found.map((change) => changeText(change, opened.price?.currency ?? "")).join("; ");
-    throw new Problem({ detail: t("change.conflict", { changes: text }) });
+    const [oldCurrency, currency] = [opened, current].map(({ price }) => price?.currency ?? "");
+    const text = found.map((change) => changeText(change, currency, { oldCurrency })).join("; ");
+    throw objection(t("change.conflict", { changes: text }));
   }
   return { current, changes: changes.price ? { ...changes, price: { ...now.price, ...changes.price } } : changes };
 }

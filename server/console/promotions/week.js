@@ -7,6 +7,7 @@ import { link, small, stateName } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { flags } from "./cells.js";
 import { startOf } from "./find.js";
+import { standingOf } from "./standing.js";
 
 /** The most sales in one cell. The list of the day has all of them. */
 const SALES_MAX = 4;
@@ -73,15 +74,16 @@ function cell(sales, doubts, date) {
   /** @param {Promotion} sale */
   const doubtsOf = (sale) => doubts.get(sale.promotion_id) ?? [];
   const shown = sales.toSorted((one, other) => doubtsOf(other).length - doubtsOf(one).length).slice(0, SALES_MAX);
-  const cards = shown.map((sale) =>
-    element(
+  const cards = shown.map((sale) => {
+    const { state } = standingOf(sale);
+    return element(
       "div",
-      { class: `sale ${sale.state}` },
+      { class: `sale ${state}` },
       link(sale.title.trim() || sale.promotion_id, "promotion", { id: sale.promotion_id }),
-      small(stateName(sale.state), " · ", t("week.left", sale)),
+      small(stateName(state), " · ", t("week.left", sale)),
       flags(doubtsOf(sale)),
-    ),
-  );
+    );
+  });
   const more =
     sales.length > SALES_MAX && small(link(t("week.more", { count: sales.length - SALES_MAX }), "day", { date }));
   return element("td", { "data-column": dayName(date) }, cards, more);

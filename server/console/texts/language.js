@@ -31,6 +31,12 @@ export function switchLanguage() {
 export const t = (key, fillings) => textIfKnown(key, fillings) ?? key;
 
 /**
+ * Joins the sentences that apply.
+ * @param {Maybe<string | false>[]} texts
+ */
+export const sentences = (...texts) => texts.filter(Boolean).join(language === "zh" ? "" : " ");
+
+/**
  * The text for a word of a node, which may know more words than this page.
  * @type {(key: string, fillings?: Fillings) => string | undefined}
  */

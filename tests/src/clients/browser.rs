@@ -99,7 +99,11 @@ impl Browser {
     pub fn move_to_noon(&self) {
         let hour = millis_since_epoch(SystemTime::now()) / 3_600_000 % 24;
         // In these names, a positive number is west of Greenwich.
-        let zone = format!("Etc/GMT{:+}", hour - 12);
+        self.move_to(&format!("Etc/GMT{:+}", hour - 12));
+    }
+
+    /// Moves the browser to a time zone, such as `Europe/Berlin`.
+    pub fn move_to(&self, zone: &str) {
         self.call("Emulation.setTimezoneOverride", &json!({"timezoneId": zone}));
     }
 
@@ -128,6 +132,20 @@ impl Browser {
         self.until("return window.isOld = true");
         self.call("Page.reload", &json!({}));
         self.until("return !window.isOld");
+        self
+    }
+
+    /// Presses the browser's Back button.
+    #[track_caller]
+    pub fn back(&self) -> &Self {
+        self.until("history.back(); return true");
+        self
+    }
+
+    /// Waits until the field with this label has this value.
+    #[track_caller]
+    pub fn sees_in(&self, label: &str, value: &str) -> &Self {
+        self.until(&format!("return field({}).value === {}", json!(label), json!(value)));
         self
     }
 

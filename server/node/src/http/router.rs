@@ -81,7 +81,7 @@ pub(super) async fn dispatch(
         Route::ConfigHistory => config::history(context, query),
         Route::ConfigRollback => config::rollback(context, request).await,
         Route::Audit => audit::list(context, request).await,
-        Route::Token => token::get(request),
+        Route::Token => token::get(context, request),
         Route::Cluster(route) => cluster::dispatch(context, route, request).await,
         Route::Console(route) => Ok(console::dispatch(route)),
         Route::Livez => Ok(health::livez()),

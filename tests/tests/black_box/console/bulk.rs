@@ -3,6 +3,8 @@
 use qiang_tests::{Browser, Node};
 use serde_json::json;
 
+const CONFIRMATION: &str = "I have reviewed these warnings";
+
 #[test]
 fn selected_promotions_are_stopped_resumed_and_rescheduled() {
     let Some(page) = Browser::with_language("en") else {
@@ -29,8 +31,8 @@ fn selected_promotions_are_stopped_resumed_and_rescheduled() {
     page.press("Select all").press("Resume").sees("Resume 2 promotions?").press("Resume");
     page.sees("live On sale").sees("long Scheduled");
 
-    // `short` is still selected, because it was not resumed.
-    page.sees("1 selected").press("1 selected").press("Reschedule");
+    // An action ends the selection, also of `short`, which had nothing to resume.
+    page.press("Select all").press("Reschedule");
     page.fill("Starts", "2099-11-12T12:00").press("Reschedule");
     page.sees("live has already started").press("Close");
     select("live");
@@ -70,4 +72,48 @@ fn slots_keep_their_distance_and_are_discarded_with_their_pool() {
     page.press("Select all").press("Discard").sees("Discard 3 promotions?");
     page.press("Discard").sees("3 promotions discarded");
     assert_eq!(node.get("/v1/promotions").json()["promotions"], json!([]));
+}
+
+#[test]
+fn a_reschedule_keeps_the_times_of_day_and_warns_of_real_overlaps() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    page.move_to("Europe/Berlin");
+    let node = Node::start();
+
+    // The clocks go forward on 29 March 2099. Each sale starts at 10:00 in Berlin.
+    for (id, day, hour) in [("slot-a", 27, 9), ("slot-b", 28, 9), ("later", 30, 8)] {
+        node.promotion(id)
+            .per_pin(1)
+            .with("sku_ids", json!(["tea"]))
+            .with("starts_at", format!("2099-03-{day}T{hour:02}:00:00Z"))
+            .with("ends_at", format!("2099-03-{day}T{:02}:00:00Z", hour + 2))
+            .create();
+    }
+    let times = |id: &str| {
+        let view = node.promotion_by_id(id).view();
+        json!([view["starts_at"], view["ends_at"]])
+    };
+
+    page.open(&node, "promotion?id=later").press("Edit").fill("SKUs", "tea, cup").press("Save");
+    page.sees("Changes to later saved");
+
+    page.open(&node, "promotions?search=slot").press("Select all").press("Reschedule");
+    page.fill("Starts", "2099-03-29T10:00").press("Reschedule");
+    page.sees("slot-b would sell a SKU at the same time as later").sees(CONFIRMATION);
+
+    // The first slot takes the old time of the second. The response to its change is lost.
+    page.until(
+        "const real = fetch;
+        return window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (options.method === 'PATCH' && url.pathname.endsWith('/slot-a')) throw new TypeError();
+            return response;
+        }",
+    );
+    page.fill("Starts", "2099-03-28T10:00").press("Reschedule");
+    page.sees("2 promotions updated").sees("Select all");
+    assert_eq!(times("slot-a"), json!(["2099-03-28T09:00:00.000Z", "2099-03-28T11:00:00.000Z"]));
+    assert_eq!(times("slot-b"), json!(["2099-03-29T08:00:00.000Z", "2099-03-29T10:00:00.000Z"]));
 }

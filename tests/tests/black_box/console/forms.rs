@@ -153,7 +153,7 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
 
     page.press("红色/XL").press("Adjust stock").fill("Adjust by", "5");
     sale.patch(&json!({"add_quantity": 5})).expect(200);
-    page.press("Adjust").sees("Someone else has made changes").press("Close");
+    page.press("Adjust").sees("Someone else has just adjusted the stock by +5").press("Close");
     assert_eq!(sale.remaining(), 9);
 
     page.press("Edit").fill("Limit per IP address", "7");
@@ -161,6 +161,8 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
     page.press("Save").sees("Limit per customer 4 Limit per order No limit Limit per IP address 7");
 
     a_price_that_a_colleague_corrects_meanwhile_stays(&page, &node);
+    an_original_price_outlasts_an_equal_sale_price(&page, &node);
+    the_history_has_each_price_in_its_currency(&page, &node);
 
     page.open(&node, "promotion?id=红色/XL")
         .sees("Limit per IP address 7")
@@ -205,6 +207,26 @@ fn a_price_that_a_colleague_corrects_meanwhile_stays(page: &Browser, node: &Node
     page.press(CONFIRMATION)
         .press("Save")
         .sees("Changes to tea saved. Please check: Sale price is higher");
+}
+
+fn an_original_price_outlasts_an_equal_sale_price(page: &Browser, node: &Node) {
+    for (id, original, after) in [("listed", 1000, 1000), ("single", 800, 700)] {
+        let sale = node.promotion(id).price(original, 800).create();
+        page.open(node, &format!("promotion?id={id}")).sees("Sale price CN¥8.00");
+
+        for price in ["10.00", "7.00"] {
+            page.press("Edit").fill("Sale price", price).press("Save");
+            page.press(CONFIRMATION).press("Save").sees(&format!("Sale price CN¥{price}"));
+        }
+        assert_eq!(sale.view()["price"]["original_cents"], after, "{id}");
+    }
+}
+
+fn the_history_has_each_price_in_its_currency(page: &Browser, node: &Node) {
+    let in_yen =
+        json!({"price": {"promotion_cents": 150, "original_cents": 150, "currency": "JPY"}});
+    node.promotion_by_id("single").merge(&in_yen).expect(200);
+    page.sees("Sale price: 7.00 → 150").sees("Sale price: 10.00 → 7.00");
 }
 
 #[test]

@@ -59,7 +59,8 @@ fn a_phone_shows_every_order_once_on_short_pages() {
             let height: u32 = page.until("return front.scrollHeight").parse().unwrap();
             assert!(height < 4500, "{view} is {height} px long");
             if expected == 20 {
-                page.press("Next page");
+                page.until("scrollTo(0, front.scrollHeight); return true");
+                page.press("Next page").until("return scrollY < 100");
             }
         }
 

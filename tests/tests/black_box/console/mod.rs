@@ -2,6 +2,7 @@
 
 mod audit;
 mod bulk;
+mod confirmations;
 mod fair;
 mod figures;
 mod files;
@@ -10,8 +11,12 @@ mod layout;
 mod mapping;
 mod numbers;
 mod outages;
+mod outcomes;
 mod planning;
 mod roles;
 mod sale;
+mod search;
+mod settings;
+mod standing;
 mod translations;
 mod unsellable;

@@ -261,6 +261,6 @@ fn orders_show_their_amounts_and_how_they_ended() {
         .sees("o-1 Cancelled Customer request o-1 Tea × 1 tea CN¥5.00");
     page.open(&node, "orders?state=cancelled")
         .sees("Payment due o-1 Cancelled")
-        .does_not_see("CN¥15.00");
+        .does_not_see("Tea × 3");
     page.open(&node, "orders?to=2020-01-01").sees("No orders found");
 }

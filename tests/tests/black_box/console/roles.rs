@@ -1,7 +1,8 @@
 //! The console offers only what its token may do.
 
 use crate::http::roles::{RoleNode, token};
-use qiang_tests::{Browser, Node};
+use qiang_tests::{Browser, Node, rfc3339};
+use serde_json::json;
 
 #[test]
 fn each_role_sees_its_own_tabs_and_buttons() {
@@ -16,7 +17,7 @@ fn each_role_sees_its_own_tabs_and_buttons() {
         if let Some(label) = &signed_in {
             page.press(label);
         }
-        page.fill("Access token", &token(role)).press("Sign in");
+        page.fill("Access token", &format!("{} ", token(role))).press("Sign in");
         page.sees(signed_in.insert(format!("{role} ({role})")));
     };
     // Waits until the element's links and buttons are exactly these.
@@ -28,6 +29,7 @@ fn each_role_sees_its_own_tabs_and_buttons() {
     };
 
     page.open(&node, "promotion?id=A");
+    page.fill("Access token", "mistyped").press("Sign in").sees("does not accept this token");
     sign_in("merchandiser");
     offers("header nav", "Promotions, Calendar");
     offers(
@@ -58,6 +60,9 @@ fn each_role_sees_its_own_tabs_and_buttons() {
     sign_in("admin");
     offers("header nav", "Promotions, Calendar, Orders, Cluster, Configuration");
     page.sees("Rebalance");
+
+    page.press("Sign out").sees("Sign in with an access token");
+    page.until("return sessionStorage.length === 0");
 }
 
 #[test]
@@ -68,11 +73,22 @@ fn support_erases_a_buyer_from_the_list_of_its_orders() {
     let RoleNode { node, .. } = RoleNode::start(Node::builder());
     let admin = node.with_token(&token("admin"));
     admin.grab("o-1", "alice").of("A", 1).granted();
-    page.open(&node, "orders?pin=alice");
-    page.fill("Access token", &token("support")).press("Sign in");
+    let hold = json!({"version": 0, "expiry_held_until": rfc3339(3_600_000)});
+    admin.put("/v1/config", &hold).expect(200);
+
+    page.open(&node, "orders?pin=alcie");
+    page.fill("Access token", &token("support")).press("Sign in").sees("Expiry is held until");
+    page.press("Erase personal data").press("Erase permanently");
+    page.sees("No order has this customer ID").press("Close");
+
+    page.fill("Customer ID", "alice").press("Search");
     page.sees("o-1").press("Erase personal data").press("Erase permanently");
-    page.sees("has unpaid orders");
+    page.sees("has unpaid or waiting orders. Cancel them first");
+
     admin.order("o-1").confirm().expect(200);
-    page.press("Erase permanently").sees("Personal data erased.");
+    page.press("Erase permanently").sees("Personal data erased from 1 order.");
     assert!(admin.order("o-1").view()["pin"].is_null());
+    page.sees_in("Customer ID", "").until("return location.hash === '#orders'");
+
+    page.press("o-1").sees("support Personal data erased");
 }

@@ -115,7 +115,8 @@ fn a_cancel_without_restocking_says_that_it_deducts_the_units() {
     page.open(&node, "orders?order=o-1")
         .press("Cancel order")
         .press("Do not restock: deduct all units of this order from their sales and stock pools")
-        .press("Cancel order")
+        .sees("2 units will not go back on sale")
+        .press("Cancel without restocking")
         .sees("Order o-1 cancelled");
     assert_eq!((sale.number("added"), sale.remaining()), (-2, 8));
 }

@@ -26,7 +26,8 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/sheet_columns.js" "promotions/sheet_plan.js" "promotions/sheet_repeats.js"
     "promotions/sheet_rows.js" "promotions/sheet_questions.js" "promotions/save.js"
     "promotions/remembered.js" "promotions/repeat.js" "promotions/week.js"
-    "orders/actions.js" "orders/cells.js" "orders/view.js"
+    "promotions/closing.js" "promotions/overlaps.js" "promotions/pools.js" "promotions/standing.js"
+    "orders/actions.js" "orders/cells.js" "orders/edit.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
     "cluster/checks.js" "cluster/primary.js" "cluster/view.js"
 ];

@@ -13,7 +13,8 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::reply::streamed::stream;
 use qiang_api::request::query::Query;
 use qiang_engine::PromotionId;
-use qiang_engine::promotion::PromotionState;
+use qiang_engine::command::PromotionSearch;
+use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_sheets::write::{CsvTable, Language};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -21,8 +22,8 @@ use tokio::sync::Semaphore;
 use super::promotions::sheets::take_zone;
 use super::{orders, promotions};
 use crate::frontend::ServerContext;
-use crate::service::Service;
 use crate::service::order_list::{Listing, OrderCursor, OrderPage};
+use crate::service::{PromotionFilter, Service};
 
 /// Number of promotions or orders fetched at a time.
 const PAGE_SIZE: usize = 256;
@@ -32,14 +33,26 @@ static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// A list's filter and pagination cursor.
 enum DownloadPosition {
-    Promotions(Option<PromotionState>, Option<PromotionId>),
+    Promotions { filter: Box<PromotionFilter>, omits_deleted: bool, after: Option<PromotionId> },
     Orders(Box<Listing>, Option<OrderCursor>),
 }
 
-/// Downloads all promotions, or those in one state.
+/// Downloads all promotions that match a filter.
 pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
-    let position = DownloadPosition::Promotions(promotions::take_state(&mut query)?, None);
+    let text = query.take("search").filter(|text| !text.is_empty());
+    let filter = Box::new(PromotionFilter {
+        state: promotions::take_state(&mut query)?,
+        search: text.map(|text| PromotionSearch {
+            text: text.to_lowercase(),
+            from: None,
+            to: None,
+        }),
+        ..PromotionFilter::default()
+    });
+    let omits_deleted = query.take_flag("omit_deleted")?;
+
+    let position = DownloadPosition::Promotions { filter, omits_deleted, after: None };
     download(context, query, CsvTable::Promotions, position).await
 }
 
@@ -95,12 +108,25 @@ impl DownloadPosition {
         service: &Service,
     ) -> Result<(Vec<Value>, Option<DownloadPosition>), Problem> {
         match self {
-            DownloadPosition::Promotions(state, after) => {
-                let views = service.list_promotions(state, after, PAGE_SIZE).await?;
+            DownloadPosition::Promotions { filter, omits_deleted, after } => {
+                let found = service.find_promotions(&filter, after, PAGE_SIZE).await?;
+                let is_full = found.views.len() >= PAGE_SIZE;
+                let after = if is_full {
+                    found.views.last().map(|view| view.promotion.id.clone())
+                } else {
+                    found.resume_after
+                };
+
                 let now = service.now();
-                let page = views.iter().map(|view| json!(PromotionJson::new(view, now)));
-                let last = views.get(PAGE_SIZE - 1).map(|view| view.promotion.id.clone());
-                Ok((page.collect(), last.map(|id| DownloadPosition::Promotions(state, Some(id)))))
+                let is_listed = |view: &&PromotionView| {
+                    !omits_deleted || view.promotion.state(now) != PromotionState::Deleted
+                };
+                let listed = found.views.iter().filter(is_listed);
+                let page = listed.map(|view| json!(PromotionJson::new(view, now))).collect();
+
+                let has_more = after.is_some();
+                let rest = DownloadPosition::Promotions { filter, omits_deleted, after };
+                Ok((page, has_more.then_some(rest)))
             }
 
             DownloadPosition::Orders(mut listing, after) => {

@@ -38,6 +38,7 @@ use self::bodies::{
     AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, SinkBody, check_address, check_dc,
 };
 use self::generation_view::generation_view;
+pub(super) use self::view::expiry_hold_view;
 use self::view::{ClusterReport, NodeResponse};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::http::routes::health::META;

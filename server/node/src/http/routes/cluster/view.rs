@@ -163,10 +163,7 @@ impl ClusterReport {
                 reports.iter().flat_map(|report| readers_of(report.archivers.0.as_ref(), None)),
             ),
             disk_full: self.are_disks_full,
-            expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
-                until: Time(hold.until),
-                reason: if hold.is_manual { "operator" } else { "outage" }.to_owned(),
-            }),
+            expiry_hold: self.expiry_hold.map(expiry_hold_view),
             overdue_since: self.overdue_since.map(Time),
             degraded_percent: self.degraded_percent,
             second_life: generations.and_then(second_life),
@@ -334,6 +331,11 @@ impl ClusterReport {
             _ => "ready",
         }
     }
+}
+
+pub(crate) fn expiry_hold_view(hold: ExpiryHold) -> ExpiryHoldView {
+    let reason = if hold.is_manual { "operator" } else { "outage" };
+    ExpiryHoldView { until: Time(hold.until), reason: reason.to_owned() }
 }
 
 /// The readers that one node knows, with their lags if it has any.

@@ -1,0 +1,231 @@
+// The dialogs that take a promotion off sale: stop, call off, delete and discard.
+//
+// Invariant: a dialog names all that it takes away, also from the members of a pool.
+
+import { api } from "../base/api.js";
+import { redraw } from "../base/dom.js";
+import { sum } from "../base/format.js";
+import { linkTo } from "../base/place.js";
+import { openDialog } from "../parts/dialog.js";
+import { paragraph, strong } from "../parts/parts.js";
+import { objection } from "../parts/refusal.js";
+import { sentences, t } from "../texts/language.js";
+import { names, statusText } from "./cells.js";
+import { hasPendingDraw, isOpen, isUnused, startOf } from "./find.js";
+import { findAllMembers, findMembers, findOpenMembers } from "./pools.js";
+
+/** A search for members reads many promotions, so it is repeated only after this time. */
+const MEMBERS_KEPT_MS = 30_000;
+
+/** @typedef {{ promotion: Promotion, members: Promotion[] }} Sale A promotion, and its members if it is a pool. */
+
+/**
+ * Throws if the promotion has reached one of the states in which there is nothing to do.
+ * @type {(id: string, excluded: string[], find: typeof findOpenMembers) => Promise<Sale>}
+ */
+async function readSale(id, excluded, find) {
+  const promotion = await api.promotion(id);
+  if (excluded.includes(promotion.state)) throw objection(sentences(statusText(promotion), t("dialog.not_done")));
+
+  return { promotion, members: await find([promotion]) };
+}
+
+/** @param {Sale} sale */
+const memberIds = ({ members }) => members.map(({ promotion_id }) => promotion_id);
+
+/** @type {(sale: Sale, deed: "stop" | "call_off" | "delete") => Child[]} */
+const aboutMembers = ({ members }, deed) =>
+  members.length > 0 ? [strong(t(`${deed}.members`, { count: members.length })), names(members)] : [];
+
+/**
+ * The orders that leave a waiting list or a draw when the sale closes.
+ * @param {Sale} sale
+ */
+function listedOrders({ promotion, members }) {
+  const { entries = [], waiting = [] } = Object.groupBy([promotion, ...members], (one) =>
+    hasPendingDraw(one) ? "entries" : "waiting",
+  );
+  /** @param {Promotion[]} promotions */
+  const count = (promotions) => sum(promotions.map((one) => one.waiting ?? 0));
+  return { entries: count(entries), waiting: count(waiting) };
+}
+
+/** @param {Sale} sale */
+function aboutListedOrders(sale) {
+  const { entries, waiting } = listedOrders(sale);
+  return [
+    waiting > 0 && strong(t("closing.waiting", { count: waiting })),
+    entries > 0 && strong(t("closing.entries", { count: entries })),
+  ];
+}
+
+/**
+ * Which kinds of orders a sale has. Their numbers change all the time in a rush, so a dialog that
+ * compared those could never be confirmed.
+ * @param {Sale} sale
+ */
+function kindsOfOrders(sale) {
+  const { entries, waiting } = listedOrders(sale);
+  return [sale.promotion.held, entries, waiting].map((count) => count > 0);
+}
+
+/** @param {Promotion} promotion */
+export const stop = ({ promotion_id: id }) =>
+  openDialog({
+    title: t("stop.title", { id }),
+    subject: { read: () => readSale(id, ["stopped", "ended", "deleted"], findOpenMembers), essence: memberIds },
+    about: (sale) => [t("stop.about"), ...aboutMembers(sale, "stop")],
+    action: t("stop.action"),
+    danger: true,
+    send: () => api.stopPromotion(id),
+    done: () => t("stop.done", { id }),
+  });
+
+/** @param {Promotion} promotion */
+export const deletePromotion = ({ promotion_id: id }) =>
+  openDialog({
+    title: t("delete.title", { id }),
+    subject: {
+      read: () => readSale(id, ["deleted"], findOpenMembers),
+      essence: (sale) => [memberIds(sale), kindsOfOrders(sale)],
+    },
+    about: (sale) => [t("delete.about", sale.promotion), ...aboutListedOrders(sale), ...aboutMembers(sale, "delete")],
+    action: t("delete.action"),
+    danger: true,
+    send: () => api.deletePromotion(id),
+    done: () => t("delete.done", { id }),
+  });
+
+/**
+ * The members that still sell, and those whose orders a call-off releases.
+ * @param {Promotion[]} pools
+ */
+async function findAffectedMembers(pools) {
+  const [pool] = pools;
+  const hasOrders = pool.held + pool.confirmed > 0;
+  if (!hasOrders) return findOpenMembers(pools);
+
+  const members = await findMembers(pools, { from: startOf(pool), to: pool.ends_at ?? undefined });
+  return members.filter((member) => isOpen(member) || member.held + member.confirmed > 0);
+}
+
+/**
+ * @param {Promotion} promotion
+ * @param {string} [notice] Why the dialog has opened by itself.
+ */
+export function callOff({ promotion_id: id }, notice) {
+  /** @type {(sale: Sale, values: Values) => Child[]} */
+  const about = (sale, { refund }) => {
+    const { held, confirmed } = sale.promotion;
+    return [
+      notice && paragraph("notice warning", notice),
+      t(isOpen(sale.promotion) ? "call_off.about" : "call_off.about_ended", { held }),
+      refund ? strong(t("call_off.refunds", { confirmed })) : t("call_off.keeps", { confirmed }),
+      ...aboutListedOrders(sale),
+      ...aboutMembers(sale, "call_off"),
+      t("call_off.shop"),
+    ];
+  };
+
+  openDialog({
+    title: t("call_off.title", { id }),
+    subject: {
+      read: () => readSale(id, ["deleted"], findAffectedMembers),
+      // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
+      essence: (sale, { refund, meant }) => [
+        memberIds(sale),
+        kindsOfOrders(sale),
+        refund && !meant && sale.promotion.confirmed,
+      ],
+    },
+    about,
+    fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
+    action: t("call_off.action"),
+    danger: true,
+    send: ({ refund }, tell, { shown }) => closeAndRefund(shown.promotion, Boolean(refund), tell),
+    done: (text) => text,
+  });
+}
+
+/**
+ * Buyers can pay until their units are released. So the paid orders are cancelled in a second step,
+ * and only if they still have the units that were `shown`.
+ * @type {(shown: Promotion, refund: boolean, tell: (progress: string) => void) => Promise<string>}
+ */
+async function closeAndRefund(shown, refund, tell) {
+  const id = shown.promotion_id;
+
+  const closed = await release(id, false, tell);
+  if (!closed.done) return t("call_off.again", { id, left: closed.held });
+
+  const { confirmed } = closed;
+  const done = t("call_off.done", { id });
+  if (!refund || confirmed === 0) return sentences(done, confirmed > 0 && t("call_off.kept", { confirmed }));
+
+  if (confirmed !== shown.confirmed) {
+    callOff(closed, t("call_off.paid_meanwhile", { shown: shown.confirmed, confirmed }));
+    return sentences(done, t("call_off.kept", { confirmed }));
+  }
+
+  const refunded = await release(id, true, tell);
+  if (!refunded.done) return t("call_off.again", { id, left: refunded.confirmed });
+  return sentences(done, t("call_off.refunded", { count: confirmed - refunded.confirmed }));
+}
+
+/**
+ * A large call-off takes many requests. They go on as long as each gets further.
+ * @type {(id: string, refund: boolean, tell: (progress: string) => void) => Promise<Promotion>}
+ */
+async function release(id, refund, tell) {
+  for (let before = Infinity; ; ) {
+    const promotion = await api.callOffPromotion(id, { refund });
+    const left = promotion.held + (refund ? promotion.confirmed : 0);
+    if (promotion.done || left === 0) return { ...promotion, done: true };
+    if (left >= before) return promotion;
+
+    tell(t("call_off.progress", { left }));
+    before = left;
+  }
+}
+
+/** @type {{ id: string, at: number, hasMembers?: boolean } | undefined} The last search for members. */
+let search;
+
+// A member may have been discarded.
+addEventListener("done", () => search && Object.assign(search, { at: -Infinity }));
+
+/**
+ * Whether the promotion has had no order and is no pool. The page does not wait for the search for
+ * members, and is drawn again when that ends.
+ * @param {Promotion} promotion
+ */
+export function mayDiscard(promotion) {
+  const id = promotion.promotion_id;
+  if (!isUnused(promotion)) return false;
+
+  if (search?.id !== id) search = { id, at: -Infinity };
+  if (performance.now() - search.at > MEMBERS_KEPT_MS) void searchMembers(promotion, search);
+  return search.hasMembers === false;
+}
+
+/** @type {(promotion: Promotion, result: NonNullable<typeof search>) => Promise<void>} */
+async function searchMembers(promotion, result) {
+  result.at = performance.now();
+  // The node has the last word, so a failed search does not hide the button.
+  result.hasMembers = (await findAllMembers([promotion]).catch(() => [])).length > 0;
+  redraw();
+}
+
+/** @param {Promotion} promotion */
+export const discard = ({ promotion_id: id }) =>
+  openDialog({
+    title: t("discard.title", { id }),
+    about: [t("discard.about")],
+    action: t("discard.action"),
+    danger: true,
+    send: () => api.discardPromotion(id),
+    done: () => {
+      location.hash = linkTo("promotions");
+      return t("discard.done", { id });
+    },
+  });

@@ -1,0 +1,91 @@
+//! A dialog names all that it destroys or charges, and does only what it has shown.
+
+use qiang_tests::{Browser, Node};
+use serde_json::json;
+
+const CONFIRMATION: &str = "I have reviewed these warnings";
+const CHANGED: &str = "This has changed since you opened the dialog";
+
+/// All steps share one browser, because starting it takes longer than they do.
+#[test]
+fn a_confirmed_action_is_the_one_that_the_dialog_showed() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("hall").create();
+    node.promotion("seat").price(2000, 1000).with("pools", json!(["hall"])).create();
+
+    a_refund_asks_again_with_the_new_amount(&page, &node);
+    an_edit_shows_its_amounts(&page, &node);
+    a_pool_names_its_members_and_their_entries(&page, &node);
+    a_call_off_refunds_only_the_units_that_it_showed(&page, &node);
+}
+
+fn buy(node: &Node, order: &str, units: u64) {
+    node.grab(order, order).of("seat", units).granted();
+    node.order(order).confirm().expect(200);
+}
+
+fn a_refund_asks_again_with_the_new_amount(page: &Browser, node: &Node) {
+    buy(node, "o-1", 4);
+    page.open(node, "orders?order=o-1").press("Refund").sees("Amount to refund: CN¥40.00");
+    page.sees("To refund only some units, close this dialog and press Edit");
+
+    let partly = json!({"items": [{"promotion_id": "seat", "quantity": 1}], "refund": true});
+    node.order("o-1").change(&partly).expect(200);
+    page.press("Refund and restock").sees(CHANGED).sees("Amount to refund: CN¥10.00");
+
+    // A double click does not confirm the new amount.
+    page.press("Refund and restock").press(CONFIRMATION);
+    assert_eq!(node.order("o-1").view()["state"], "confirmed");
+    page.press("Refund and restock").sees("Amount refunded: CN¥10.00");
+}
+
+fn an_edit_shows_its_amounts(page: &Browser, node: &Node) {
+    buy(node, "o-2", 2);
+    page.open(node, "orders?order=o-2").sees("Customer ID o-2").press("Edit");
+    page.fill("seat", "12").press("Save").sees("10 more units will be marked as paid");
+    page.sees("Collect CN¥100.00 from the customer").press(CONFIRMATION);
+
+    let cheaper = json!({"price": {"promotion_cents": 900}});
+    node.promotion_by_id("seat").merge(&cheaper).expect(200);
+    page.press("Save").sees("Collect CN¥90.00 from the customer");
+
+    page.fill("seat", "1").press("Save").sees("Amount to refund: CN¥10.00");
+    page.press(CONFIRMATION).press("Save").sees("o-2 saved. Amount refunded: CN¥10.00");
+}
+
+fn a_pool_names_its_members_and_their_entries(page: &Browser, node: &Node) {
+    node.promotion("box")
+        .with("pools", json!(["hall"]))
+        .with("waiting_list", json!({"max": 10}))
+        .with("draw", json!({"at": "2099-11-11T00:00:00Z"}))
+        .create();
+    assert_eq!(node.grab("o-3", "cy").of("box", 1).waits(), None);
+
+    page.open(node, "promotion?id=hall").press("Delete");
+    page.sees("1 entry in the draw will be cancelled").sees("its 2 members any more: box seat");
+    page.press("Close").press("Stop").sees("This is a stock pool");
+
+    page.back().until("return !document.querySelector('dialog')");
+}
+
+fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node) {
+    let hall = node.promotion_by_id("hall");
+    page.open(node, "promotion?id=hall").press("Call off").press("Also cancel paid orders");
+    page.sees("1 paid unit will be refunded").sees("include the orders of its 2 members");
+
+    buy(node, "o-4", 2);
+    page.press("Call off sale").sees(CHANGED).sees("3 paid units will be refunded");
+    assert_eq!(hall.state(), "active");
+
+    // Buyers who keep paying do not keep the sale open, and are not refunded without a question.
+    buy(node, "o-5", 3);
+    page.press(CONFIRMATION).press("Call off sale").sees("have changed from 3 to 6");
+    assert_eq!((hall.state().as_str(), hall.number("confirmed")), ("ended", 6));
+
+    page.sees("6 units have been paid for").press("Also cancel paid orders");
+    page.press("Call off sale").sees("6 paid units refunded");
+    page.open(node, "orders?order=o-5").sees("Reason Sale called off Items");
+}

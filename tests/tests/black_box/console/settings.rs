@@ -1,0 +1,34 @@
+//! A setting that stops sales or deletes orders is questioned, and a stop is shown.
+
+use crate::http::roles::{RoleNode, token};
+use qiang_tests::{Browser, Node};
+
+const CONFIRMATION: &str = "I have reviewed these warnings";
+
+#[test]
+fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let RoleNode { node, .. } = RoleNode::start(Node::builder());
+    let config = || node.with_token(&token("admin")).get("/v1/config").expect(200);
+    page.open(&node, "config").fill("Access token", &token("admin")).press("Sign in");
+
+    page.press("Edit").fill("Closed order retention (days)", "0.001").press("Apply");
+    page.sees("kept for 1 min 26 s instead of 30 days. Older ones are deleted");
+
+    page.fill("Closed order retention (days)", "30").fill("Custom channels", "kiosk");
+    page.fill("Requests per window", "0").fill("Rate limit window (ms)", "1000").press("Apply");
+    page.sees("A default rate limit of 0 stops every sale");
+    assert_eq!(config()["version"], 0);
+
+    page.press(CONFIRMATION).press("Apply").sees("admin Default rate limit: No limit → 0");
+    page.press("Cluster").sees("Sales are stopped, because the default rate limit is 0");
+    page.sees("Only sales with a rate limit of their own").does_not_see("All systems operational");
+    page.open(&node, "promotion?id=A").sees("Blocked The cluster's default rate limit is 0");
+
+    page.open(&node, "config").sees("Current Version 0").press("Edit");
+    page.fill("Custom channels", "").press("Apply").sees("channels will be declined: kiosk");
+    page.press(CONFIRMATION).press("Apply").sees("Configuration version 2 applied");
+    assert!(config()["channels"].is_null());
+}
