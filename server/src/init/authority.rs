@@ -4,7 +4,6 @@
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use qiang_api::hex::to_hex;
 use qiang_programs::program::Failure;
 use qiang_server::auth::SHARED_NAME;
 use rcgen::{
@@ -52,7 +51,7 @@ impl Authority {
 
     fn params(&self) -> CertificateParams {
         let fingerprint = digest(&SHA256, self.0.public_key_raw());
-        let name = format!("qiang CA {}", to_hex(&fingerprint.as_ref()[..4]));
+        let name = format!("qiang CA {}", hex::encode(&fingerprint.as_ref()[..4]));
 
         let mut params = CertificateParams::default();
         describe(&mut params, name, AUTHORITY_DAYS);

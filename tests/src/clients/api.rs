@@ -4,6 +4,7 @@
 //! ones.
 
 use crate::{Client, Response, parse_rfc3339_ms, rfc3339, wait_until};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -72,14 +73,8 @@ impl Client {
 
 /// Percent-encodes an id for a URL path or query.
 pub fn url_encode(id: &str) -> String {
-    let byte = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    id.bytes().map(byte).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(id, ESCAPED).to_string()
 }
 
 /// Builds a request that creates a promotion.

@@ -2,6 +2,7 @@
 //! `POST /v1/batch`. The test sees the element's result in the form of a single response.
 
 use crate::Response;
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
 /// The batch that is equivalent to a `POST`. `None` for other routes and for malformed bodies.
@@ -40,12 +41,5 @@ pub(super) fn only_result(mut response: Response) -> Response {
 }
 
 fn url_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
+    Some(percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }

@@ -6,7 +6,6 @@
 
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
-use qiang_api::hex::to_hex;
 use qiang_api::reply::response::Reply;
 use tracing::Span;
 
@@ -49,7 +48,7 @@ impl RequestIds {
     /// generated, so that the response can always be matched with the log message.
     #[cold]
     pub(crate) fn log_internal_error(&mut self, route: &str) {
-        let generate = || to_hex(&rand::random::<[u8; 16]>()).into();
+        let generate = || hex::encode(rand::random::<[u8; 16]>()).into();
         self.request_id.get_or_insert_with(generate);
 
         let _in_span = self.span().entered();

@@ -1,16 +1,16 @@
 //! Reads the validity period, the host names and the purpose of a certificate, and checks whether a
 //! new certificate may replace it.
 //!
-//! The TLS library serves a certificate without parsing it and cannot list its names. So this
-//! module parses these parts, following RFC 5280, section 4.1.
-//!
 //! Invariant: this module does not verify signatures. Clients do, with their certificate authority.
 
 use std::net::IpAddr;
 
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
+use x509_cert::der::Decode as _;
+use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::time::Time;
 
 /// The name in every certificate of `qiang init`, with which a proxy can verify any node. No name
 /// under `.invalid` resolves, so it is nobody's address, and it never counts as a node's host.
@@ -18,22 +18,6 @@ pub const SHARED_NAME: &str = "nodes.qiang.invalid";
 
 /// Tolerated clock skew of the issuer of a new certificate.
 const ISSUED_AHEAD: SignedDuration = SignedDuration::from_mins(1);
-
-/// DER tags.
-const UTC_TIME: u8 = 0x17;
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-const DNS_NAME: u8 = 0x82;
-const IP_ADDRESS: u8 = 0x87;
-
-/// The object id of the `subjectAltName` extension: 2.5.29.17.
-const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
-
-/// The object id of the `extKeyUsage` extension: 2.5.29.37.
-const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
-
-/// The object id of the key purpose `serverAuth`: 1.3.6.1.5.5.7.3.1.
-const SERVER_AUTH: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
 
 /// The validity period, hosts and purpose of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,22 +46,16 @@ impl Certificate {
 
     /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let (_, certificate) = values(der).next()?;
-        let (_, signed) = values(certificate).next()?;
-        let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION);
+        let fields = x509_cert::Certificate::from_der(der).ok()?.tbs_certificate;
+        let names = fields.get::<SubjectAltName>().ok()?.map(|(_, names)| names.0);
+        let purposes = fields.get::<ExtendedKeyUsage>().ok()?.map(|(_, purposes)| purposes.0);
 
-        // Skip the serial number, the signature algorithm and the issuer.
-        let mut validity = values(fields.nth(3)?.1).map(time);
-
-        let extensions = fields.find(|(tag, _)| *tag == EXTENSIONS);
-        let list = |id| extension_list(extensions?.1, id);
-        let has_server_auth = |purposes| values(purposes).any(|(_, id)| id == SERVER_AUTH);
-
+        let hosts = names.iter().flatten().filter_map(host);
         Some(Certificate {
-            not_before: validity.next()??,
-            not_after: validity.next()??,
-            hosts: list(SUBJECT_ALT_NAME).map(hosts_in).unwrap_or_default(),
-            is_for_servers: list(EXTENDED_KEY_USAGE).is_none_or(has_server_auth),
+            not_before: timestamp(fields.validity.not_before),
+            not_after: timestamp(fields.validity.not_after),
+            hosts: hosts.filter(|host| host != SHARED_NAME).collect(),
+            is_for_servers: purposes.is_none_or(|purposes| purposes.contains(&ID_KP_SERVER_AUTH)),
         })
     }
 
@@ -151,60 +129,23 @@ impl Certificate {
     }
 }
 
-/// The elements of the extension with this object id, if there is one.
-fn extension_list<'a>(extensions: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
-    let (_, list) = values(extensions).next()?;
-    let is_wanted = |extension| values(extension).next().map(|(_, id)| id) == Some(wanted);
-    let (_, extension) = values(list).find(|(_, extension)| is_wanted(extension))?;
-    let (_, content) = values(extension).last()?;
-    Some(values(content).next()?.1)
-}
-
-/// The hosts among the names of a `subjectAltName` extension.
-fn hosts_in(names: &[u8]) -> Vec<String> {
-    let host = |(tag, name): (u8, &[u8])| match tag {
-        DNS_NAME => Some(String::from_utf8_lossy(name).to_ascii_lowercase()),
-        IP_ADDRESS => {
-            let address = <[u8; 4]>::try_from(name)
+/// The DNS name or IP address, if the name is of either kind.
+fn host(name: &GeneralName) -> Option<String> {
+    match name {
+        GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
+        GeneralName::IpAddress(octets) => {
+            let address = <[u8; 4]>::try_from(octets.as_bytes())
                 .map(IpAddr::from)
-                .or_else(|_| <[u8; 16]>::try_from(name).map(IpAddr::from));
+                .or_else(|_| <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from));
             Some(address.ok()?.to_string())
         }
         _ => None,
-    };
-    values(names).filter_map(host).filter(|host| host != SHARED_NAME).collect()
+    }
 }
 
-fn time((tag, text): (u8, &[u8])) -> Option<Timestamp> {
-    let text = std::str::from_utf8(text).ok()?;
-    let century = match tag {
-        UTC_TIME if text < "50" => "20",
-        UTC_TIME => "19",
-        _ => "",
-    };
-    let civil = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
+fn timestamp(time: Time) -> Timestamp {
     // The end of the year 9999 means "never expires" and is beyond the range of `Timestamp`.
-    Some(Offset::UTC.to_timestamp(civil).unwrap_or(Timestamp::MAX))
-}
-
-/// Iterates over the tag and content of consecutive DER values, up to the first incomplete one.
-fn values(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (&[tag, first], rest) = der.split_first_chunk()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                let digits = digits.iter().copied().map(usize::from);
-                (digits.fold(0, |length, digit| length << 8 | digit), rest)
-            }
-            _ => return None,
-        };
-
-        let (content, rest) = rest.split_at_checked(length)?;
-        der = rest;
-        Some((tag, content))
-    })
+    Timestamp::try_from(time.to_system_time()).unwrap_or(Timestamp::MAX)
 }
 
 #[cfg(test)]

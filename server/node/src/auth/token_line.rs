@@ -3,7 +3,7 @@
 //!
 //! Invariant: an error never quotes the line, because any of its words may be a token.
 
-use qiang_api::hex::{parse_hex, to_hex};
+use hex::FromHex as _;
 use qiang_api::tokens::check_token;
 
 use super::Roles;
@@ -38,7 +38,8 @@ pub(super) fn parse(line: &str) -> Result<KnownToken, String> {
     let roles = roles.split(',').map(str::parse).collect::<Result<_, _>>()?;
 
     let hash = if let Some(digits) = token.strip_prefix(HASH_PREFIX) {
-        parse_hash(digits).ok_or("`sha256:` must be followed by 64 hexadecimal digits")?
+        TokenHash::from_hex(digits)
+.map_err(|_| "`sha256:` must be followed by 64 hexadecimal digits")?
     } else {
         check_token(token)?;
         hash_token(token.as_bytes())
@@ -77,16 +78,11 @@ pub fn generate_token(
     roles: Roles,
 ) -> Result<(String, String), ring::error::Unspecified> {
     let random: [u8; 32] = ring::rand::generate(&ring::rand::SystemRandom::new())?.expose();
-    let token = format!("{GENERATED_PREFIX}{}", to_hex(&random));
+    let token = format!("{GENERATED_PREFIX}{}", hex::encode(random));
 
-    let hash = to_hex(&hash_token(token.as_bytes()));
+    let hash = hex::encode(hash_token(token.as_bytes()));
     let line = format!("{name} {} {HASH_PREFIX}{hash}", roles.names().join(","));
     Ok((token, line))
-}
-
-fn parse_hash(digits: &str) -> Option<TokenHash> {
-    // `parse_hex` alone would accept a plus sign.
-    if digits.contains('+') { None } else { parse_hex(digits) }
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@
 use std::sync::LazyLock;
 
 use qiang_api::Problem;
-use qiang_api::hex::to_hex;
 use qiang_api::request::channels::DeclaredChannels;
 use qiang_api::request::grab_body::{GrabFields, parse_grab_fields};
 use qiang_api::request::keys::KeysBody;
@@ -69,7 +68,7 @@ static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
 });
 
 fn sha_of(text: &str) -> String {
-    to_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()).as_ref())
+    hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()))
 }
 
 impl Script {

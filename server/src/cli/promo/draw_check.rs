@@ -5,7 +5,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use qiang_api::hex::{from_hex, to_hex};
 use qiang_api::reply::change_json::FeedLineJson;
 use ring::digest::{Context, SHA256};
 
@@ -46,8 +45,8 @@ impl DrawCheck {
     /// Starts a check. Fails unless `commitment` is the SHA-256 of `seed`. Both are hexadecimal.
     pub(super) fn new(promotion_id: &str, seed: &str, commitment: &str) -> Result<Self, String> {
         let bytes =
-            from_hex(seed).ok_or_else(|| format!("the seed {seed:?} is not hexadecimal"))?;
-        let hash = to_hex(&sha256(&bytes, b""));
+            hex::decode(seed).map_err(|_| format!("the seed {seed:?} is not hexadecimal"))?;
+        let hash = hex::encode(sha256(&bytes, b""));
         if !hash.eq_ignore_ascii_case(commitment) {
             return Err(format!(
                 "the SHA-256 of the seed is {hash}, but the commitment is {commitment}"

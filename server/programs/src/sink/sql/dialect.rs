@@ -3,8 +3,6 @@
 //! Invariant: strings are passed as parameters or in hexadecimal, so no string from a flow can
 //! change the meaning of a statement.
 
-use std::fmt::Write as _;
-
 use super::tables::{
     BUYER_INDEX, CURSORS, ColumnType, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS,
     RENAMES, SINK_STATE, SqlColumn, SqlTable,
@@ -134,11 +132,7 @@ impl Dialect {
 
     /// A string literal.
     pub(super) fn literal(self, text: &str) -> String {
-        let mut hex = String::with_capacity(2 * text.len());
-        for byte in text.bytes() {
-            let _ = write!(hex, "{byte:02x}");
-        }
-
+        let hex = hex::encode(text);
         match self {
             Self::MySql => format!("_utf8mb4 X'{hex}'"),
             Self::Postgres => format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"),

@@ -12,9 +12,10 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::postgres_arrays::{ColumnArray, column_arrays};
-use super::postgres_tls::{MakeTls, TlsPolicy};
+use super::postgres_tls::TlsPolicy;
 use super::{
     CONNECT_TIMEOUT, Database, DatabaseError, ENCODING_ADVICE, ErrorCause, ResultRow, RowParams,
 };
@@ -46,7 +47,7 @@ impl Postgres {
     ) -> Result<Self, DatabaseError> {
         let invalid = |why: String| DatabaseError::new(ErrorCause::DatabaseUrl, why);
         let (url, policy) = TlsPolicy::split_from(url).map_err(invalid)?;
-        let tls = MakeTls::new(&policy.check).map_err(invalid)?;
+        let tls = policy.check.connector().map_err(invalid)?;
         policy.warn_once();
 
         let mut config: Config = url.parse().map_err(|error| classify(&error))?;
@@ -102,7 +103,7 @@ fn call<T>(
 async fn connect_with_fallback(
     config: Config,
     policy: &TlsPolicy,
-    tls: MakeTls,
+    tls: MakeRustlsConnect,
 ) -> Result<Client, tokio_postgres::Error> {
     let first = connect_in(config.clone(), policy.mode, tls.clone()).await;
     match (first, policy.fallback) {
@@ -119,7 +120,7 @@ async fn connect_with_fallback(
 async fn connect_in(
     mut config: Config,
     mode: SslMode,
-    tls: MakeTls,
+    tls: MakeRustlsConnect,
 ) -> Result<Client, tokio_postgres::Error> {
     config.ssl_mode(mode);
 

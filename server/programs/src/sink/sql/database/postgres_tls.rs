@@ -2,20 +2,13 @@
 //!
 //! Invariant: a URL that names a certificate authority (CA) never falls back to plain text.
 
-use std::future::Future;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::{Arc, Once};
-use std::task::{Context, Poll};
 
+use percent_encoding::percent_decode_str;
 use qiang_raft::peer::{self, AnyNameVerifier};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::config::SslMode;
-use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
-use tokio_rustls::client;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::client::trust;
 use crate::program::terminal::print_warning;
@@ -38,8 +31,8 @@ pub(super) struct TlsPolicy {
     /// The mode of a second attempt, if the first fails.
     pub(super) fallback: Option<SslMode>,
     pub(super) check: CertificateCheck,
-    /// What `sslmode=require` leaves unchecked. The sink warns about it, because its version at
-    /// commit b78fc2d fully verified the certificate in that mode.
+    /// What `sslmode=require` leaves unchecked. The sink warns about it, because the mode's name
+    /// suggests more.
     unverified: Option<&'static str>,
 }
 
@@ -53,7 +46,9 @@ impl TlsPolicy {
         for parameter in parameters.split('&') {
             match parameter.split_once('=') {
                 Some(("sslmode", value)) => mode = value,
-                Some(("sslrootcert", value)) => authority = Some(value.replace("%2F", "/")),
+                Some(("sslrootcert", value)) => {
+                    authority = Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
+                }
                 _ => rest.push(parameter),
             }
         }
@@ -109,12 +104,9 @@ impl TlsPolicy {
     }
 }
 
-/// Creates TLS connectors for the driver.
-#[derive(Clone)]
-pub(super) struct MakeTls(Arc<ClientConfig>);
-
-impl MakeTls {
-    pub(super) fn new(check: &CertificateCheck) -> Result<Self, String> {
+impl CertificateCheck {
+    /// The driver's TLS connector that makes this check.
+    pub(super) fn connector(&self) -> Result<MakeRustlsConnect, String> {
         let any_name = |file: Option<&Path>| {
             let mut config = trust::no_roots();
             let roots = file.map(peer::authorities).transpose();
@@ -126,79 +118,14 @@ impl MakeTls {
             Ok::<_, String>(config)
         };
 
-        let config = match check {
+        let config = match self {
             CertificateCheck::Nothing => any_name(None)?,
             CertificateCheck::Authority(file) => any_name(Some(file))?,
             CertificateCheck::Full(file) => {
                 trust::with_roots(file.as_deref()).map_err(|error| error.to_string())?
             }
         };
-        Ok(Self(Arc::new(config)))
-    }
-}
-
-/// A TLS connector for one expected server name.
-pub(super) struct Connector(MakeTls, ServerName<'static>);
-
-/// A TLS stream.
-pub(super) struct SecureStream<S>(client::TlsStream<S>);
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for MakeTls {
-    type Stream = SecureStream<S>;
-    type TlsConnect = Connector;
-    type Error = io::Error;
-
-    fn make_tls_connect(&mut self, domain: &str) -> io::Result<Connector> {
-        // A Unix socket has no host name, and does not use TLS.
-        let name = if domain.is_empty() { "localhost" } else { domain };
-        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        Ok(Connector(self.clone(), name))
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<S> for Connector {
-    type Stream = SecureStream<S>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<SecureStream<S>>> + Send>>;
-
-    fn connect(self, stream: S) -> Self::Future {
-        let Connector(MakeTls(config), name) = self;
-        let connector = tokio_rustls::TlsConnector::from(config);
-        Box::pin(async move { connector.connect(name, stream).await.map(SecureStream) })
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for SecureStream<S> {
-    fn channel_binding(&self) -> ChannelBinding {
-        ChannelBinding::none()
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for SecureStream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, into)
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for SecureStream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Ok(MakeRustlsConnect::new(config))
     }
 }
 
@@ -217,6 +144,12 @@ mod tests {
         let (url, policy) = TlsPolicy::split_from(url).unwrap();
         assert_eq!(url, "postgres://shop@db/shop?port=5");
         assert_eq!(policy.check, CertificateCheck::Authority("/etc/ca.pem".into()));
+    }
+
+    #[test]
+    fn the_path_of_a_ca_is_percent_decoded() {
+        let policy = policy("sslmode=verify-ca&sslrootcert=%2fetc%2Fmy%20ca.pem").unwrap();
+        assert_eq!(policy.check, CertificateCheck::Authority("/etc/my ca.pem".into()));
     }
 
     #[test]

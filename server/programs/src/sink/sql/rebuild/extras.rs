@@ -2,7 +2,7 @@
 //! order's pools are taken from its promotions. That is safe, because a promotion's pools cannot
 //! change once it has orders.
 
-use qiang_api::hex::parse_hex;
+use hex::FromHex;
 use qiang_api::reply::order_view::AdditionJson;
 use qiang_engine::PromotionId;
 use qiang_engine::Replica;
@@ -80,7 +80,7 @@ fn keys_of(
     let order_key = |key: &str| {
         let (name, hash) = key.split_once('=').unwrap_or_default();
         let hash: KeyHash =
-            parse_hex(hash).ok_or_else(|| invalid(order_id, "a key's hash is invalid"))?;
+            FromHex::from_hex(hash).map_err(|_| invalid(order_id, "a key's hash is invalid"))?;
         Ok(OrderKey {
             promotion_id: promotion_id.clone(),
             name: name.to_owned(),

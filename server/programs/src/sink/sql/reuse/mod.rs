@@ -10,7 +10,6 @@
 mod unseen;
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 
 use qiang_engine::limits::ID_BYTES_MAX;
 use ring::digest::{SHA256, digest};
@@ -49,11 +48,9 @@ pub(super) fn renamed_id(id: &str, began_at: &str) -> String {
         return format!(" {id}@{began_at}");
     }
 
-    let mut short_id: String = id.chars().take(CUT_ID_CHARS).chain(['~']).collect();
-    for byte in &digest(&SHA256, id.as_bytes()).as_ref()[..HASH_BYTES] {
-        let _ = write!(short_id, "{byte:02x}");
-    }
-    format!(" {short_id}@{began_at}")
+    let start: String = id.chars().take(CUT_ID_CHARS).collect();
+    let hash = hex::encode(&digest(&SHA256, id.as_bytes()).as_ref()[..HASH_BYTES]);
+    format!(" {start}~{hash}@{began_at}")
 }
 
 pub(super) fn is_renamed(id: &str) -> bool {
