@@ -13,7 +13,7 @@ from qiang_client.api.changes import read_changes
 from qiang_client.api.cluster import take_snapshot
 from qiang_client.api.configuration import get_config, put_config
 from qiang_client.api.flows import read_flows
-from qiang_client.api.grabs import batch, grab, grab_batch
+from qiang_client.api.grabs import batch, grab
 from qiang_client.api.orders import cancel_order, change_order, confirm_order, download_orders, get_order, list_orders
 from qiang_client.api.promotions import (
     call_off_promotion,
@@ -62,8 +62,7 @@ def manage_a_promotion(client: Client) -> None:
 
 def sell(client: Client) -> None:
     assert not expect(models.Granted, grab.sync(client=client, body=order("o-1"))).replayed
-    grabs = expect(models.GrabResults, grab_batch.sync(client=client, body=models.GrabBatch([order("o-2")])))
-    assert [result.outcome for result in grabs.results] == ["granted"]
+    assert not expect(models.Granted, grab.sync(client=client, body=order("o-2"))).replayed
     requests = [
         models.BatchRequest(grab=order("o-3")),
         models.BatchRequest(grab=order("o-4")),

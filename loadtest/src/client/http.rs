@@ -117,15 +117,17 @@ impl Codec for HttpCodec {
             ),
 
             LoadStep::Batch { first, count, stride } => self.post(
-                |out| out.extend_from_slice(b"/v1/grabs/batch"),
+                |out| out.extend_from_slice(b"/v1/batch"),
                 out,
                 |this, out| {
-                    out.extend_from_slice(b"{\"grabs\":");
+                    out.extend_from_slice(b"{\"requests\":");
                     let mut separator = b'[';
                     for index in 0..u64::from(count) {
                         out.push(separator);
                         separator = b',';
+                        out.extend_from_slice(b"{\"grab\":");
                         this.push_grab(first + index * stride, out);
+                        out.push(b'}');
                     }
                     out.extend_from_slice(b"]}");
                 },

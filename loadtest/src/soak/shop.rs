@@ -133,10 +133,11 @@ impl<'a> SoakShop<'a> {
         // The step shares no factor with `CARTS_ONE_IN`, so some carts are paid and some expire.
         let settles = reserves.iter().step_by(3).map(settle).collect();
 
+        let grabs = grabs.iter().map(|grab| json!({"grab": grab})).collect();
         let granted = br#""outcome":"granted""#;
-        self.granted += send_batch(node, "/v1/grabs/batch", "grabs", grabs, granted).await?;
+        self.granted += send_batch(node, grabs, granted).await?;
         let sold = br#""unsold":[]"#;
-        self.settled += send_batch(node, "/v1/batch", "requests", settles, sold).await?;
+        self.settled += send_batch(node, settles, sold).await?;
         Ok(())
     }
 
@@ -168,19 +169,17 @@ impl<'a> SoakShop<'a> {
 /// Sends the `elements` of a batch, and returns their number. Each result must contain `success`.
 async fn send_batch(
     node: &AdminClient,
-    path: &str,
-    field: &str,
     elements: Vec<Value>,
     success: &[u8],
 ) -> Result<u64, LoadTestError> {
-    let response = node.post(path, &json!({field: elements})).await?;
+    let response = node.post("/v1/batch", &json!({"requests": elements})).await?;
 
     let succeeded = memchr::memmem::find_iter(&response, success).count();
     if succeeded < elements.len() {
         let address = node.address();
         let sent = elements.len();
         return Err(LoadTestError::Server(format!(
-            "{succeeded} of {sent} {field} succeeded on {address}"
+            "{succeeded} of {sent} requests of a batch succeeded on {address}"
         )));
     }
     Ok(succeeded as u64)

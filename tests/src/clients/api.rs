@@ -33,6 +33,13 @@ impl Client {
         }
     }
 
+    /// Sends the bodies of grabs as one batch.
+    #[track_caller]
+    pub fn grab_batch(&self, grabs: &[Value]) -> Response {
+        let requests: Vec<Value> = grabs.iter().map(|grab| json!({"grab": grab})).collect();
+        self.post("/v1/batch", &json!({"requests": requests}))
+    }
+
     /// A handle for an order, which need not exist.
     pub fn order(&self, id: &str) -> OrderHandle<'_> {
         OrderHandle { client: self, id: id.to_owned(), query: String::new() }
@@ -73,7 +80,8 @@ impl Client {
 
 /// Percent-encodes an id for a URL path or query.
 pub fn url_encode(id: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(id, ESCAPED).to_string()
 }
 

@@ -65,11 +65,11 @@ fn a_batch_holds_its_orders() {
     let text = request(&step);
     let body: serde_json::Value =
         serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();
-    let pins: Vec<_> = body["grabs"]
+    let pins: Vec<_> = body["requests"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|grab| grab["pin"].as_str().unwrap())
+        .map(|request| request["grab"]["pin"].as_str().unwrap())
         .collect();
     assert_eq!(pins, ["b4", "b6", "b8"]);
 }

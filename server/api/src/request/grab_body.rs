@@ -19,12 +19,11 @@ use serde_json::value::RawValue;
 
 use super::channels::{ChannelName, DeclaredChannels, check_channel};
 use super::items::{EXACT_MAX, ItemsBody};
-use super::json::{BoundedUint, List, Object, parse, present};
+use super::json::{BoundedUint, Object, parse, present};
 use super::keys::KeysBody;
 use super::query::check_in_path;
 use super::sale_request::SaleRequest;
 use crate::Problem;
-use crate::limits::BATCH_GRABS_MAX;
 
 pub use args::{GrabFields, parse_grab_fields, parse_id_arg};
 pub(super) use plain::read_settle as read_plain_settle;
@@ -45,13 +44,6 @@ struct GrabBody {
     replace: bool,
     #[serde(default, deserialize_with = "present")]
     revision: Option<BoundedUint<1, EXACT_MAX>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct BatchBody<'a> {
-    #[serde(borrow)]
-    grabs: List<&'a RawValue, 0, BATCH_GRABS_MAX>,
 }
 
 /// Parses one grab.
@@ -125,30 +117,7 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
     })
 }
 
-/// Parses a batch.
-///
-/// # Errors
-/// 400 `invalid_request` if the batch itself is malformed.
-pub fn parse_batch(
-    body: &[u8],
-    declared: &dyn DeclaredChannels,
-) -> Result<Vec<SaleRequest>, Problem> {
-    if let Some(grabs) = plain::read_batch(body, |grab| SaleRequest::grab(grab_of(grab, declared)))
-    {
-        return Ok(grabs);
-    }
-
-    // Each element is parsed separately, so an invalid element does not fail the others.
-    let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
-    Ok(batch
-        .grabs
-        .0
-        .into_iter()
-        .map(|grab| SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared)))
-        .collect())
-}
-
-/// Parses a mixed batch in one pass. `on_other` gets the JSON of each element that is not a grab or
+/// Parses a batch in one pass. `on_other` gets the JSON of each element that is not a grab or
 /// a settle in the simple form. `None` if the full parser must read the batch.
 pub(super) fn parse_plain_requests(
     body: &[u8],

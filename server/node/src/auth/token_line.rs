@@ -39,7 +39,7 @@ pub(super) fn parse(line: &str) -> Result<KnownToken, String> {
 
     let hash = if let Some(digits) = token.strip_prefix(HASH_PREFIX) {
         TokenHash::from_hex(digits)
-.map_err(|_| "`sha256:` must be followed by 64 hexadecimal digits")?
+            .map_err(|_| "`sha256:` must be followed by 64 hexadecimal digits")?
     } else {
         check_token(token)?;
         hash_token(token.as_bytes())

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use hyper::Method;
 use qiang_api::reply::response::Reply;
+use qiang_api::request::batch_body::parse_requests;
 use qiang_api::{Problem, Route};
 use tracing::Instrument;
 
@@ -46,8 +47,7 @@ impl<'a> RunningBatch<'a> {
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
-                    let served =
-                        pin!(batches::serve(context, Route::Batch, &trace, started_at, body));
+                    let served = pin!(batches::serve(context, &trace, started_at, body));
                     catch_async(served).instrument(trace.ids.span()).await.flatten()
                 }
                 Err(problem) => Err(problem.clone()),
@@ -64,7 +64,7 @@ impl<'a> RunningBatch<'a> {
             let took = started_at.elapsed().into();
             context.record_request(Some(&trace), route, response, took, |_, log| {
                 let body = body.as_deref().unwrap_or_default();
-                log.batch_orders(|| batches::parse(context, Route::Batch, body))
+                log.batch_orders(|| parse_requests(body, &context.service))
             });
             reply
         }))

@@ -272,7 +272,7 @@ mod tests {
         for other in [
             "GET /livez HTTP/1.1\r\n",
             "PUT /v1/grabs",
-            "POST /v1/grabs/batch HTTP/1.1\r\nhost: test\r\n\r\n",
+            "POST /v1/promotions HTTP/1.1\r\nhost: test\r\n\r\n",
             "POST /v1/batch?a=1 HTTP/1.1\r\nhost: test\r\n\r\n",
             "GET /v1/batch HTTP/1.1\r\nhost: test\r\n\r\n",
             "GET /v1/grabs HTTP/1.1\r\nhost: test\r\n\r\n",

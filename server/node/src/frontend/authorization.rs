@@ -16,7 +16,7 @@ use crate::auth::{Caller, ClientIdentity, Denied, Permission};
 fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> {
     let reads = matches!(*method, Method::GET | Method::HEAD);
     Some(match route {
-        Route::Grabs | Route::GrabsBatch => Permission::Grab,
+        Route::Grabs => Permission::Grab,
         Route::OrderConfirm(_) | Route::OrderSettle(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
         // For a batch or an order change, this is only a first check. Every role that may send one
@@ -174,7 +174,6 @@ mod tests {
     fn a_client_grabs_handles_orders_and_reads_and_an_admin_does_everything() {
         let cases = [
             ("POST", "/v1/grabs", 200),
-            ("POST", "/v1/grabs/batch", 200),
             ("POST", "/v1/batch", 200),
             ("GET", "/v1/orders/o-1", 200),
             ("PATCH", "/v1/orders/o-1", 200),

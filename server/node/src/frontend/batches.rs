@@ -1,12 +1,10 @@
-//! Parses and encodes `POST /v1/grabs/batch` and `POST /v1/batch`, for hyper and the fast path.
+//! Parses and encodes `POST /v1/batch`, for hyper and the fast path.
 
 use std::time::Instant;
 
+use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::batch_body::parse_requests;
-use qiang_api::request::grab_body::parse_batch;
-use qiang_api::request::sale_request::SaleRequest;
-use qiang_api::{Problem, Route};
 use qiang_engine::{Answer, UnixMs};
 
 use super::ServerContext;
@@ -18,34 +16,14 @@ use crate::sale::SaleList;
 /// the response to a single request.
 const SUCCESS_START: &[u8] = b"{\"status\":200";
 
-/// Parses the body of either route.
-///
-/// # Errors
-/// 400 if the batch itself is malformed.
-pub(crate) fn parse(
-    context: &ServerContext,
-    route: Route<'_>,
-    body: &[u8],
-) -> Result<Vec<SaleRequest>, Problem> {
-    match route {
-        Route::GrabsBatch => parse_batch(body, &context.service),
-        _ => parse_requests(body, &context.service),
-    }
-}
-
-/// Serves a batch of either route.
+/// Serves a batch.
 pub(crate) async fn serve(
     context: &ServerContext,
-    route: Route<'_>,
     trace: &RequestTrace,
     started_at: Instant,
     body: &[u8],
 ) -> ApiResult {
-    let requests = parse(context, route, body)?;
-    let list = match route {
-        Route::GrabsBatch => SaleList::Grabs,
-        _ => SaleList::Mixed,
-    };
+    let requests = parse_requests(body, &context.service)?;
 
     let result_sizes = requests.iter().map(|request| result_bytes(request.operation));
     let mut out = Vec::with_capacity(16 + result_sizes.sum::<usize>());
@@ -55,7 +33,7 @@ pub(crate) async fn serve(
         write_result(result, || context.service.now(), &mut out);
         out.push(b',');
     };
-    context.sale.serve(trace, started_at, list, requests.into(), encode).await?;
+    context.sale.serve(trace, started_at, SaleList::Mixed, requests.into(), encode).await?;
 
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(b"]}");

@@ -14,6 +14,7 @@ use hyper::{Method, Request, Response};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
 use qiang_api::request::RECOVERY_HEADER;
+use qiang_api::request::batch_body::parse_requests;
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::sale_request::Operation;
 use qiang_api::{Problem, Route};
@@ -29,7 +30,7 @@ use crate::frontend::body::{discard, read_body};
 use crate::frontend::connection::idle::OpenConnection;
 use crate::frontend::panics::catch_async;
 use crate::frontend::sale::{is_sale_request, order_in_path};
-use crate::frontend::{ApiRequest, ServerContext, batches};
+use crate::frontend::{ApiRequest, ServerContext};
 use crate::sale::Failure;
 
 /// Produces the response to a request. `tracker` and `token_cache` belong to its connection.
@@ -222,9 +223,7 @@ fn orders(context: &ServerContext, route: Route<'_>, body: &[u8], log: &AccessLo
     let service = &context.service;
     match route {
         Route::Grabs => LoggedOrders::one(parse_grab(body, service).ok().map(|grab| grab.order_id)),
-        Route::GrabsBatch | Route::Batch => {
-            log.batch_orders(|| batches::parse(context, route, body))
-        }
+        Route::Batch => log.batch_orders(|| parse_requests(body, service)),
         _ => LoggedOrders::one(order_in_path(route)),
     }
 }

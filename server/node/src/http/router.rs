@@ -38,9 +38,9 @@ pub(super) async fn dispatch(
         | Route::OrderCancel(_)
         | Route::OrderSettle(_) => serve_sale().await,
         Route::Promotion(_) if is_sale_request(route, method, query) => serve_sale().await,
-        Route::GrabsBatch | Route::Batch => {
+        Route::Batch => {
             Query::parse(query)?.finish()?;
-            batches::serve(context, route, request.trace, request.started_at, body).await
+            batches::serve(context, request.trace, request.started_at, body).await
         }
         Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,

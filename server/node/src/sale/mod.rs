@@ -52,8 +52,6 @@ pub struct Sale {
 pub enum SaleList {
     /// A list of one.
     Single,
-    /// Independent grabs. An overloaded node refuses the whole list.
-    Grabs,
     /// Grabs, confirms and cancels, in sequence for each order. An overloaded node still executes
     /// the confirms and cancels that follow no grab of their order.
     Mixed,

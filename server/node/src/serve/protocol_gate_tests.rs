@@ -65,11 +65,10 @@ fn newer_requests() -> Vec<String> {
         requests.push(request("PATCH /v1/promotions/B", terms));
     }
     for options in [json!({"wait": true}), json!({"keys": {"card": "7"}})] {
-        let [single, batched, mixed] =
-            [0, 1, 2].map(|number| grab(&format!("o-{}", requests.len() + number), &options));
+        let [single, mixed] =
+            [0, 1].map(|number| grab(&format!("o-{}", requests.len() + number), &options));
         requests.extend([
             request("POST /v1/grabs", &single),
-            request("POST /v1/grabs/batch", &json!({"grabs": [batched]})),
             request("POST /v1/batch", &json!({"requests": [{"grab": mixed}]})),
         ]);
     }
@@ -200,7 +199,6 @@ async fn stated_items_wait_for_protocol_17() {
     let payment = json!({"order_id": "held", "items": cart["items"]});
     let requests = [
         request("POST /v1/grabs", &cart),
-        request("POST /v1/grabs/batch", &json!({"grabs": [cart]})),
         request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
         request("POST /v1/orders/held/confirm", &json!({"items": cart["items"]})),
         request("POST /v1/batch", &json!({"requests": [{"confirm": payment}]})),
@@ -231,7 +229,6 @@ async fn a_grab_with_skus_is_never_granted_unchecked() {
     let requests = [
         request("POST /v1/grabs", &grab),
         request("POST /v1/grabs", &cart),
-        request("POST /v1/grabs/batch", &json!({"grabs": [grab]})),
         request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
     ];
     assert_all(19, &requests, |response| response.contains(r#""required_protocol":20"#)).await;

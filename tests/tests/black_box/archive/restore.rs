@@ -163,7 +163,7 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
         grab.of(&promotions[0], 1).of(&promotions[1], 2).body()
     };
     let grabs: Vec<Value> = (0..40).map(cart).collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
     archive.wait_for(&node);
     let mut granted = node.changes("");
     granted.retain(|change| change["type"] == "order.granted");

@@ -47,7 +47,7 @@ fn the_largest_batch_is_executed_in_order_across_all_shards() {
             json!({"order_id": id, "pin": id, "ip": "1.1.1.1", "channel": "app", "items": items})
         };
         let grabs: Vec<Value> = (0..GRABS).map(grab).collect();
-        let response = follower.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+        let response = follower.grab_batch(&grabs);
         let results = response.expect(200)["results"].take();
         let is_temporary = |result: &&Value| result["status"].as_u64() >= Some(503);
         let failed = results.as_array().expect("results").iter().find(is_temporary);

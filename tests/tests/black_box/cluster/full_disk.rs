@@ -36,7 +36,7 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
     let mut open = orders(name, promotions);
     let mut sales = Vec::new();
     wait_until(FAILS_OVER_WITHIN, "a batch is granted", || {
-        let response = node.post("/v1/grabs/batch", &json!({"grabs": open}));
+        let response = node.grab_batch(&open);
         if response.status != 200 {
             return Err(response.to_string());
         }
@@ -119,7 +119,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         Ok(())
     });
     let through = orders("through", &promotions);
-    let response = cluster.node(FULL).post("/v1/grabs/batch", &json!({"grabs": through}));
+    let response = cluster.node(FULL).grab_batch(&through);
     let results = response.expect(200)["results"].take();
     for (body, result) in through.into_iter().zip(results.as_array().expect("results")) {
         match result["status"].as_u64() {

@@ -22,11 +22,11 @@ fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
     };
     let batch = |first: usize| {
         let grabs: Vec<Value> = (first..first + 100).map(order).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+        node.grab_batch(&grabs)
     };
     // Grabs that arrive before the leader notices are in flight, and may commit later.
     let early = batch(0);
-    assert!(matches!(early.status, 200 | 504), "{early}");
+    early.expect(200);
     // With that many records in flight, these few grabs stay queued instead of forming a log entry.
     // Each waits for the whole request timeout, so they are sent together.
     thread::scope(|scope| {

@@ -323,7 +323,7 @@ fn check_fails_for_a_node_that_has_read_a_damaged_entry_and_is_still_ready() {
     let table = wait_until(Duration::from_mins(1), "four tables are written", || {
         let grab = |id: String| node.grab(&id, &id).of("A", 1).body();
         let grabs: Vec<Value> = ids.by_ref().take(500).map(grab).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+        node.grab_batch(&grabs).expect(200);
         let files = fs::read_dir(node.data_dir().join("db")).expect("the database");
         let is_large = |file: &fs::DirEntry| file.metadata().is_ok_and(|it| it.len() > 300_000);
         let mut tables: Vec<_> = files.flatten().filter(is_large).map(|it| it.path()).collect();

@@ -102,7 +102,7 @@ fn rush(node: &Client, callers: usize, buyers: usize) {
                 for ids in ids.chunks(25) {
                     let grabs: Vec<_> =
                         ids.iter().map(|id| client.grab(id, id).of("phone", 1).body()).collect();
-                    client.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+                    client.grab_batch(&grabs).expect(200);
                 }
             });
         }

@@ -91,7 +91,7 @@ fn a_stopped_sale_serves_nobody_and_a_call_off_returns_the_list() {
 fn waiting_grabs_of_batches_count_as_neither_granted_nor_refused() {
     let node = sold_out(2);
     let grab = |order: &str| node.grab(order, order).of("A", 1).with("wait", true).body();
-    let batch = node.post("/v1/grabs/batch", &json!({"grabs": [grab("w-1")]}));
+    let batch = node.grab_batch(&[grab("w-1")]);
     let result = &batch.expect(200)["results"][0];
     assert_eq!(fields(result, "status outcome position"), json!([202, "waiting", 1]));
     let requests =

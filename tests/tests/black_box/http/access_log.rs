@@ -173,7 +173,7 @@ fn the_line_of_a_batch_names_as_many_orders_as_configured() {
         .env("QIANG_LOG__ACCESS_BATCH_ORDERS_MAX", "2")
         .start();
     let grabs = ["o-1", "o-2", "o-3"].map(|order| node.grab(order, "alice").of("A", 1).body());
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
     let requests = json!([{"confirm": {"order_id": "o-4"}}, {}, {"grab": grabs[0]}]);
     node.post("/v1/batch", &json!({"requests": requests})).expect(200);
     wait_until(WITHIN, "both batches are logged", || {

@@ -19,9 +19,8 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 22] = [
+const FOR_CLIENTS: [(&str, &str); 21] = [
     ("POST", "/v1/grabs"),
-    ("POST", "/v1/grabs/batch"),
     ("POST", "/v1/batch"),
     ("GET", "/v1/orders/o-1"),
     ("POST", "/v1/orders/o-1/confirm"),

@@ -93,7 +93,7 @@ fn a_body_that_is_not_json_is_refused() {
         ["", "{", "null", "[]", "5", "\"grab\"", "{\"order_id\":", "{} {}", "{'order_id':1}"]
     {
         node.post_text("/v1/grabs", body).problem(400);
-        node.post_text("/v1/grabs/batch", body).problem(400);
+        node.post_text("/v1/batch", body).problem(400);
         node.post_text("/v1/promotions", body).problem(400);
     }
     let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
@@ -161,7 +161,7 @@ fn unknown_routes_are_not_found() {
         "/V1/grabs",
         "/v1/orders/o-1/pay",
         "/v1/promotions/A/start",
-        "/v1/grabs/batch/1",
+        "/v1/grabs/batch",
         "/../livez",
     ] {
         let problem = node.get(path).problem(404);
@@ -178,7 +178,7 @@ fn a_wrong_method_gets_the_list_of_allowed_methods() {
     let cases = [
         ("GET", "/v1/grabs", "POST"),
         ("DELETE", "/v1/grabs", "POST"),
-        ("GET", "/v1/grabs/batch", "POST"),
+        ("GET", "/v1/batch", "POST"),
         ("GET", "/v1/orders/o-1/confirm", "POST"),
         ("GET", "/v1/orders/o-1/cancel", "POST"),
         ("DELETE", "/v1/orders/o-1", "GET, PATCH"),

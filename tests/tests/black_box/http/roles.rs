@@ -30,7 +30,6 @@ const EVERY_ROLE: &str = "monitor checkout support merchandiser feed client";
 #[rustfmt::skip]
 const TABLE: &[(&str, &str)] = &[
     ("POST /v1/grabs", "checkout client"),
-    ("POST /v1/grabs/batch", "checkout client"),
     ("POST /v1/batch", "checkout support client"),
     ("GET /v1/orders", "support client"),
     ("GET /v1/orders.csv", "support client"),

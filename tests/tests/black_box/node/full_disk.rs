@@ -4,7 +4,7 @@
 //! granted. After space is freed and the node is restarted, no acknowledged order is missing.
 
 use qiang_tests::{FakeClock, Node, SmallDisk, audit, skip, wait_until};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::fs;
 use std::time::Duration;
 
@@ -23,11 +23,8 @@ fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
                 .body()
         })
         .collect();
-    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
-    let results = match response.status {
-        200 => response.json()["results"].as_array().expect("results").clone(),
-        _ => vec![response.problem(503); BATCH_SIZE],
-    };
+    let response = node.grab_batch(&grabs).expect(200);
+    let results = response["results"].as_array().expect("results").clone();
     (grabs, results)
 }
 

@@ -58,7 +58,7 @@ fn fill(node: &Node, promotions: &[&str]) {
             node.grab(&id, &id).of(promotion, 1).body()
         };
         let grabs: Vec<Value> = (0..BATCH_GRABS).map(grab).collect();
-        let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+        let response = node.grab_batch(&grabs);
         response.expect(200)["results"][BATCH_GRABS - 1]["code"] == "memory_full"
     };
     assert!((0..BATCHES_MAX).any(is_refused), "{}", node.log());

@@ -33,7 +33,7 @@ fn a_batch_of_carts_and_grabs_across_shards_returns_results_in_request_order() {
         }
     };
     let grabs: Vec<_> = (0..40).map(|number| grab(number).body()).collect();
-    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    let response = node.grab_batch(&grabs).expect(200);
     let results = response["results"].as_array().expect("results are a list");
     assert_eq!(results.len(), grabs.len(), "{response}");
     for (number, result) in results.iter().enumerate() {
@@ -307,7 +307,7 @@ fn batches_of_large_carts_do_not_starve_single_grabs() {
         for batch in 0..BATCHES {
             let orders = (0..CARTS).map(|number| format!("c-{connection}-{batch}-{number}"));
             let grabs: Vec<_> = orders.map(cart).collect();
-            let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+            let response = node.grab_batch(&grabs);
             response.expect(200);
         }
     };

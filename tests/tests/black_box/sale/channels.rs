@@ -43,7 +43,7 @@ fn a_declared_channel_sells_and_its_orders_outlive_the_declaration() {
         let grab = node.grab(channel, "carol").of("door", 1);
         grab.channel(channel).body()
     });
-    let batch = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+    let batch = node.grab_batch(&grabs);
     let results = &batch.expect(200)["results"];
     assert_eq!([&results[0]["status"], &results[1]["status"]], [200, 400]);
     let mut granted = node.changes("");

@@ -90,7 +90,7 @@ fn grab_batch(node: &Node, numbers: Range<usize>) {
                    "channel": "app", "items": [{"promotion_id": "A", "quantity": 1}]})
         })
         .collect();
-    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    let response = node.grab_batch(&grabs).expect(200);
     let results = response["results"].as_array().expect("results");
     let refused = results.iter().find(|result| result["outcome"] != "granted");
     assert!(refused.is_none() && results.len() == count, "{refused:?}");

@@ -305,12 +305,18 @@ fn a_batch_returns_results_in_request_order_and_a_bad_element_fails_alone() {
     odd["colour"] = "red".into();
     let mut wrong = ok("o-wrong");
     wrong["order_id"] = 5.into();
-    let batch = json!({"grabs": [
-        ok("o-1"), odd, wrong, ok("o-1"), "text",
-        node.grab("o-2", "bob").of("nowhere", 1).body(), ok("o-3"), ok("o-4"),
+    let grabs = [
+        ok("o-1"),
+        odd,
+        wrong,
+        ok("o-1"),
+        json!("text"),
+        node.grab("o-2", "bob").of("nowhere", 1).body(),
+        ok("o-3"),
+        ok("o-4"),
         node.grab("o-5", "bob").body(),
-    ]});
-    let response = node.post("/v1/grabs/batch", &batch).expect(200);
+    ];
+    let response = node.grab_batch(&grabs).expect(200);
     let results = response["results"].as_array().expect("results are a list");
     let short: Vec<(i64, &str)> = results
         .iter()
@@ -348,15 +354,15 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
                 node.grab(&format!("b-{number}"), &format!("p{number}")).of("A", 1).body()
             })
             .collect();
-        json!({"grabs": grabs})
+        node.grab_batch(&grabs)
     };
-    node.post("/v1/grabs/batch", &batch(8193)).invalid_field("grabs");
+    batch(8193).invalid_field("requests");
     assert_eq!(
         node.promotion_by_id("A").number("granted"),
         0,
         "nothing of a refused batch was done"
     );
-    let response = node.post("/v1/grabs/batch", &batch(8192)).expect(200);
+    let response = batch(8192).expect(200);
     let results = response["results"].as_array().expect("results are a list");
     assert_eq!(results.len(), 8192);
     for (number, result) in results.iter().enumerate() {
@@ -367,13 +373,9 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
 }
 
 #[test]
-fn an_empty_batch_succeeds_or_is_refused_but_never_hangs() {
+fn an_empty_batch_has_no_results() {
     let node = Node::start();
-    let response = node.post("/v1/grabs/batch", &json!({"grabs": []}));
-    match response.status {
-        200 => assert_eq!(response.json()["results"], json!([])),
-        _ => drop(response.invalid_field("grabs")),
-    }
+    assert_eq!(node.grab_batch(&[]).expect(200)["results"], json!([]));
 }
 
 #[test]

@@ -14,20 +14,12 @@ enum Way {
     SingleInHyper,
     Batch,
     BatchInHyper,
-    BatchOfGrabs,
     Redis,
     Transaction,
 }
 
-const WAYS: [Way; 7] = [
-    Way::Single,
-    Way::SingleInHyper,
-    Way::Batch,
-    Way::BatchInHyper,
-    Way::BatchOfGrabs,
-    Way::Redis,
-    Way::Transaction,
-];
+const WAYS: [Way; 6] =
+    [Way::Single, Way::SingleInHyper, Way::Batch, Way::BatchInHyper, Way::Redis, Way::Transaction];
 
 /// The operation, the order, the units of a grab, and the expected result.
 type Step = (&'static str, u32, u64, &'static str);
@@ -94,9 +86,6 @@ impl Way {
         let steps = steps.iter();
         let batch = match self {
             Way::Single | Way::SingleInHyper => return steps.map(single).collect(),
-            Way::BatchOfGrabs => {
-                post("/v1/grabs/batch", json!({"grabs": steps.map(body).collect::<Value>()}))
-            }
             _ => post("/v1/batch", json!({"requests": steps.map(element).collect::<Value>()})),
         };
         batch["results"].as_array().expect("results").clone()
@@ -144,7 +133,7 @@ fn decisions(node: &Node) -> u64 {
 }
 
 #[test]
-fn all_seven_ways_give_the_same_results_metrics_and_access_log() {
+fn all_six_ways_give_the_same_results_metrics_and_access_log() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let builder = Node::builder()
         .env("QIANG_LOG__ACCESS", &log.path().display().to_string())
@@ -154,11 +143,9 @@ fn all_seven_ways_give_the_same_results_metrics_and_access_log() {
     let (mut counts, mut failures) = (BTreeMap::new(), Vec::new());
     for way in WAYS {
         node.promotion(&way.id(0)).quantity(2).create();
-        let mut steps = STEPS.to_vec();
-        steps.retain(|step| way != Way::BatchOfGrabs || step.0 == "grab");
-        let expected: Vec<_> = steps.iter().map(|step| step.3).collect();
-        assert_eq!(way.send(&node, &redis, &steps), expected, "{way:?}");
-        for (operation, order, _, result) in steps {
+        let expected: Vec<_> = STEPS.iter().map(|step| step.3).collect();
+        assert_eq!(way.send(&node, &redis, &STEPS), expected, "{way:?}");
+        for (operation, order, _, result) in STEPS {
             let (route, counter) = match operation {
                 "grab" => ("grabs".into(), format!("grabs_total{{result={result:?}}}")),
                 _ => (

@@ -183,7 +183,7 @@ fn calling_off_a_promotion_ends_it_and_releases_its_orders() {
         node.grab(&order, &pin).of("phone", 1).body()
     });
     let grabs: Vec<Value> = grabs.collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
     node.order("o-0").confirm().expect(200);
     node.grab("cart", "alice").of(case, 1).of("phone", 2).granted();
     node.order("cart").confirm().expect(200);

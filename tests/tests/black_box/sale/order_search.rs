@@ -65,7 +65,7 @@ fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
             .body()
         };
         let grabs: Vec<Value> = (0..300).map(grab).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+        node.grab_batch(&grabs).expect(200);
     }
     for number in [3, 700, 1499] {
         node.order(&format!("o-{number}")).confirm().expect(200);
@@ -135,7 +135,7 @@ fn sale(node: &Client, orders: usize) -> Vec<String> {
     let ids: Vec<String> = (0..orders).map(|number| format!("o-{number:05}")).collect();
     let grab = |id: &String| node.grab(id, id).of("A", 1).body();
     let grabs: Vec<Value> = ids.iter().map(grab).collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
     ids
 }
 

@@ -51,7 +51,7 @@ fn the_timeline_shows_the_sell_out_time_rejections_and_expired_orders() {
     Client::new(node.address()).post("/v1/grabs", &late.body()).refused(409, "sold_out");
     late.refused(409, "sold_out");
     let nowhere = node.grab("lost", "dave").of("nowhere", 1).body();
-    node.post("/v1/grabs/batch", &json!({"grabs": [late.body(), nowhere]})).expect(200);
+    node.grab_batch(&[late.body(), nowhere]).expect(200);
     node.order("paid").confirm().expect(200);
     let keep =
         json!({"items": [{"promotion_id": "A", "quantity": 7}], "refund": true, "restock": false});

@@ -68,7 +68,7 @@ fn orders_of_a_promotion_have_a_row_each_with_money() {
     let mut grabs: Vec<_> = (0..300).map(grab).collect();
     let cart = grabs[0]["items"].as_array_mut().expect("items");
     cart.push(json!({"promotion_id": "B", "quantity": 1}));
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
 
     let csv = node.get("/v1/orders.csv?promotion_id=A&time_zone=Asia/Shanghai").text;
     // The command lists the newest orders first, and the download the earliest deadlines.

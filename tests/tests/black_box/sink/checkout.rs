@@ -25,7 +25,7 @@ fn changes_keys(database: &Database, node: &Node) {
     wait_for_all(database, node);
     let grabs =
         [cart("stored", 2, second.clone()), cart("queued", 1, first), cart("queued", 2, second)];
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
+    node.grab_batch(&grabs).expect(200);
     wait_for_all(database, node);
     let changes = node.changes("&order_id=queued");
     let hash = |change: usize, key: usize| changes[change]["key_hashes"][key]["hash"].as_str();
@@ -51,7 +51,7 @@ fn holds_again(kind: DatabaseKind) {
     for id in ["held", "paid"] {
         let cart = |revision| node.grab(id, id).replace(revision);
         let grabs = [cart(1).of(&first, 3), cart(2), cart(3).of(&high, 2).of(&low, 1)];
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs.map(|grab| grab.body())})).expect(200);
+        node.grab_batch(&grabs.map(|grab| grab.body())).expect(200);
     }
     node.order("paid").pay(&[(&high, 2)]).expect(200);
 

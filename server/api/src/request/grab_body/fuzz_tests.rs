@@ -7,7 +7,7 @@ use qiang_engine::OrderId;
 use qiang_engine::promotion::Channel;
 use serde_json::value::RawValue;
 
-use super::{BatchBody, GrabBody, parse_batch, parse_grab, plain};
+use super::{GrabBody, parse_grab, plain};
 use crate::request::availability_query::AvailabilityQuery;
 use crate::request::batch_body::{parse_any_requests, parse_requests};
 use crate::request::json::{Object, parse};
@@ -35,7 +35,6 @@ pub fn check_sale_request(input: &[u8]) -> bool {
     let is_valid = [
         mixed.is_ok(),
         parse_grab(input, &declared).is_ok(),
-        parse_batch(input, &declared).is_ok(),
         parse_settle(order(), input).is_ok(),
         parse_confirm(order(), None, input).is_ok(),
         parse_cancel(order(), None, input).is_ok(),
@@ -68,11 +67,6 @@ fn compare_with_serde(input: &[u8]) {
         let Object(expected) = parse::<Object<SettleBody>>(input).expect(ACCEPTED);
         assert_eq!(settle, expected);
     }
-    if let Some(grabs) = plain::read_batch(input, |grab| grab) {
-        let Object(batch) = parse::<Object<BatchBody<'_>>>(input).expect(ACCEPTED);
-        let expected = batch.grabs.0.iter().map(|it| grab_in(it.get().as_bytes()));
-        assert_eq!(grabs, expected.collect::<Vec<_>>());
-    }
 }
 
 #[test]
@@ -83,7 +77,6 @@ fn the_fast_parser_and_serde_agree_on_each_kind_of_request() {
     );
     for input in [
         &grab,
-        &format!(r#"{{"grabs":[{grab},{grab}]}}"#),
         &format!(r#"{{"requests":[{{"grab":{grab}}},{{"settle":{{"order_id":"o",{items}}}}}]}}"#),
         &format!(r#"{{{items},"keys":{{"card":"c"}}}}"#),
         r#"{"reason":"user","refund":true}"#,

@@ -35,26 +35,7 @@ pub(in crate::request) fn read_settle(body: &[u8]) -> Option<SettleBody> {
     order_id.is_none().then_some(settle)
 }
 
-/// Parses `body` as a batch of grabs. `on_grab` converts each grab.
-pub(super) fn read_batch<T>(body: &[u8], on_grab: impl Fn(GrabBody) -> T) -> Option<Vec<T>> {
-    let mut reader = Scanner::of(body)?;
-    let mut grabs = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
-
-    reader.take("{")?;
-    reader.take("\"grabs\"")?;
-    reader.take(":")?;
-
-    reader.list(|reader| {
-        grabs.push(on_grab(reader.grab()?));
-        (grabs.len() <= BATCH_GRABS_MAX).then_some(())
-    })?;
-
-    reader.take("}")?;
-    reader.end()?;
-    Some(grabs)
-}
-
-/// Parses `body` as a mixed batch. `on_grab` converts each grab that is in the simple form, and
+/// Parses `body` as a batch. `on_grab` converts each grab that is in the simple form, and
 /// `on_other` gets the JSON of any element that is neither such a grab nor such a settle.
 pub(super) fn read_requests(
     body: &[u8],

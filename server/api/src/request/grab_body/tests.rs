@@ -13,7 +13,7 @@ fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
 
 fn parse_batch(body: &[u8]) -> Result<Vec<SaleRequest>, Problem> {
     qiang_testkit::keep_for_fuzzer("sale_request", body);
-    super::parse_batch(body, &Vec::<Channel>::new())
+    crate::request::batch_body::parse_requests(body, &Vec::<Channel>::new())
 }
 
 fn grab() -> Value {
@@ -200,8 +200,8 @@ fn ip_addresses_are_canonicalised() {
 
 #[test]
 fn an_invalid_batch_element_does_not_fail_the_others() {
-    let batch =
-        json!({"grabs": [grab(), {"order_id": 5}, "text", with("/colour", json!(1)), grab()]});
+    let grabs = [grab(), json!({"order_id": 5}), json!("text"), with("/colour", json!(1)), grab()];
+    let batch = json!({"requests": grabs.map(|grab| json!({"grab": grab}))});
     let read = parse_batch(batch.to_string().as_bytes()).unwrap();
     let fields: Vec<_> = read
         .iter()
@@ -214,17 +214,17 @@ fn an_invalid_batch_element_does_not_fail_the_others() {
 
 #[test]
 fn a_malformed_batch_is_rejected_entirely() {
-    let batch = |count: usize| json!({"grabs": vec![json!(1); count]}).to_string();
+    let batch = |count: usize| json!({"requests": vec![json!(1); count]}).to_string();
     assert_eq!(parse_batch(batch(8192).as_bytes()).unwrap().len(), 8192);
-    assert_eq!(parse_batch(br#"{"grabs":[]}"#).unwrap().len(), 0);
+    assert_eq!(parse_batch(br#"{"requests":[]}"#).unwrap().len(), 0);
     for (body, field) in [
-        (batch(8193).as_str(), "grabs"),
-        ("{}", "grabs"),
-        (r#"{"grabs":5}"#, "grabs"),
-        (r#"{"grabs":[],"grabs":[]}"#, "grabs"),
-        (r#"{"grabs":[],"odd":1}"#, "odd"),
+        (batch(8193).as_str(), "requests"),
+        ("{}", "requests"),
+        (r#"{"requests":5}"#, "requests"),
+        (r#"{"requests":[],"requests":[]}"#, "requests"),
+        (r#"{"requests":[],"odd":1}"#, "odd"),
         ("[]", ""),
-        (r#"{"grabs":[{]}"#, ""),
+        (r#"{"requests":[{]}"#, ""),
     ] {
         let problem = parse_batch(body.as_bytes()).unwrap_err();
         assert_eq!(problem.field(), field, "{}", problem.detail());
@@ -249,9 +249,6 @@ fn the_fast_parser_agrees_with_the_full_parser() {
         let read = plain::read_grab(text.as_bytes());
         assert!(read.is_some() && read == read_as_json(text), "{text}");
     }
-    let batch = format!("{{\"grabs\": [{},{}] }}", plain[0], plain[1]);
-    let read = plain::read_batch(batch.as_bytes(), Some).expect("it is plain");
-    assert!(read.into_iter().eq(plain.map(read_as_json)));
 }
 
 #[test]
@@ -315,13 +312,6 @@ proptest! {
         }
         if let Some(grab) = plain::read_grab(text.as_bytes()) {
             prop_assert_eq!(Some(grab), read_as_json(&text), "{}", text);
-        }
-        let batch = format!("{{\"grabs\":[{text}]}}");
-        if let Some(grabs) = plain::read_batch(batch.as_bytes(), Some) {
-            let read = serde_json::from_str::<Object<BatchBody<'_>>>(&batch);
-            let read = read.map(|Object(batch)| batch.grabs.0).unwrap_or_default();
-            let read: Vec<_> = read.into_iter().map(|grab| read_as_json(grab.get())).collect();
-            prop_assert_eq!(grabs, read, "{}", text);
         }
     }
 }

@@ -16,7 +16,6 @@ pub const IMPORT: &str = "import";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route<'a> {
     Grabs,
-    GrabsBatch,
     Batch,
     Orders,
     Order(&'a str),
@@ -60,7 +59,6 @@ impl<'a> Route<'a> {
     pub fn of(path: &'a str) -> Self {
         match path {
             "/v1/grabs" => Route::Grabs,
-            "/v1/grabs/batch" => Route::GrabsBatch,
             "/v1/batch" => Route::Batch,
             "/v1/orders" => Route::Orders,
             "/v1/orders.csv" => Route::OrdersCsv,
@@ -130,7 +128,6 @@ impl<'a> Route<'a> {
     pub fn name(self) -> &'static str {
         match self {
             Route::Grabs => "grabs",
-            Route::GrabsBatch => "grabs_batch",
             Route::Batch => "batch",
             Route::Orders => "orders",
             Route::Order(_) => "order",
@@ -175,7 +172,6 @@ impl<'a> Route<'a> {
     pub fn allow(self) -> &'static str {
         match self {
             Route::Grabs
-            | Route::GrabsBatch
             | Route::Batch
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
@@ -249,7 +245,6 @@ mod tests {
     fn paths_match_their_routes() {
         let cases = [
             ("/v1/grabs", Route::Grabs),
-            ("/v1/grabs/batch", Route::GrabsBatch),
             ("/v1/batch", Route::Batch),
             ("/v1/orders", Route::Orders),
             ("/v1/orders/o-1", Route::Order("o-1")),
@@ -289,7 +284,7 @@ mod tests {
             "/v1/orders//confirm",
             "/v1/promotions/A/start",
             "/v1/promotions/A/stop/",
-            "/v1/grabs/batch/1",
+            "/v1/grabs/batch",
             "/../livez",
             "/livez/",
             "/v1/cluster/",

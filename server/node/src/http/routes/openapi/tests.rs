@@ -27,7 +27,6 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 const BODIES: [(&str, &str); 31] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
-    ("BatchBody", "GrabBatch"),
     ("RequestsBody", "Batch"),
     ("ElementBody", "BatchRequest"),
     ("BatchConfirmBody", "BatchConfirm"),
