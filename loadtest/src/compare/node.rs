@@ -44,9 +44,8 @@ fn protect(command: &mut Command, secrets: &ServerSecrets) {
         command.env("QIANG_HTTP__TLS_CERTIFICATE", &tls.certificate);
         command.env("QIANG_HTTP__TLS_KEY", &tls.key);
     }
-    if let (Some(client), Some(admin)) = (&secrets.client_token, &secrets.admin_token) {
-        command.env("QIANG_HTTP__CLIENT_TOKENS", client);
-        command.env("QIANG_HTTP__ADMIN_TOKENS", admin);
+    if let Some(file) = &secrets.token_file {
+        command.env("QIANG_HTTP__TOKENS", format!("@{}", file.display()));
     }
 }
 

@@ -35,10 +35,12 @@ pub struct ServerCertificate {
 #[derive(Debug, Default)]
 pub struct ServerSecrets {
     pub tls: Option<ServerCertificate>,
-    /// The token of the load. For qiang it is a client token, as in a shop.
+    /// The token of the load. In qiang, it has the role `checkout`, as in a shop.
     pub client_token: Option<String>,
     /// qiang's token for the setup and the audit.
     pub admin_token: Option<String>,
+    /// qiang's token file, with both tokens.
+    pub token_file: Option<PathBuf>,
 }
 
 impl ServerSecrets {
@@ -50,8 +52,14 @@ impl ServerSecrets {
                 secrets.tls = Some(certificate(directory)?);
             }
             if protection == Protection::TlsAndToken {
-                secrets.client_token = Some(token()?);
-                secrets.admin_token = Some(token()?);
+                let client = token()?;
+                let admin = token()?;
+                let file = directory.join("tokens");
+                std::fs::write(&file, format!("load checkout {client}\naudit admin {admin}\n"))?;
+
+                secrets.client_token = Some(client);
+                secrets.admin_token = Some(admin);
+                secrets.token_file = Some(file);
             }
             Ok(secrets)
         };

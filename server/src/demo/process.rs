@@ -34,10 +34,9 @@ const THREADS_VARIABLE: &str = "QIANG_RUNTIME__THREADS";
 
 /// Access-related variables that are removed from the nodes' environment. A demo is open to every
 /// local user, and chooses its own Redis ports.
-const AUTH_VARIABLES: [&str; 6] = [
+const AUTH_VARIABLES: [&str; 5] = [
     "QIANG_REDIS__LISTEN",
     "QIANG_HTTP__TOKENS",
-    "QIANG_HTTP__CLIENT_TOKENS",
     "QIANG_HTTP__ADMIN_TOKENS",
     "QIANG_HTTP__TLS_CERTIFICATE",
     "QIANG_HTTP__TLS_KEY",

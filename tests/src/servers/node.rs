@@ -30,6 +30,7 @@ pub struct NodeBuilder {
     data_dir: Option<PathBuf>,
     flags: Vec<String>,
     environment: Vec<(String, String)>,
+    token_lines: Vec<String>,
     host: Option<Host>,
     behind_proxy: bool,
     is_public: bool,
@@ -46,6 +47,7 @@ impl Default for NodeBuilder {
             data_dir: None,
             flags: Vec::new(),
             environment: Vec::new(),
+            token_lines: Vec::new(),
             host: None,
             behind_proxy: false,
             is_public: false,
@@ -128,6 +130,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Adds a line to the node's token file. `roles` are separated by commas.
+    #[must_use]
+    pub fn named_token(mut self, name: &str, roles: &str, token: &str) -> Self {
+        self.token_lines.push(format!("{name} {roles} {token}\n"));
+        self
+    }
+
     /// Raises the request timeout, for requests with thousands of items. An unoptimized node on a
     /// busy machine may need longer than the default for them.
     #[must_use]
@@ -152,9 +161,15 @@ impl NodeBuilder {
     }
 
     /// Sets up directories, ports and flags, but does not start the process.
-    pub fn prepare(self) -> Node {
+    pub fn prepare(mut self) -> Node {
         let home = TempDir::with_prefix("qiang-test-").expect("a temporary directory");
         let data_dir = self.data_dir.unwrap_or_else(|| home.path().join("data"));
+
+        if !self.token_lines.is_empty() {
+            let file = home.path().join("named.tokens");
+            std::fs::write(&file, self.token_lines.concat()).expect("a token file");
+            self.environment.push(("QIANG_HTTP__TOKENS".into(), format!("@{}", file.display())));
+        }
 
         let (http, peer) = (free_port(), free_port());
         let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));

@@ -32,9 +32,6 @@ pub enum AuthError {
         /// The cause.
         source: tokens::TokenError,
     },
-    /// One token has both roles.
-    #[error("http.client_tokens and http.admin_tokens share a token: give each role its own")]
-    BothRoles,
     /// The certificate cannot be used.
     #[error("no TLS for clients: {0}")]
     Tls(#[from] TlsError),
@@ -252,16 +249,10 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_two_roles_is_refused() {
-        let both = section(&format!("client_tokens = \"{TOKEN}\"\nadmin_tokens = \"{TOKEN}\""));
-        assert!(matches!(Auth::load(&both), Err(AuthError::BothRoles)));
-    }
-
-    #[test]
     fn reloaded_tokens_replace_the_old_ones_unless_they_are_invalid() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let write = |text: &str| std::fs::write(file.path(), text).unwrap();
-        let settings = section(&format!("client_tokens = \"@{}\"", file.path().display()));
+        let settings = section(&format!("admin_tokens = \"@{}\"", file.path().display()));
         let next = TOKEN.to_uppercase();
         write(TOKEN);
         let auth = Auth::load(&settings).unwrap();
@@ -277,9 +268,7 @@ mod tests {
 
     #[test]
     fn an_empty_file_admits_nobody_at_a_reload_and_at_a_start() {
-        for (key, prefix) in
-            [("client_tokens", ""), ("admin_tokens", ""), ("tokens", "shop checkout ")]
-        {
+        for (key, prefix) in [("admin_tokens", ""), ("tokens", "shop checkout ")] {
             let file = tempfile::NamedTempFile::new().unwrap();
             let settings = section(&format!("{key} = \"@{}\"", file.path().display()));
             std::fs::write(&file, format!("{prefix}{TOKEN}")).unwrap();

@@ -44,8 +44,7 @@ pub(crate) enum Intent {
 }
 
 impl ClientIdentity {
-    /// The token's name. A token from `http.client_tokens` or `http.admin_tokens` is named after
-    /// its setting.
+    /// The token's name. A token from `http.admin_tokens` is named after that setting.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             ClientIdentity::Token(token) => Some(&token.name),

@@ -15,14 +15,11 @@ pub enum Role {
     Support,
     Merchandiser,
     Feed,
-    /// The role of `http.client_tokens`. Named tokens cannot have it.
-    Client,
     Admin,
 }
 
 impl Role {
-    /// The roles that a named token can have.
-    const NAMED: [Role; 6] =
+    const ALL: [Role; 6] =
         [Role::Monitor, Role::Checkout, Role::Support, Role::Merchandiser, Role::Feed, Role::Admin];
 
     pub fn name(self) -> &'static str {
@@ -32,7 +29,6 @@ impl Role {
             Role::Support => "support",
             Role::Merchandiser => "merchandiser",
             Role::Feed => "feed",
-            Role::Client => "client",
             Role::Admin => "admin",
         }
     }
@@ -44,8 +40,8 @@ impl FromStr for Role {
     /// The error does not quote `name`. If the columns of a token file are in the wrong order,
     /// `name` may be a secret token.
     fn from_str(name: &str) -> Result<Self, String> {
-        Role::NAMED.into_iter().find(|role| role.name() == name).ok_or_else(|| {
-            let known = Role::NAMED.map(Role::name).join(", ");
+        Role::ALL.into_iter().find(|role| role.name() == name).ok_or_else(|| {
+            let known = Role::ALL.map(Role::name).join(", ");
             format!("unknown role: the roles are {known}")
         })
     }
@@ -67,12 +63,7 @@ impl Roles {
 
     /// The names of these roles.
     pub fn names(self) -> Vec<&'static str> {
-        Role::NAMED
-            .into_iter()
-            .chain([Role::Client])
-            .filter(|role| self.contains(*role))
-            .map(Role::name)
-            .collect()
+        Role::ALL.into_iter().filter(|role| self.contains(*role)).map(Role::name).collect()
     }
 }
 
@@ -146,22 +137,22 @@ impl Permission {
 
     /// The roles that have this permission, besides `admin`.
     fn holders(self) -> &'static [Role] {
-        use Role::{Checkout, Client, Feed, Merchandiser, Monitor, Support};
+        use Role::{Checkout, Feed, Merchandiser, Monitor, Support};
         match self {
-            Self::Grab | Self::ConfirmOrders => &[Checkout, Client],
-            Self::CancelOrders => &[Checkout, Support, Client],
-            Self::RefundOrders | Self::FindOrders | Self::ChangeOrders => &[Support, Client],
+            Self::Grab | Self::ConfirmOrders => &[Checkout],
+            Self::CancelOrders => &[Checkout, Support],
+            Self::RefundOrders | Self::FindOrders | Self::ChangeOrders => &[Support],
             Self::EraseBuyers => &[Support],
             // The SQL sink reads single orders when it reconciles its tables.
-            Self::ReadOrder => &[Checkout, Support, Feed, Client],
+            Self::ReadOrder => &[Checkout, Support, Feed],
             Self::ReadPromotions | Self::ReadToken => {
-                &[Monitor, Checkout, Support, Merchandiser, Feed, Client]
+                &[Monitor, Checkout, Support, Merchandiser, Feed]
             }
             Self::ChangePromotions => &[Merchandiser],
-            Self::ReadTimeline => &[Monitor, Merchandiser, Client],
-            Self::ReadFeed => &[Feed, Client],
-            Self::ReadCluster => &[Monitor, Feed, Client],
-            Self::ReadMetrics => &[Monitor, Client],
+            Self::ReadTimeline => &[Monitor, Merchandiser],
+            Self::ReadFeed => &[Feed],
+            Self::ReadCluster => &[Monitor, Feed],
+            Self::ReadMetrics => &[Monitor],
             // A backup contains the audit trail, so the same roles may read both.
             Self::Backup | Self::ReadAudit => &[Feed],
             Self::ReadOrderAudit => &[Support, Feed],
@@ -169,10 +160,9 @@ impl Permission {
         }
     }
 
-    /// The roles that have this permission. `client` is left out, because a named token cannot have
-    /// that role.
+    /// The roles that have this permission.
     pub(crate) fn roles(self) -> Roles {
-        Role::NAMED.into_iter().filter(|role| Roles::from(*role).permit(self)).collect()
+        Role::ALL.into_iter().filter(|role| Roles::from(*role).permit(self)).collect()
     }
 }
 

@@ -15,9 +15,6 @@ const HASH_PREFIX: &str = "sha256:";
 /// Maximum length of a token's name. It fits an email address, and keeps log lines short.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The name of all tokens in `http.client_tokens`.
-pub(super) const CLIENT_TOKENS: &str = "client_tokens";
-
 /// The name of all tokens in `http.admin_tokens`.
 pub(super) const ADMIN_TOKENS: &str = "admin_tokens";
 
@@ -60,10 +57,8 @@ pub fn check_token_name(name: &str) -> Result<(), String> {
         ));
     }
 
-    if [CLIENT_TOKENS, ADMIN_TOKENS].contains(&name) {
-        return Err(format!(
-            "the names {CLIENT_TOKENS} and {ADMIN_TOKENS} are reserved for the tokens of those settings"
-        ));
+    if name == ADMIN_TOKENS {
+        return Err(format!("the name {ADMIN_TOKENS} is reserved for the tokens of that setting"));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use qiang_api::tokens;
 
 use super::identity::{KnownToken, TokenHash, hash_token};
-use super::token_line::{self, ADMIN_TOKENS, CLIENT_TOKENS};
+use super::token_line::{self, ADMIN_TOKENS};
 use super::{AuthError, ClientIdentity, Role};
 use crate::settings::node_config::HttpSection;
 
@@ -21,7 +21,7 @@ pub(super) struct TokenTable {
 }
 
 impl TokenTable {
-    /// Reads the tokens of all three settings.
+    /// Reads the tokens of both settings.
     ///
     /// # Errors
     /// A file cannot be read, a token is invalid, or a token is given with different rights.
@@ -39,23 +39,18 @@ impl TokenTable {
     }
 
     fn read_unnamed(&mut self, section: &HttpSection) -> Result<(), AuthError> {
-        for (key, name, role, list) in [
-            ("http.client_tokens", CLIENT_TOKENS, Role::Client, &section.client_tokens),
-            ("http.admin_tokens", ADMIN_TOKENS, Role::Admin, &section.admin_tokens),
-        ] {
-            let tokens = list.load().map_err(|source| AuthError::Tokens { key, source })?;
-            if tokens.is_empty() && !list.is_empty() {
-                self.empty_settings.push(key);
-            }
+        let key = "http.admin_tokens";
+        let list = &section.admin_tokens;
+        let tokens = list.load().map_err(|source| AuthError::Tokens { key, source })?;
+        if tokens.is_empty() && !list.is_empty() {
+            self.empty_settings.push(key);
+        }
 
-            for token in tokens {
-                let token = KnownToken {
-                    name: name.to_owned(),
-                    roles: role.into(),
-                    hash: hash_token(token.as_bytes()),
-                };
-                self.add(token).map_err(|_| AuthError::BothRoles)?;
-            }
+        for token in tokens {
+            let hash = hash_token(token.as_bytes());
+            let name = ADMIN_TOKENS.to_owned();
+            self.tokens
+                .insert(hash, Arc::new(KnownToken { name, roles: Role::Admin.into(), hash }));
         }
         Ok(())
     }

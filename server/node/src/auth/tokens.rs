@@ -147,13 +147,20 @@ mod tests {
 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-    fn table(key: &str) -> TokenTable {
-        TokenTable::read(&toml::from_str(&format!("{key} = \"{TOKEN}\"")).unwrap()).unwrap()
+    fn admin_table() -> TokenTable {
+        TokenTable::read(&toml::from_str(&format!("admin_tokens = \"{TOKEN}\"")).unwrap()).unwrap()
+    }
+
+    fn named_table() -> TokenTable {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("shop checkout {TOKEN}")).unwrap();
+        let section = format!("tokens = \"@{}\"", file.path().display());
+        TokenTable::read(&toml::from_str(&section).unwrap()).unwrap()
     }
 
     #[test]
     fn a_repeated_token_is_neither_hashed_nor_looked_up_again() {
-        let tokens = Tokens::new(table("client_tokens"));
+        let tokens = Tokens::new(named_table());
         let mut cache = TokenCache::default();
         tokens.identify(TOKEN.as_bytes(), &mut cache);
         // Hashing or a lookup would overwrite these marks.
@@ -165,17 +172,17 @@ mod tests {
 
     #[test]
     fn the_cache_serves_no_other_token_and_does_not_outlive_a_reload() {
-        let tokens = Tokens::new(table("client_tokens"));
+        let tokens = Tokens::new(named_table());
         let mut cache = TokenCache::default();
         let mut name = |token: &str| {
             let identity = tokens.identify(token.as_bytes(), &mut cache);
             identity.name().map(str::to_owned)
         };
         for other in [format!("{TOKEN}\0"), TOKEN.to_uppercase(), String::new()] {
-            assert_eq!(name(TOKEN).as_deref(), Some("client_tokens"));
+            assert_eq!(name(TOKEN).as_deref(), Some("shop"));
             assert_eq!(name(&other), None, "{other:?}");
         }
-        tokens.replace(table("admin_tokens"));
+        tokens.replace(admin_table());
         assert_eq!(name(TOKEN).as_deref(), Some("admin_tokens"));
         tokens.replace(TokenTable::default());
         assert_eq!(name(TOKEN), None);

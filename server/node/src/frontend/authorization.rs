@@ -154,7 +154,10 @@ mod tests {
     const ADMIN: &str = "admin-0123456789abcdef0123456789ab";
 
     fn auth() -> Auth {
-        let section = format!("client_tokens = \"{CLIENT}\"\nadmin_tokens = \"{ADMIN}\"");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = format!("shop checkout,support,monitor,feed {CLIENT}\nops admin {ADMIN}");
+        std::fs::write(&file, lines).unwrap();
+        let section = format!("tokens = \"@{}\"", file.path().display());
         Auth::load(&toml::from_str(&section).unwrap()).unwrap()
     }
 
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_grabs_handles_orders_and_reads_and_an_admin_does_everything() {
+    fn a_token_has_the_routes_of_its_roles_and_an_admin_does_everything() {
         let cases = [
             ("POST", "/v1/grabs", 200),
             ("POST", "/v1/batch", 200),
@@ -203,7 +206,7 @@ mod tests {
             ("POST", "/v1/config/rollback", 403),
             ("POST", "/v1/cluster/nodes", 403),
             ("DELETE", "/v1/cluster/nodes/5", 403),
-            ("POST", "/v1/cluster/snapshot", 403),
+            ("POST", "/v1/cluster/snapshot", 200),
         ];
         let (client, admin) = (format!("Bearer {CLIENT}"), format!("Bearer {ADMIN}"));
         for (method, path, for_client) in cases {

@@ -89,8 +89,6 @@ impl Demo {
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
             .arg(files.home.path().join("data"))
             .args(flags)
-            // Fixed, so that the test does not depend on the number of cores.
-            .env("QIANG_STORAGE__LOGS", "2")
             .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .stdin(Stdio::null())
             .stdout(File::create(&out).expect("a file"))

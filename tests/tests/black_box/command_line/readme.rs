@@ -273,8 +273,7 @@ impl Reader {
             .env("PATH", format!("{folder}:{path}"))
             .env("QIANG_SERVER", format!("127.0.0.1:{}", self.base_port))
             .env("NO_COLOR", "1")
-            // Make the run independent of this machine's core count and proxy settings.
-            .env("QIANG_STORAGE__LOGS", "1")
+            // Make the run independent of this machine's proxy settings.
             .env("no_proxy", "*")
             // The pages show no retried command, so a stall must not start an election.
             .env("QIANG_PEER__ELECTION_TIMEOUT_MS", "1000")

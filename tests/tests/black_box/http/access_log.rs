@@ -108,7 +108,7 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
             ("checkout", &settle, payment, "order_settle", 200, "ok"),
             ("monitor", &read, "", "order", 403, "forbidden"),
             ("unknown", &read, "", "order", 401, "unauthorised"),
-            ("client", "GET /v1/promotions/A", "", "promotion", 200, "ok"),
+            ("unnamed-admin", "GET /v1/promotions/A", "", "promotion", 200, "ok"),
             ("support", "GET /v1/orders?pin=alice", "", "orders", 200, "ok"),
         ] {
             let headers =
@@ -120,7 +120,7 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
             });
             match role {
                 "unknown" => {}
-                "client" => line["token_name"] = json!("client_tokens"),
+                "unnamed-admin" => line["token_name"] = json!("admin_tokens"),
                 _ => line["token_name"] = json!(role),
             }
             if !["promotion", "orders"].contains(&route) {

@@ -121,7 +121,7 @@ fn refunds_by_every_protocol_and_hand_overs_are_recorded_without_the_buyer() {
     }
     let cancel = json!({"cancel": {"order_id": "batch", "reason": "user", "refund": true}});
     let batch = json!({"requests": [cancel]});
-    roles.client("client").post("/v1/batch", &batch).expect(200);
+    roles.client("unnamed-admin").post("/v1/batch", &batch).expect(200);
     let mut redis = roles.redis_client("support");
     redis.call("GRAB.CANCEL redis user REFUND");
     for command in ["MULTI", "GRAB.CANCEL multi user REFUND", "EXEC"] {
@@ -143,7 +143,7 @@ fn refunds_by_every_protocol_and_hand_overs_are_recorded_without_the_buyer() {
     let expected = [
         "support order.refunded fast",
         "support order.refunded hyper",
-        "client_tokens order.refunded batch",
+        "admin_tokens order.refunded batch",
         "support order.refunded redis",
         "support order.refunded multi",
         "support order.refunded part",

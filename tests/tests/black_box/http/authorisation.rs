@@ -18,8 +18,8 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 21] = [
+/// Routes that the roles of [`CLIENT`] may use.
+const FOR_CLIENTS: [(&str, &str); 23] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/batch"),
     ("GET", "/v1/orders/o-1"),
@@ -39,12 +39,14 @@ const FOR_CLIENTS: [(&str, &str); 21] = [
     ("GET", "/v1/config/history"),
     ("GET", "/v1/cluster"),
     ("GET", "/v1/cluster/moves"),
+    ("POST", "/v1/cluster/snapshot"),
+    ("GET", "/v1/cluster/log"),
     ("GET", "/metrics"),
     ("GET", "/v1/orders/o-1?promotion_id=A"),
 ];
 
 /// Routes that require the admin role.
-const FOR_ADMINS: [(&str, &str); 21] = [
+const FOR_ADMINS: [(&str, &str); 19] = [
     ("POST", "/v1/promotions"),
     ("POST", "/v1/promotions/import"),
     ("PATCH", "/v1/promotions/A"),
@@ -64,14 +66,12 @@ const FOR_ADMINS: [(&str, &str); 21] = [
     ("POST", "/v1/cluster/take-over"),
     ("POST", "/v1/cluster/finalize-upgrade"),
     ("POST", "/v1/cluster/recover"),
-    ("POST", "/v1/cluster/snapshot"),
-    ("GET", "/v1/cluster/log"),
 ];
 
-/// A node with a token for each role.
+/// A node with the tokens [`CLIENT`] and [`ADMIN`].
 fn node_with_tokens() -> Node {
     Node::builder()
-        .env("QIANG_HTTP__CLIENT_TOKENS", CLIENT)
+        .named_token("shop", "checkout,monitor,feed", CLIENT)
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
         .start()
 }
@@ -224,10 +224,13 @@ fn a_grab_without_a_token_takes_nothing_however_large_it_is() {
 fn tokens_are_rotated_while_the_node_sells() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("client.tokens");
-    let write = |tokens: &[&str]| fs::write(&file, tokens.join("\n")).expect("written");
-    write(&["# the order service", CLIENT]);
+    let write = |tokens: &[&str]| {
+        let lines: Vec<_> = tokens.iter().map(|token| format!("shop checkout {token}")).collect();
+        fs::write(&file, format!("# the order service\n{}", lines.join("\n"))).expect("written");
+    };
+    write(&[CLIENT]);
     let node = Node::builder()
-        .env("QIANG_HTTP__CLIENT_TOKENS", &format!("@{}", file.display()))
+        .env("QIANG_HTTP__TOKENS", &format!("@{}", file.display()))
         .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
         .start();
     node.with_token(ADMIN).promotion("A").create();
@@ -276,18 +279,17 @@ fn with_tokens_a_public_address_is_served_and_the_log_warns_of_plaintext() {
 
 #[test]
 fn invalid_tokens_stop_the_start_and_are_not_printed() {
-    let clients = "QIANG_HTTP__CLIENT_TOKENS";
+    let admins = "QIANG_HTTP__ADMIN_TOKENS";
     let cases = [
-        (clients, "0123456789abcdef", "16 characters"),
-        (clients, "0123456789abcdef 0123456789abcdef", "characters other"),
-        (clients, "@/no/such/file", "/no/such/file"),
-        (clients, ADMIN, "http.admin_tokens"),
+        (admins, "0123456789abcdef", ["http.admin_tokens", "16 characters"]),
+        (admins, "0123456789abcdef 0123456789abcdef", ["http.admin_tokens", "characters other"]),
+        (admins, "@/no/such/file", ["http.admin_tokens", "/no/such/file"]),
+        ("QIANG_HTTP__CLIENT_TOKENS", CLIENT, ["CLIENT_TOKENS", "is not a setting"]),
     ];
     for (variable, value, named) in cases {
-        let node =
-            Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", ADMIN).env(variable, value).prepare();
+        let node = Node::builder().env(variable, value).prepare();
         let run = node.serve_and_fail(true);
-        run.fails_naming(2, &["http.client_tokens", named]);
+        run.fails_naming(2, &named);
         assert!(value.starts_with('@') || !run.stderr.contains(value), "{run}");
         assert!(!node.data_dir().exists(), "nothing was created");
     }
@@ -325,7 +327,7 @@ fn printed_settings_and_file_errors_contain_no_token() {
         let run = run(Command::new(binary())
             .args(arguments)
             .env_remove("QIANG_SERVER")
-            .env("QIANG_HTTP__CLIENT_TOKENS", CLIENT));
+            .env("QIANG_PEER__SECRET", CLIENT));
         for token in [CLIENT, ADMIN] {
             assert!(
                 !run.stdout.contains(token) && !run.stderr.contains(token),

@@ -134,7 +134,7 @@ fn tokens_and_the_certificate_are_reloaded_independently() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&file, LEAKED).expect("written");
     let setting = format!("@{}", file.path().display());
-    let builder = Node::builder().env("QIANG_HTTP__CLIENT_TOKENS", &setting);
+    let builder = Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", &setting);
     let node = start(&authority, builder);
     let server = format!("https://{}", node.http_address());
     let ca = authority.file("authority.pem");

@@ -38,7 +38,7 @@ fn emptying_a_token_file_revokes_its_last_token_and_opens_nothing() {
     let file = NamedTempFile::new().expect("a temporary file");
     fs::write(&file, token("leaked")).expect("written");
     let setting = format!("@{}", file.path().display());
-    let builder = Node::builder().env("QIANG_HTTP__CLIENT_TOKENS", &setting);
+    let builder = Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", &setting);
     let mut node = builder.start();
     let leaked = node.with_token(&token("leaked"));
     leaked.get("/v1/orders").expect(200);
@@ -49,7 +49,7 @@ fn emptying_a_token_file_revokes_its_last_token_and_opens_nothing() {
         leaked.get("/v1/orders").refused(401, "unauthorised");
     };
     reload(&node);
-    assert!(node.log().contains("http.client_tokens contain no token"));
+    assert!(node.log().contains("http.admin_tokens contain no token"));
     admits_nobody(&node);
     node.kill();
     node.restart();
@@ -60,7 +60,7 @@ fn emptying_a_token_file_revokes_its_last_token_and_opens_nothing() {
 fn long_polls_and_streams_end_when_their_token_loses_its_role() {
     let RoleNode { node, file, .. } = RoleNode::start(Node::builder());
     let poll = "GET /v1/flows?promotion_id=A&order_id=o-1&wait_ms=60000";
-    let mut polls = ["feed", "admin", "client"].map(|role| open(&node, poll, role));
+    let mut polls = ["feed", "admin", "unnamed-admin"].map(|role| open(&node, poll, role));
     let mut changes = open(&node, "GET /v1/changes?after=now&wait_ms=60000", "feed");
     let mut streams = ["monitor", "support"].map(|role| open(&node, "GET /v1/events", role));
     for stream in &mut streams {
@@ -123,15 +123,15 @@ fn an_open_connection_does_not_keep_a_revoked_token_alive() {
     for connection in [&mut fast, &mut by_hyper] {
         assert_eq!(send_grab(connection, "checkout", "o-3"), 401);
     }
-    let client = node.with_token(&token("client"));
-    assert_eq!(client.promotion_by_id("A").remaining(), 99);
+    let admin = node.with_token(&token("unnamed-admin"));
+    assert_eq!(admin.promotion_by_id("A").remaining(), 99);
 }
 
 #[test]
 fn a_redis_connection_is_closed_with_its_token_and_follows_its_roles() {
     let roles_node = RoleNode::start(Node::builder());
     let [mut idle, mut in_transaction, mut demoted, mut kept] =
-        ["monitor", "checkout", "admin", "client"].map(|role| roles_node.redis_client(role));
+        ["monitor", "checkout", "admin", "unnamed-admin"].map(|role| roles_node.redis_client(role));
     let grab = "GRAB o-1 alice 203.0.113.9 app A 1";
     assert_eq!(in_transaction.pipeline(&["MULTI", grab]), ["OK", "QUEUED"]);
     // A failed attempt leaves the present token in effect.

@@ -23,21 +23,20 @@ const NAMED_ROLES: [&str; 6] = ["monitor", "checkout", "support", "merchandiser"
 /// Needs no token.
 const PUBLIC: &str = "public";
 
-const EVERY_ROLE: &str = "monitor checkout support merchandiser feed client";
+const EVERY_ROLE: &str = "monitor checkout support merchandiser feed";
 
-/// Each operation, and the roles that may use it besides `admin`. `client` stands for the tokens of
-/// `http.client_tokens`, whose rights must never change.
+/// Each operation, and the roles that may use it besides `admin`.
 #[rustfmt::skip]
 const TABLE: &[(&str, &str)] = &[
-    ("POST /v1/grabs", "checkout client"),
-    ("POST /v1/batch", "checkout support client"),
-    ("GET /v1/orders", "support client"),
-    ("GET /v1/orders.csv", "support client"),
-    ("GET /v1/orders/{}", "checkout support feed client"),
-    ("PATCH /v1/orders/{}", "support client"),
-    ("POST /v1/orders/{}/confirm", "checkout client"),
-    ("POST /v1/orders/{}/settle", "checkout client"),
-    ("POST /v1/orders/{}/cancel", "checkout support client"),
+    ("POST /v1/grabs", "checkout"),
+    ("POST /v1/batch", "checkout support"),
+    ("GET /v1/orders", "support"),
+    ("GET /v1/orders.csv", "support"),
+    ("GET /v1/orders/{}", "checkout support feed"),
+    ("PATCH /v1/orders/{}", "support"),
+    ("POST /v1/orders/{}/confirm", "checkout"),
+    ("POST /v1/orders/{}/settle", "checkout"),
+    ("POST /v1/orders/{}/cancel", "checkout support"),
     ("POST /v1/pins/{}/erase", "support"),
     ("GET /v1/promotions", EVERY_ROLE),
     ("GET /v1/promotions.csv", EVERY_ROLE),
@@ -58,17 +57,17 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/promotions/{}/discard", "merchandiser"),
     ("POST /v1/promotions/{}/call-off", ""),
     ("DELETE /v1/promotions/{}", ""),
-    ("GET /v1/timeline", "monitor merchandiser client"),
-    ("GET /v1/changes", "feed client"),
-    ("GET /v1/changes/snapshot", "feed client"),
-    ("GET /v1/flows", "feed client"),
-    ("GET /v1/config", "monitor feed client"),
-    ("GET /v1/config/history", "monitor feed client"),
+    ("GET /v1/timeline", "monitor merchandiser"),
+    ("GET /v1/changes", "feed"),
+    ("GET /v1/changes/snapshot", "feed"),
+    ("GET /v1/flows", "feed"),
+    ("GET /v1/config", "monitor feed"),
+    ("GET /v1/config/history", "monitor feed"),
     ("PUT /v1/config", ""),
     ("POST /v1/config/rollback", ""),
-    ("GET /v1/cluster", "monitor feed client"),
-    ("GET /v1/cluster/checks", "monitor feed client"),
-    ("GET /v1/cluster/moves", "monitor feed client"),
+    ("GET /v1/cluster", "monitor feed"),
+    ("GET /v1/cluster/checks", "monitor feed"),
+    ("GET /v1/cluster/moves", "monitor feed"),
     ("POST /v1/cluster/nodes", ""),
     ("DELETE /v1/cluster/nodes/{}", ""),
     ("POST /v1/cluster/nodes/{}/drain", ""),
@@ -80,13 +79,13 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/take-over", ""),
     ("POST /v1/cluster/finalize-upgrade", ""),
     ("POST /v1/cluster/recover", ""),
-    ("POST /v1/cluster/sinks", "feed client"),
+    ("POST /v1/cluster/sinks", "feed"),
     ("POST /v1/cluster/archivers", "feed"),
     ("POST /v1/cluster/snapshot", "feed"),
     ("GET /v1/cluster/log", "feed"),
     ("GET /v1/audit", "feed"),
     ("GET /v1/token", EVERY_ROLE),
-    ("GET /metrics", "monitor client"),
+    ("GET /metrics", "monitor"),
     ("GET /livez", PUBLIC),
     ("GET /readyz", PUBLIC),
     ("GET /openapi.json", PUBLIC),
@@ -96,17 +95,17 @@ const TABLE: &[(&str, &str)] = &[
 /// stand for a published script and its keys.
 #[rustfmt::skip]
 const COMMANDS: &[(&str, &str)] = &[
-    ("GRAB o-1 alice 203.0.113.9 app A 1", "checkout client"),
-    ("EVALSHA {grab} o-2", "checkout client"),
-    ("EVAL {grab} o-2", "checkout client"),
-    ("EVALSHA {rollback} o-3", "checkout support client"),
-    ("EVAL {rollback} o-3", "checkout support client"),
-    ("GRAB.ORDER o-1", "checkout support feed client"),
-    ("GRAB.CONFIRM o-1", "checkout client"),
-    ("GRAB.CANCEL o-1 user", "checkout support client"),
-    ("GRAB.CANCEL o-1 user REFUND", "support client"),
-    ("GRAB.TAKE o-1 A 2", "checkout support client"),
-    ("GRAB.TAKE o-1 A 2 REFUND", "support client"),
+    ("GRAB o-1 alice 203.0.113.9 app A 1", "checkout"),
+    ("EVALSHA {grab} o-2", "checkout"),
+    ("EVAL {grab} o-2", "checkout"),
+    ("EVALSHA {rollback} o-3", "checkout support"),
+    ("EVAL {rollback} o-3", "checkout support"),
+    ("GRAB.ORDER o-1", "checkout support feed"),
+    ("GRAB.CONFIRM o-1", "checkout"),
+    ("GRAB.CANCEL o-1 user", "checkout support"),
+    ("GRAB.CANCEL o-1 user REFUND", "support"),
+    ("GRAB.TAKE o-1 A 2", "checkout support"),
+    ("GRAB.TAKE o-1 A 2 REFUND", "support"),
     ("HGETALL C_A_0", EVERY_ROLE),
     ("HGET C_A_0 b", EVERY_ROLE),
     ("HMGET C_A_0 o b", EVERY_ROLE),
@@ -149,7 +148,7 @@ pub(crate) fn token(name: &str) -> String {
     format!("{name}-0123456789abcdef0123456789abcdef")
 }
 
-/// A node with one token for each role, named after the role, and the unnamed tokens `client` and
+/// A node with one token for each role, named after the role, and the unnamed token
 /// `unnamed-admin`. It has the promotion `A`.
 pub(crate) struct RoleNode {
     pub(crate) node: Node,
@@ -165,7 +164,6 @@ impl RoleNode {
         let redis = format!("127.0.0.1:{}", free_port());
         let node = builder
             .env("QIANG_HTTP__TOKENS", &format!("@{}", file.path().display()))
-            .env("QIANG_HTTP__CLIENT_TOKENS", &token("client"))
             .env("QIANG_HTTP__ADMIN_TOKENS", &token("unnamed-admin"))
             .env("QIANG_REDIS__LISTEN", &redis)
             .start();
@@ -186,7 +184,7 @@ impl RoleNode {
 
 /// All kinds of caller. `none` sends no token, and the token of `unknown` is not configured.
 fn callers() -> impl Iterator<Item = &'static str> {
-    let others = ["client", "unnamed-admin", "none", "unknown"];
+    let others = ["unnamed-admin", "none", "unknown"];
     NAMED_ROLES.into_iter().chain(others)
 }
 
@@ -295,7 +293,7 @@ fn each_element_of_a_batch_needs_the_role_of_its_route() {
     for (role, expected) in [
         ("checkout", [200, 200, 200, 409, 403]),
         ("support", [403, 403, 200, 409, 200]),
-        ("client", [200, 200, 200, 409, 200]),
+        ("admin", [200, 200, 200, 409, 200]),
     ] {
         let [new, held, other, paid] = [1, 2, 3, 4].map(|number| format!("{role}-{number}"));
         for order in [&held, &other, &paid] {

@@ -140,7 +140,7 @@ fn tokens_grant_the_same_access_as_over_http() {
     let tokens = folder.path().join("tokens");
     fs::write(&tokens, CLIENT).expect("a file");
     let named = format!("@{}", tokens.display());
-    let (node, address) = serving(Node::builder().env("QIANG_HTTP__CLIENT_TOKENS", &named));
+    let (node, address) = serving(Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", &named));
     let grab = "GRAB o-1 alice 203.0.113.9 app A 1";
     let call = "HGETALL C_A_0";
     let mut redis = RedisClient::connect(&address);

@@ -187,7 +187,7 @@ fn only_an_admin_sees_the_orders_of_an_ip_address() {
     let client = "client-0123456789abcdef0123456789abcdef";
     let admin = "admin-0123456789abcdef0123456789abcdef";
     let node = Node::builder()
-        .env("QIANG_HTTP__CLIENT_TOKENS", client)
+        .named_token("shop", "checkout", client)
         .env("QIANG_HTTP__ADMIN_TOKENS", admin)
         .start();
     let (client, admin) = (node.with_token(client), node.with_token(admin));

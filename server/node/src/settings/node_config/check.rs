@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 
-use qiang_engine::routing::{LogLayout, SHARDS};
+use qiang_engine::routing::SHARDS;
 use qiang_raft::NODES_MAX;
 
 use super::NodeConfig;
@@ -121,10 +121,6 @@ impl EffectiveConfig {
     fn check_limits(&self) -> Result<(), NodeConfigError> {
         let NodeConfig { http, storage, memory, runtime, .. } = &self.config;
 
-        if storage.logs != 0 && LogLayout::over(storage.logs).is_none() {
-            let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
-            return Err(self.invalid("storage.logs", &storage.logs, detail));
-        }
         if !(MEMTABLE_BYTES_MIN..=MEMTABLE_BYTES_MAX).contains(&storage.memtable_bytes) {
             let detail = format!("must be {MEMTABLE_BYTES_MIN} to {MEMTABLE_BYTES_MAX}");
             return Err(self.invalid("storage.memtable_bytes", &storage.memtable_bytes, &detail));
@@ -166,7 +162,6 @@ impl EffectiveConfig {
         let http = &self.config.http;
         let results = [
             ("http.tokens", http.tokens.files().map(drop)),
-            ("http.client_tokens", http.client_tokens.check()),
             ("http.admin_tokens", http.admin_tokens.check()),
         ];
         for (key, result) in results {
@@ -180,7 +175,7 @@ impl EffectiveConfig {
         for (key, listen) in self.config.callers_listen() {
             if !listen.ip().is_loopback() && !http.has_tokens() {
                 let detail = "others can reach it: without tokens only a loopback address is served; \
-                              set http.tokens, or http.admin_tokens and http.client_tokens";
+                              set http.tokens or http.admin_tokens";
                 return Err(self.invalid(key, &listen, detail));
             }
         }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use qiang_api::{tokens, units};
 use serde::Deserialize;
+use toml::de::{DeTable, DeValue, Deserializer};
 
 use super::service_links::is_service_link;
 use super::{NodeConfig, SECTIONS};
@@ -145,14 +146,35 @@ pub struct EffectiveConfig {
     sources: BTreeMap<String, SettingSource>,
     /// The settings for which a variable or a flag has replaced the file's value by another one.
     overridden: Vec<String>,
+    /// The value of [`DEFAULT_DATA_DIR`].
+    default_data_dir: Option<String>,
 }
 
 impl EffectiveConfig {
-    /// Merges the file, the environment and the flags, in increasing order of precedence.
+    /// The settings of a node that is about to start: [merged](Self::merge) and validated.
     ///
     /// # Errors
     /// See [`NodeConfigError`]. The error names the invalid setting and its source.
     pub fn load(
+        file: Option<&Path>,
+        environment: impl IntoIterator<Item = (String, String)>,
+        flags: &[FlagSetting],
+    ) -> Result<Self, NodeConfigError> {
+        let effective = Self::merge(file, environment, flags)?;
+
+        effective.check()?;
+        if let Some(default) = &effective.default_data_dir {
+            effective.check_default_is_unused(Path::new(default))?;
+        }
+        Ok(effective)
+    }
+
+    /// Merges the file, the environment and the flags, in increasing order of precedence. It checks
+    /// the keys and the types of their values, but not whether a node could start with them.
+    ///
+    /// # Errors
+    /// See [`NodeConfigError`]. The error names the invalid setting and its source.
+    pub fn merge(
         file: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
         flags: &[FlagSetting],
@@ -203,13 +225,7 @@ impl EffectiveConfig {
 
         let config = NodeConfig::deserialize(given)
             .expect("the file and every value after it were understood");
-        let effective = Self { config, sources, overridden };
-
-        effective.check()?;
-        if let Some(default) = &default_data_dir {
-            effective.check_default_is_unused(Path::new(default))?;
-        }
-        Ok(effective)
+        Ok(Self { config, sources, overridden, default_data_dir })
     }
 
     /// Fails if the file leads the node away from data in the `default` directory. Images up to
@@ -406,8 +422,11 @@ fn read_file(
         detail: describe_toml_error(error, &text),
     };
 
-    toml::from_str::<NodeConfig>(&text).map_err(invalid_file)?;
-    let given: toml::Table = toml::from_str(&text).map_err(invalid_file)?;
+    let mut document = DeTable::parse(&text).map_err(invalid_file)?;
+    remove_former_defaults(document.get_mut());
+
+    NodeConfig::deserialize(Deserializer::from(document.clone())).map_err(invalid_file)?;
+    let given = toml::Table::deserialize(Deserializer::from(document)).map_err(invalid_file)?;
 
     for (section, fields) in &given {
         for field in fields.as_table().into_iter().flat_map(toml::Table::keys) {
@@ -415,6 +434,21 @@ fn read_file(
         }
     }
     Ok(given)
+}
+
+/// Removes two keys that are no settings, if they have the values with which `--print-config` once
+/// wrote them into every file. With any other value, they are unknown keys.
+fn remove_former_defaults(document: &mut DeTable<'_>) {
+    let mut remove_if = |section: &str, field: &str, is_default: fn(&DeValue<'_>) -> bool| {
+        if let Some(DeValue::Table(fields)) = document.get_mut(section).map(toml::Spanned::get_mut)
+            && fields.get(field).is_some_and(|value| is_default(value.get_ref()))
+        {
+            fields.remove(field);
+        }
+    };
+
+    remove_if("http", "client_tokens", |value| value.as_str() == Some(""));
+    remove_if("storage", "logs", |value| value.as_integer().is_some_and(|it| it.as_str() == "0"));
 }
 
 /// Describes a TOML error with its line number. The line itself is omitted, because it may contain

@@ -92,11 +92,9 @@ section! {
         /// "@" followed by the path of a file of named tokens, or a list of such files. Each line
         /// is `NAME ROLE[,ROLE] TOKEN`, as `qiang token new` prints it. SIGHUP reloads them.
         tokens: TokenList = TokenList::default(),
-        /// Tokens that may grab, handle orders and read. Give one token or a list; each has 32
-        /// to 128 characters. "@" followed by a path reads the tokens from that file, one per
-        /// line. SIGHUP reloads the file.
-        client_tokens: TokenList = TokenList::default(),
-        /// Tokens that may do everything, in the same format as `client_tokens`.
+        /// Unnamed tokens that may do everything. Give one token or a list; each has 32 to 128
+        /// characters. "@" followed by a path reads the tokens from that file, one per line.
+        /// SIGHUP reloads the file.
         admin_tokens: TokenList = TokenList::default(),
         /// Whether a node without tokens serves requests that a proxy has forwarded. They get
         /// admin rights, so set it only if the proxy authenticates every client. It has no effect
@@ -210,9 +208,6 @@ section! {
 section! {
     /// The Raft log on disk.
     StorageSection {
-        /// Has no effect, because all shards share one log. The values 0, 1, 2, 4, 8 and 16 are
-        /// accepted for compatibility.
-        logs: u16 = 0,
         /// The size of one RocksDB memtable, and so roughly of one write-ahead log file. Up to
         /// four memtables exist when the flushes fall behind.
         memtable_bytes: usize as "bytes" = qiang_storage::Options::default().memtable_bytes,
@@ -358,7 +353,7 @@ const SECTIONS: [(&str, Docs); 10] = [
 impl HttpSection {
     /// Whether clients must present a token.
     pub fn has_tokens(&self) -> bool {
-        !(self.tokens.is_empty() && self.client_tokens.is_empty() && self.admin_tokens.is_empty())
+        !(self.tokens.is_empty() && self.admin_tokens.is_empty())
     }
 
     /// The paths of the certificate and key, if TLS for clients is enabled.

@@ -55,11 +55,16 @@ fn connections_have_their_own_threads_unless_only_one_is_configured() {
 }
 
 #[test]
-fn formerly_valid_log_counts_are_accepted() {
-    for logs in [0, 1, 2, 4, 8, 16] {
-        load(&format!("[storage]\nlogs = {logs}\n"), &[], &[]).unwrap();
-    }
-    load("[storage]\nlogs = 3\n", &[], &[]).unwrap_err();
+fn saved_settings_may_have_the_former_keys_only_with_their_defaults() {
+    let saved = load("[http]\nclient_tokens = \"\"\n[storage]\nlogs = 0\n", &[], &[]).unwrap();
+    assert_eq!(saved.config, NodeConfig::default());
+    assert!(saved.given().is_empty());
+
+    let with_tokens = "[storage]\nlogs = 0\n[http]\nclient_tokens = \"@/etc/qiang/clients\"\n";
+    refused(load(with_tokens, &[], &[]), &["line 4", "unknown field `client_tokens`"]);
+    refused(load("[storage]\nlogs = 4\n", &[], &[]), &["line 2", "unknown field `logs`"]);
+    let variable = "QIANG_HTTP__CLIENT_TOKENS";
+    refused(load("", &[(variable, "@/etc/qiang/clients")], &[]), &[variable, "not a setting"]);
 }
 
 #[test]
@@ -207,9 +212,9 @@ fn token_errors_do_not_reveal_tokens() {
         assert!(!result.as_ref().unwrap_err().to_string().contains(secret));
         refused(result, parts);
     };
-    let variable = [("QIANG_HTTP__CLIENT_TOKENS", secret)];
-    assert_error(load("", &variable, &[]), &["http.client_tokens", "QIANG_HTTP__CLIENT_TOKENS"]);
-    for wrong in ["client_token = \"S\"", "client_tokens = [\n\"S=\" 1]"] {
+    let variable = [("QIANG_HTTP__ADMIN_TOKENS", secret)];
+    assert_error(load("", &variable, &[]), &["http.admin_tokens", "QIANG_HTTP__ADMIN_TOKENS"]);
+    for wrong in ["client_tokens = \"S\"", "admin_tokens = [\n\"S=\" 1]"] {
         let text = format!("[http]\n{}\n", wrong.replace('S', secret));
         assert_error(load(&text, &[], &[]), &["line "]);
     }
