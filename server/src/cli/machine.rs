@@ -1,7 +1,8 @@
 //! The settings of this machine's node, which supply the defaults of other commands.
 //!
-//! Invariant: they never make a command fail, and they never supply a token.
+//! Invariant: they never supply a token, and invalid settings are never ignored.
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,6 @@ use qiang_api::tokens::TokenSource;
 use qiang_programs::client::address::ServerAddress;
 use qiang_programs::client::{Client, Trust};
 use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use qiang_server::settings::node_config::{EffectiveConfig, NodeConfig, NodeConfigError};
 
 const SETTINGS: &str = "/etc/qiang/node.toml";
@@ -21,20 +21,30 @@ pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-fn load() -> Result<EffectiveConfig, NodeConfigError> {
-    // A script may have variables of its own that start with `QIANG_`.
-    let settings = variables().filter(|(name, _)| name.contains("__"));
-    EffectiveConfig::load(Some(Path::new(SETTINGS)), settings, &[])
+/// The variables that are settings. A script may have others that start with `QIANG_`.
+fn setting_variables() -> impl Iterator<Item = (String, String)> {
+    variables().filter(|(name, _)| name.contains("__"))
 }
 
-/// This machine's settings, or the defaults if it has no usable ones.
-pub(super) fn settings() -> NodeConfig {
-    load().map(|loaded| loaded.config).unwrap_or_default()
+fn merge() -> Result<EffectiveConfig, NodeConfigError> {
+    EffectiveConfig::merge(Some(Path::new(SETTINGS)), setting_variables(), &[])
+}
+
+/// This machine's settings, or the defaults if this user can read none. They need not suffice to
+/// start a node, because the service may add its own variables and flags.
+pub(super) fn settings() -> Result<NodeConfig, Failure> {
+    match merge() {
+        Ok(merged) => Ok(merged.config),
+        Err(NodeConfigError::Read { source, .. }) if source.kind() != ErrorKind::InvalidData => {
+            Ok(NodeConfig::default())
+        }
+        Err(error) => Err(Failure::Usage(error.to_string())),
+    }
 }
 
 /// The data directory of this machine's service, if it has settings.
 pub(super) fn data_dir() -> Option<PathBuf> {
-    load().ok().map(|loaded| loaded.config.node.data_dir)
+    merge().ok().map(|merged| merged.config.node.data_dir)
 }
 
 /// Creates a client. The settings of the `local` node stand in for absent `servers` and `ca`.
@@ -70,15 +80,15 @@ fn address_of(node: &NodeConfig) -> ServerAddress {
     }
 }
 
-/// The settings from which a restored node takes its identity.
-pub(super) fn identity() -> NodeConfig {
-    let loaded = match load() {
+/// The settings from which a restored node takes its identity. Only a machine without the file
+/// gets the defaults, because they would make any machine node 1.
+pub(super) fn identity() -> Result<NodeConfig, Failure> {
+    let loaded = match EffectiveConfig::load(Some(Path::new(SETTINGS)), setting_variables(), &[]) {
         Ok(loaded) => loaded,
-        Err(NodeConfigError::Read { .. }) => return NodeConfig::default(),
-        Err(error) => {
-            print_stderr(format_args!("warning: the restore ignores {SETTINGS}: {error}"));
-            return NodeConfig::default();
+        Err(NodeConfigError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => {
+            return Ok(NodeConfig::default());
         }
+        Err(error) => return Err(Failure::Usage(error.to_string())),
     };
 
     let is_numbered = loaded.is_set("node.id");
@@ -90,5 +100,5 @@ pub(super) fn identity() -> NodeConfig {
     if !is_numbered && let Some((id, _)) = peers.find(|(_, peer)| **peer == address) {
         config.node.id = id;
     }
-    config
+    Ok(config)
 }

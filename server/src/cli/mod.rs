@@ -282,7 +282,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let mut out = Output::stdout(output);
     let is_copy = matches!(&cli.command, TopLevelCommand::Restore(args) if args.is_copy());
     let client = || {
-        let local = if is_copy { NodeConfig::default() } else { machine::settings() };
+        let local = if is_copy { NodeConfig::default() } else { machine::settings()? };
         machine::client(&local, &server, token.as_ref(), ca.as_deref())
     };
     let session = || {

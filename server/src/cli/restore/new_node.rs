@@ -66,7 +66,7 @@ impl NewNodeArgs {
         };
 
         // A copy must not take the place of this machine's node.
-        let mut config = if self.is_copy() { NodeConfig::default() } else { machine::identity() };
+        let mut config = if self.is_copy() { NodeConfig::default() } else { machine::identity()? };
         config.node.id = self.node_id.unwrap_or(config.node.id);
         let peer = self.peer.clone().unwrap_or_else(|| config.peer_address());
         if !names_port(&peer) {
