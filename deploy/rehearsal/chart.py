@@ -139,7 +139,7 @@ def rehearse(machine, load_seconds):
     targets = [f"https://{address.replace('127.0.0.1', SERVICE)}" for address in forwarded]
     token = secret_value(release.api, "qiang", "admin-token")
     sale = Sale(machine, targets, token, load_seconds, ca)
-    print(release.pods()[0].container.execute("qiang", "raft", "status", "--token", token))
+    print(release.pods()[0].container.execute("qiang", "status", "--token", token))
     sale.survived("the cluster formed with late DNS")
     release.restart_all()
     sale.survived("all pods were deleted, and restarted with new addresses")

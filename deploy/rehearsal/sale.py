@@ -42,7 +42,7 @@ class Sale:
         return json.loads(wait_until(f"{arguments} succeeds", lambda: self.qiang(*arguments, "-o", "json")))
 
     def status(self):
-        return self.read("raft", "status")
+        return self.read("status")
 
     def sold(self):
         promotions = self.read("promo", "list")["promotions"]

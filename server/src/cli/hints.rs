@@ -42,10 +42,7 @@ fn hint_for(typed: &str) -> Option<String> {
 
     // A reader who wants to add or drain a node does not expect that under `raft`.
     let raft = RaftCommand::augment_subcommands(Command::new("raft"));
-    let command = raft.find_subcommand(typed)?;
-    if command.is_hide_set() {
-        return None;
-    }
+    raft.find_subcommand(typed)?;
     let words = format!("qiang raft {typed}");
     Some(format!("run `{words}`"))
 }

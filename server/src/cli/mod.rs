@@ -50,7 +50,7 @@ use values::Prompt;
 
 use self::generate::{completions, man_pages};
 use self::node::{demo, health, reload, serve};
-use self::raft::{RaftCommand, SnapshotCommand};
+use self::raft::RaftCommand;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -313,13 +313,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Archive(args) => block_on(archive::run(args, client, &mut out)),
         TopLevelCommand::Restore(args) => block_on(restore::run(&args, client, prompt, &mut out)),
         TopLevelCommand::Raft(command) => block_on(raft::run(command, &mut session()?)),
-        TopLevelCommand::Status(args) => {
-            block_on(raft::run(RaftCommand::Status(args), &mut session()?))
-        }
-        TopLevelCommand::Backup(args) => {
-            let command = RaftCommand::Snapshot(SnapshotCommand::Save(args));
-            block_on(raft::run(command, &mut session()?))
-        }
+        TopLevelCommand::Status(args) => block_on(raft::status(args, &mut session()?)),
+        TopLevelCommand::Backup(args) => block_on(raft::backup(&args, &mut session()?)),
         TopLevelCommand::Token(token::TokenCommand::New(args)) => token::new(&args, &mut out),
         TopLevelCommand::Token(token::TokenCommand::Show) => block_on(token::show(&mut session()?)),
         TopLevelCommand::Health(args) => block_on(health::run(&args, &mut session()?)),

@@ -7,7 +7,7 @@ use clap::CommandFactory;
 
 use super::*;
 
-/// Collects every command with its full name, such as `qiang raft status`.
+/// Collects every command with its full name, such as `qiang raft wait`.
 fn commands(command: &clap::Command, words: &str, found: &mut Vec<(String, clap::Command)>) {
     found.push((words.to_owned(), command.clone()));
     for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {
@@ -106,30 +106,6 @@ fn has_flag(command: &clap::Command, flag: &str) -> bool {
 }
 
 #[test]
-fn the_help_and_the_guides_show_no_older_command() {
-    let (older, current): (Vec<_>, Vec<_>) =
-        (all().into_iter()).partition(|(_, command)| command.is_hide_set());
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let page = fs::read_to_string(docs.join("reference/older.md")).unwrap();
-    let mut found = Vec::new();
-    for folder in ["guides", "operations", "zh-CN"] {
-        texts(&docs.join(folder), &["md"], &mut found);
-    }
-    // An upgrade and a rollback run old binaries.
-    found.retain(|(path, _)| !path.ends_with("upgrade.md"));
-    for (words, mut command) in current {
-        found.push((words.into(), command.render_long_help().to_string()));
-    }
-    assert!(!older.is_empty());
-    for (name, _) in &older {
-        assert!(page.contains(name), "older.md lacks `{name}`");
-        for (place, text) in &found {
-            assert!(!text.contains(name), "{}: {name}", place.display());
-        }
-    }
-}
-
-#[test]
 fn commands_mentioned_in_messages_and_docs_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found =
@@ -201,7 +177,7 @@ fn every_command_takes_the_common_flags() {
         "qiang order cancel o-1 --yes",
         "qiang serve --print-config -o json",
         "qiang demo -o json",
-        "qiang raft status -o json --server n:1",
+        "qiang status -o json --server n:1",
         "qiang raft remove-node 5 --yes",
         "qiang order get o-1 --server https://n:1 --token abc --ca authority.pem",
         "qiang completions zsh",

@@ -72,11 +72,7 @@ fn rows(parent: &Command, parent_name: &str) -> String {
         let about = command.get_about().unwrap_or_default();
         format!("| `{name}` | {about} |\n{inner}")
     };
-    parent
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set())
-        .map(own_and_inner_rows)
-        .collect()
+    parent.get_subcommands().map(own_and_inner_rows).collect()
 }
 
 #[cfg(test)]
@@ -87,9 +83,8 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn the_list_has_inner_commands_but_no_older_names() {
+    fn the_list_has_inner_commands() {
         let list = markdown_list(&Cli::command());
         assert!(list.contains("| `qiang promo create` | Create a promotion |\n"));
-        assert!(!list.contains("snapshot restore"), "{list}");
     }
 }

@@ -26,28 +26,10 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
     /// The new leader; it must be a voter
-    #[arg(value_name = "ID")]
-    first: u64,
-    /// Earlier versions required a shard in front of the node.
-    #[arg(value_name = "NODE", hide = true)]
-    second: Option<u64>,
+    #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    node: u64,
     #[command(flatten)]
     waiting: WaitArgs,
-}
-
-impl TransferArgs {
-    /// The shard and the node from the arguments. The shard defaults to 0; any shard would do,
-    /// because all shards share one leader.
-    pub(super) fn shard_and_node(&self) -> Result<(u16, u64), Failure> {
-        let (shard, node) = self.second.map_or((0, self.first), |node| (self.first, node));
-        match u16::try_from(shard) {
-            Ok(shard) if shard < SHARDS && node > 0 => Ok((shard, node)),
-            _ if node == 0 => Err(Failure::Usage("there is no node 0: ids start at 1".to_owned())),
-            _ => Err(Failure::Usage(format!(
-                "there is no shard {shard}: give only the id of the node"
-            ))),
-        }
-    }
 }
 
 #[derive(Debug, Args)]
@@ -71,9 +53,10 @@ pub(crate) struct RebalanceArgs {
 pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
 
-    let (shard, node) = args.shard_and_node()?;
-    let path = format!("/v1/cluster/shards/{shard}/leader");
-    let response = client.post(&path, Some(&json!({"node_id": node}))).await?;
+    let node = args.node;
+    // Any shard would do, because all shards share one leader.
+    let path = "/v1/cluster/shards/0/leader";
+    let response = client.post(path, Some(&json!({"node_id": node}))).await?;
     let revision = revision(&response)?;
 
     let title = format!("moving leadership to node {node}");
@@ -87,35 +70,21 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
     }
 
     let progress = Progress::new(title, "steps");
-    let judge = |view: &ClusterView| transferred(view, shard, node);
-    let view = wait(client, revision, progress, judge).await?;
-
-    let shards = match planned_for(&view, node).count() {
-        count if count == view.shards.len() => "all".to_owned(),
-        count => format!("{count} of the"),
-    };
-    done(out, revision, &format!("node {node} leads {shards} shards"))
+    wait(client, revision, progress, |view| transferred(view, node)).await?;
+    done(out, revision, &format!("node {node} leads all shards"))
 }
 
-/// The shards that `node` should lead. That is all or none, except in an older cluster with several
-/// logs.
-fn planned_for(view: &ClusterView, node: u64) -> impl Iterator<Item = &GroupView> {
-    view.shards.iter().filter(move |group| group.planned_leader == Some(node))
-}
-
-/// Whether `node` leads yet. Fails if it is no longer the planned leader of `shard`.
-pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
-    let group = view
-        .shards
-        .get(usize::from(shard))
-        .ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
-    if group.planned_leader != Some(node) {
+/// Whether `node` leads yet. Fails if it is no longer the planned leader.
+pub(super) fn transferred(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
+    let sales =
+        view.shards.first().ok_or_else(|| Failure::Server("the node shows no shard".to_owned()))?;
+    if sales.planned_leader != Some(node) {
         return Err(Failure::Refused(
             "another client changed the leader of the shards in the meantime".to_owned(),
         ));
     }
 
-    let leads = planned_for(view, node).all(GroupView::is_led_as_planned);
+    let leads = sales.is_led_as_planned();
     Ok(Stage { blocked_by: view.absence_of_leader(node), ..Stage::of(usize::from(leads), 1) })
 }
 

@@ -26,10 +26,9 @@ use qiang_api::reply::cluster_view::RevisionJson;
 use serde_json::json;
 
 pub(super) use self::generations::with_server;
-pub(super) use self::snapshot::{
-    SaveArgs, SnapshotCommand, describe_backup, header_json, unusable,
-};
-pub(super) use self::status::StatusArgs;
+use self::snapshot::SnapshotCommand;
+pub(super) use self::snapshot::{SaveArgs, backup, describe_backup, header_json, unusable};
+pub(super) use self::status::{StatusArgs, run as status};
 use qiang_programs::client::ClientResponse;
 use qiang_programs::program::Failure;
 
@@ -42,9 +41,6 @@ use super::output::Output;
     qiang raft move-leaders --dc b"
 )]
 pub(crate) enum RaftCommand {
-    /// An older name of `qiang status`
-    #[command(hide = true, after_help = "Example:\n  qiang raft status")]
-    Status(StatusArgs),
     /// Wait until every node is ready and has caught up, so that one of them can be restarted
     #[command(
         after_help = "Example:\n  qiang raft wait\n  qiang raft wait --host 10.1.0.3 --timeout 30m\n\n\
@@ -122,7 +118,6 @@ struct WaitArgs {
 
 pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(), Failure> {
     let result = match command {
-        RaftCommand::Status(args) => status::run(args, session).await,
         RaftCommand::Wait(args) => readiness::run(&args, session).await,
         RaftCommand::AddNode(args) => nodes::add(&args, session).await,
         RaftCommand::RemoveNode(args) => nodes::remove(&args, session).await,
@@ -134,7 +129,9 @@ pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(
         RaftCommand::Recover(args) => recovery::run(&args, session).await,
         RaftCommand::TakeOver => generations::take_over(session).await,
         RaftCommand::FinalizeUpgrade => upgrade::finalize(session).await,
-        RaftCommand::Snapshot(command) => snapshot::run(command, session).await,
+        RaftCommand::Snapshot(SnapshotCommand::Status(args)) => {
+            snapshot::status(&args.file, &mut session.out)
+        }
     };
     result.map_err(|failure| failure.with_outcome_advice("or check `qiang status`"))
 }

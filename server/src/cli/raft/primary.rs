@@ -142,7 +142,7 @@ async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), 
     done(out, revision, "the primary data centre continues alone")
 }
 
-/// The line of `raft status` on where grabs are stored. It is a warning while that is one data
+/// The line of `qiang status` on where grabs are stored. It is a warning while that is one data
 /// centre.
 pub(super) fn status_line(view: &ClusterView) -> Option<String> {
     let primary = view.primary.as_ref()?;

@@ -28,9 +28,6 @@ use crate::cli::progress::{Progress, Stage};
     after_help = "Example:\n  qiang backup backup.qiang\n  qiang raft snapshot status backup.qiang"
 )]
 pub(crate) enum SnapshotCommand {
-    /// An older name of `qiang backup`
-    #[command(hide = true, after_help = "Example:\n  qiang raft snapshot save backup.qiang")]
-    Save(SaveArgs),
     /// Verify a backup file and show its contents; exit code 6 if it is damaged or truncated
     #[command(after_help = "Example:\n  qiang raft snapshot status backup.qiang\n\n\
         Offline: no node is contacted. BYTES is the size of a group's state; the file also has a header and checksums.\n\
@@ -47,16 +44,14 @@ pub(crate) struct SaveArgs {
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotStatusArgs {
     /// The backup file
-    file: PathBuf,
+    pub(super) file: PathBuf,
 }
 
-pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Result<(), Failure> {
-    match command {
-        SnapshotCommand::Save(args) if means_stdout(&args.file) => {
-            save_to_stdout(&session.client).await
-        }
-        SnapshotCommand::Save(args) => save(&args.file, session).await,
-        SnapshotCommand::Status(args) => status(&args.file, &mut session.out),
+pub(crate) async fn backup(args: &SaveArgs, session: &mut Session) -> Result<(), Failure> {
+    if means_stdout(&args.file) {
+        save_to_stdout(&session.client).await
+    } else {
+        save(&args.file, session).await
     }
 }
 
@@ -139,7 +134,7 @@ async fn receive(file: File, name: &Path, client: &Client) -> Result<SavedBackup
     save_backup(client, file, name, on_progress).await
 }
 
-fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
+pub(super) fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     let contents = inspect(file).map_err(|error| unusable(file, &error))?;
     if out.is_json() {
         return out.json(&contents_json(&contents).to_string());

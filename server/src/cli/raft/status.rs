@@ -27,7 +27,7 @@ pub(crate) struct StatusArgs {
 const COLUMNS: [&str; 10] =
     [">ID", "NAME", "DC", "ADDRESS", "STATE", "VOTER", "ROLE", ">COMMIT", ">LAG", ">DISK-FREE"];
 
-pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     let path = if args.stale {
         client.require_one_node("qiang status --stale")?;

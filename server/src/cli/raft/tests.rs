@@ -6,11 +6,9 @@ use qiang_programs::client::cluster_view::check_replicas_agree;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;
-use super::{
-    RaftCommand, leaders, listed, nodes, primary, recovery, redundancy, sales, status, upgrade,
-};
+use super::{leaders, listed, nodes, primary, recovery, redundancy, sales, status, upgrade};
+use crate::cli::Cli;
 use crate::cli::progress::{Progress, Stage};
-use crate::cli::{Cli, TopLevelCommand};
 
 fn node(id: u64, dc: &str, state: &str, leads: u64) -> Value {
     json!({
@@ -503,16 +501,13 @@ fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
 #[test]
 fn shards_are_transferred_when_their_new_leader_leads_them() {
     let mut cluster = cluster();
-    let stage = |cluster: &Value| leaders::transferred(&view(cluster), 0, 3).unwrap();
+    let stage = |cluster: &Value| leaders::transferred(&view(cluster), 3).unwrap();
     set_for_shards(&mut cluster, "planned_leader", &json!(3));
     assert_eq!(stage(&cluster), Stage::of(0, 1));
     set_for_shards(&mut cluster, "leader", &json!(3));
     assert_eq!(stage(&cluster), Stage::of(1, 1));
-    // The other log of an older cluster is not waited for.
-    cluster["shards"][1]["planned_leader"] = json!(4);
-    assert_eq!(stage(&cluster), Stage::of(1, 1));
     cluster["shards"][0]["planned_leader"] = json!(4);
-    assert!(leaders::transferred(&view(&cluster), 0, 3).is_err());
+    assert!(leaders::transferred(&view(&cluster), 3).is_err());
 }
 
 #[test]
@@ -702,33 +697,16 @@ fn invalid_numbers_and_missing_flags_are_usage_errors() {
         "qiang raft remove-node x",
         "qiang raft remove-node",
         "qiang raft remove-node 4 --host 10.1.0.1",
-        "qiang raft transfer-leader meta 1",
+        "qiang raft transfer-leader 0",
+        "qiang raft transfer-leader 3 2",
         "qiang raft transfer-leader",
         "qiang raft move-leaders",
         "qiang raft drain",
         "qiang raft recover",
-        "qiang raft status --fresh",
+        "qiang raft status",
+        "qiang raft snapshot save backup.qiang",
     ] {
         let error = Cli::try_parse_from(line.split(' ')).unwrap_err();
         assert_eq!(error.exit_code(), 2, "{line}");
-    }
-}
-
-#[test]
-fn a_transfer_takes_a_node_with_or_without_a_shard() {
-    let target = |arguments: &str| {
-        let line = format!("qiang raft transfer-leader {arguments}");
-        let TopLevelCommand::Raft(RaftCommand::TransferLeader(args)) =
-            Cli::parse_from(line.split(' ')).command
-        else {
-            panic!("{line} is another command");
-        };
-        args.shard_and_node().map_err(|failure| failure.exit_code())
-    };
-    assert_eq!(target("20"), Ok((0, 20)));
-    assert_eq!(target("3 2"), Ok((3, 2)));
-    assert_eq!(target("3 --no-wait 2"), Ok((3, 2)));
-    for wrong in ["0", "16 1", "3 0"] {
-        assert_eq!(target(wrong), Err(2), "{wrong}");
     }
 }

@@ -14,7 +14,7 @@ use crate::sim::Sim;
 /// What one running node says.
 pub struct Answer {
     pub id: u64,
-    /// `qiang raft status`.
+    /// `qiang status`.
     pub view: ClusterView,
     /// The line `nodes` of `qiang check`.
     check: CheckView,

@@ -27,7 +27,7 @@ impl Copies {
     pub fn take(sale: &Sale) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         let backup = home.path().join("backup").display().to_string();
-        sale.node.cli(&["raft", "snapshot", "save", &backup]).ok();
+        sale.node.cli(&["backup", &backup]).ok();
         let database = sale.database.url();
         for (name, arguments) in
             [(RESTORED, ["restore", &backup]), (REBUILT, ["restore", &database])]

@@ -246,7 +246,7 @@ fn the_cluster_knows_its_archiver_and_warns_of_one_that_has_stalled() {
     assert!(node.get("/metrics").text.contains(&metric));
     let report = serde_json::json!({"name": "/stuck", "stalled_ms": 600_000});
     assert_eq!(node.post("/v1/cluster/archivers", &report).status, 204);
-    let warnings = node.cli(&["raft", "status"]).stderr;
+    let warnings = node.cli(&["status"]).stderr;
     assert_eq!(warnings.matches("has stalled").count(), 1, "{warnings}");
     assert!(warnings.contains("the archiver of /stuck has stalled"));
 }

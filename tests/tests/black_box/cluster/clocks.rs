@@ -99,7 +99,7 @@ fn a_leader_whose_clock_is_ahead_starts_no_sale_early_and_all_nodes_report_the_s
     node.promotion("soon").starts_in_ms(500).create();
     wait_for_state(cluster.node(1), "soon", "active");
 
-    let status = qiang(&cluster, 2, &["raft", "status"]);
+    let status = qiang(&cluster, 2, &["status"]);
     let reported = status.stderr;
     assert!(reported.contains("node 1: its clock is "), "{reported}");
     assert!(reported.contains(" s ahead of the cluster time"), "{reported}");

@@ -79,7 +79,7 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
     let mut nodes = prepare(&["b", "a", "a"], 3, |node| node.env("QIANG_PEER__SECRET", SECRET));
     nodes[..2].iter_mut().for_each(|node| node.launch(false));
     wait_for_reason(&nodes[0], "2 of the 3 expected nodes have met");
-    let status = nodes[0].cli(&["raft", "status"]);
+    let status = nodes[0].cli(&["status"]);
     status.fails_naming(5, &["2 of the 3 expected nodes have met"]);
     for request in ["GET /readyz", "GET /v1/cluster"] {
         let proxied = send(&nodes[0], request, "X-Forwarded-For: 203.0.113.9", "");

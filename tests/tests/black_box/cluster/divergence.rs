@@ -68,7 +68,7 @@ fn a_node_with_grabs_that_the_cluster_has_lost_is_reported_everywhere() {
         let is_reported = response.status == 503 && is_named;
         is_reported.then_some(()).ok_or(response.text)
     });
-    let status = qiang(&cluster, 3, &["raft", "status"]);
+    let status = qiang(&cluster, 3, &["status"]);
     status.fails_naming(6, &advice);
     assert!(status.stdout.contains("diverged"), "{status}");
     qiang(&cluster, 3, &["flows", "verify"]).fails_naming(6, &advice);

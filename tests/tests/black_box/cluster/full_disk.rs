@@ -218,10 +218,10 @@ fn a_primary_sells_alone_while_the_other_data_centre_has_no_room() {
     wait_for_state(leader, "both");
 }
 
-/// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum when
+/// Runs `qiang status` until every group has a quorum. A leader briefly reports no quorum when
 /// a heartbeat response is late.
 fn status(cluster: &Cluster) -> Run {
     wait_until(FAILS_OVER_WITHIN, "every group has a quorum", || {
-        qiang(cluster, 1, &["raft", "status"]).if_ok()
+        qiang(cluster, 1, &["status"]).if_ok()
     })
 }

@@ -245,7 +245,7 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
                 .map(drop)
                 .ok_or_else(|| shown["second_life"].to_string())
         });
-        let status = cluster.node(node).cli(&["raft", "status"]);
+        let status = cluster.node(node).cli(&["status"]);
         status.fails_naming(6, &["split brain"]);
     }
     let is_ready = |node: u64| cluster.node(node).get("/readyz").status == 200;

@@ -107,7 +107,7 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
             .ok_or_else(|| ready.to_string())
     });
     assert_eq!(ready.status, 503, "{ready}");
-    old.cli(&["raft", "status"]).fails_naming(6, &["node 3 is out of the cluster"]);
+    old.cli(&["status"]).fails_naming(6, &["node 3 is out of the cluster"]);
     old.kill();
     refused(&cluster, 2, &["remove-node", "3", "--yes"], "node_not_found");
     let new = cluster.start_joining(Node::builder().node_id(3, "b"));
@@ -115,7 +115,7 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     let recover = ["raft", "recover", "--dc", "b", "--yes"];
     let own = new.peer_address();
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
-    new.cli(&["raft", "status"]).fails_naming(6, &["node 3 waits to be added", &add.join(" ")]);
+    new.cli(&["status"]).fails_naming(6, &["node 3 waits to be added", &add.join(" ")]);
     new.cli(&recover).fails_naming(1, &["node 3 has not been added"]);
     let added = qiang(&cluster, 1, &add);
     assert!(added.ok().contains("node 3 serves and votes"), "{added}");

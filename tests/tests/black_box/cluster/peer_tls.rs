@@ -96,7 +96,7 @@ fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
     let expiry = r#"qiang_certificate_expiry_timestamp_seconds{certificate="peer"} 978307200"#;
     let warning = "warning: the peer certificate of node 1 expired at 2001-01-01";
     let is_reported = || {
-        let status = node.cli(&["raft", "status"]).stderr;
+        let status = node.cli(&["status"]).stderr;
         [node.get("/metrics").text.contains(expiry), status.contains(warning)]
     };
     let reload = |from: &TestCa, names: &[&str], logged: &str| {

@@ -14,12 +14,12 @@ fn with_primary() -> Cluster {
     cluster
 }
 
-/// Runs `qiang raft status` until it has the reports of all running nodes. It shows a stalled node
+/// Runs `qiang status` until it has the reports of all running nodes. It shows a stalled node
 /// as unreachable.
 #[track_caller]
 fn status(cluster: &Cluster, id: u64) -> Run {
     wait_until(FAILS_OVER_WITHIN, "the running nodes respond", || {
-        let status = qiang(cluster, id, &["raft", "status"]);
+        let status = qiang(cluster, id, &["status"]);
         let absent = status.stdout.matches("unreachable").count();
         let is_complete = absent + cluster.running().count() == 4;
         let text = status.to_string();

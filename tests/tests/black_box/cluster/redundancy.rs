@@ -12,10 +12,10 @@ fn wait_for_metrics(node: &Node, lines: &[&str]) {
     });
 }
 
-/// The warnings of a successful `qiang raft status`.
+/// The warnings of a successful `qiang status`.
 #[track_caller]
 fn warnings(node: &Node) -> String {
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     status.ok();
     let lines = status.stderr.lines();
     lines.filter(|line| line.starts_with("warning")).collect()

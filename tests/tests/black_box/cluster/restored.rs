@@ -18,7 +18,7 @@ fn back_up(source: &Node) -> PathBuf {
     source.promotion("A").quantity(10).create();
     let file = source.scratch("backup");
     let path = file.to_str().expect("a UTF-8 path");
-    source.cli(&["raft", "snapshot", "save", path]).ok();
+    source.cli(&["backup", path]).ok();
     file
 }
 
@@ -80,7 +80,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     let advice = [&address, "flows export --data-dir", "qiang raft take-over"];
     assert!(advice.iter().all(|it| reason.contains(it)), "{reason}");
     let advice = [&address, "flows export --data-dir", "take-over --server "];
-    source.cli(&["raft", "status"]).fails_naming(6, &advice);
+    source.cli(&["status"]).fails_naming(6, &advice);
     assert!(source.log().contains(&address));
     let checked = source.cli(&["check"]).stdout;
     let finding = format!("the generation at {address} sells instead");
@@ -98,7 +98,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     }
     assert_eq!(source.post_text("/v1/cluster/snapshot", "").status, 503);
     sell(&new, "newer");
-    let status = new.cli(&["raft", "status"]);
+    let status = new.cli(&["status"]);
     status.fails_naming(6, &["split brain", &source.peer_address()]);
     // Winning a verdict lets no buyer in.
     new.grab("buyer", "buyer").of("A", 1).refused(503, "unavailable");
@@ -331,13 +331,13 @@ fn an_old_node_without_a_quorum_stops_nothing_and_is_recovered_only_by_force() {
         let is_known = view["other_generations"][0]["newer"] == true;
         is_known.then_some(()).ok_or_else(|| view.to_string())
     });
-    let status = old.cli(&["raft", "status"]);
+    let status = old.cli(&["status"]);
     status.fails_naming(6, &["the newer generation", &new.peer_address()]);
     let recovery = old.post("/v1/cluster/recover", &json!({"dc": "a"}));
     let refused = recovery.refused(409, "recovery_refused").to_string();
     assert!(refused.contains(&new.peer_address()), "{refused}");
     sell(&new, "new");
-    new.cli(&["raft", "status"]).ok();
+    new.cli(&["status"]).ok();
     // Force does not help it against a generation that is running.
     let forced = json!({"dc": "a", "force": true});
     old.post("/v1/cluster/recover", &forced).expect(200);

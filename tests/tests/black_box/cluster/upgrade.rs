@@ -160,7 +160,7 @@ fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
 #[test]
 fn a_new_cluster_has_no_upgrade_to_hold_or_to_finalize() {
     let node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").start();
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     status.ok();
     assert!(!status.stderr.contains("protocol"), "{status}");
     let finalized = node.cli(&["raft", "finalize-upgrade", "-o", "json"]).json();

@@ -9,7 +9,7 @@ use std::fs;
 use std::process::Command;
 
 /// Every command.
-const COMMANDS: [&str; 47] = [
+const COMMANDS: [&str; 46] = [
     "serve",
     "demo",
     "grab",
@@ -46,7 +46,6 @@ const COMMANDS: [&str; 47] = [
     "flows verify",
     "flows rebuild",
     "raft",
-    "raft status",
     "raft add-node",
     "raft remove-node",
     "raft drain",
@@ -145,7 +144,9 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         (&["serve", "--config", "/nonexistent/node.toml"], "/nonexistent/node.toml"),
         (&["flows", "verify", "--colour"], "--colour"),
         (&["raft", "add-node", "5", "--dc", "a"], "--address"),
-        (&["raft", "transfer-leader", "16", "1"], "16"),
+        (&["raft", "transfer-leader", "16", "1"], "unexpected argument '1'"),
+        (&["raft", "status"], "unrecognized subcommand 'status'"),
+        (&["raft", "snapshot", "save", "backup"], "unrecognized subcommand 'save'"),
         (&["raft", "remove-node", "meta"], "meta"),
         (&["raft", "move-leaders"], "--dc"),
         // The tutorial's words lead to their commands.
@@ -213,7 +214,7 @@ fn an_unreachable_node_exits_with_3_and_names_the_address() {
         &["promo", "get", "A"],
         &["order", "get", "o-1"],
         &["config", "get"],
-        &["raft", "status"],
+        &["status"],
         &["raft", "drain", "1"],
     ] {
         let run = node.cli(arguments);
@@ -536,9 +537,9 @@ fn a_running_node_is_verified_with_a_json_report() {
 #[test]
 fn a_single_node_is_a_cluster_that_refuses_to_remove_its_only_node() {
     let node = Node::start();
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     assert_eq!(status.ok().lines().count(), 2, "{status}");
-    let reported = node.cli(&["raft", "status", "--stale", "-o", "json"]);
+    let reported = node.cli(&["status", "--stale", "-o", "json"]);
     reported.ok();
     let reported = reported.json();
     assert_eq!(

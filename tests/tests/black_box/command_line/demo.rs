@@ -139,19 +139,23 @@ impl Demo {
 
     /// Runs `qiang raft ARGUMENTS` against node `id`.
     fn raft(&self, id: usize, arguments: &[&str]) -> Run {
+        self.cli(id, &[&["raft"], arguments].concat())
+    }
+
+    /// Runs `qiang ARGUMENTS` against node `id`.
+    fn cli(&self, id: usize, arguments: &[&str]) -> Run {
         run(Command::new(binary())
-            .arg("raft")
             .args(arguments)
             .env("QIANG_SERVER", self.address(id))
             .env("NO_COLOR", "1"))
     }
 
-    /// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum
+    /// Runs `qiang status` until every group has a quorum. A leader briefly reports no quorum
     /// when a heartbeat response is late.
     fn status(&self, id: usize, more: &[&str]) -> Run {
         let arguments = [&["status"], more].concat();
         wait_until(FAILS_OVER_WITHIN, "every group has a quorum", || {
-            self.raft(id, &arguments).if_ok()
+            self.cli(id, &arguments).if_ok()
         })
     }
 
@@ -470,13 +474,13 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     demo.raft(1, &["move-leaders", "--dc", "b"]).ok();
     demo.wait_for_leads(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
     demo.raft(1, &["move-leaders", "--dc", "nowhere"]).fails_naming(1, &["nowhere"]);
-    let moved = demo.raft(2, &["transfer-leader", "3", "1"]);
+    let moved = demo.raft(2, &["transfer-leader", "1"]);
     assert_eq!(moved.ok().trim(), "node 1 leads all shards");
     assert!(moved.stderr.ends_with("to node 1: done\n"), "{moved}");
     assert!(!moved.stderr.contains("shards"), "{moved}");
     demo.wait_for_leads(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     assert_eq!(demo.cluster(4)["shards"][3]["leader"], 1);
-    demo.raft(2, &["transfer-leader", "3", "9"]).fails_naming(1, &["node_not_found"]);
+    demo.raft(2, &["transfer-leader", "9"]).fails_naming(1, &["node_not_found"]);
     let planned = demo.raft(2, &["rebalance", "--dry-run", "-o", "json"]);
     planned.ok();
     let moves = planned.json()["moves"].as_array().cloned();
@@ -490,7 +494,7 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     demo.client(1).grab("o-1", "alice").of("open", 1).granted();
     demo.kill(4);
     let to_the_dead = wait_until(FAILS_OVER_WITHIN, "the transfer is accepted", || {
-        demo.raft(2, &["transfer-leader", "0", "4", "--no-wait"]).if_ok()
+        demo.raft(2, &["transfer-leader", "4", "--no-wait"]).if_ok()
     });
     let has_reason = to_the_dead.stderr.contains("node 4 is unreachable");
     assert!(has_reason, "{to_the_dead}");
@@ -562,11 +566,11 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     demo.raft(3, &["recover", "--dc", "b", "--yes"]).fails_naming(1, &["recovery_refused"]);
     demo.kill(1);
     demo.kill(2);
-    let status = demo.raft(3, &["status"]);
+    let status = demo.cli(3, &["status"]);
     status.fails_naming(6, &["2 of 2 groups"]);
     // A script that closes the pipe early gets the same exit code and message.
     let mut status_unread = Command::new(binary());
-    status_unread.args(["raft", "status", "--server", demo.address(3)]);
+    status_unread.args(["status", "--server", demo.address(3)]);
     run_with_closed_stdout(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);
     let silent = status.stdout.lines().filter(|line| line.contains("unreachable"));
     assert_eq!(silent.count(), 2, "{status}");

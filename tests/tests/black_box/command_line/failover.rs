@@ -124,7 +124,7 @@ fn every_node_is_named_if_none_responds() {
 #[test]
 fn commands_about_one_node_refuse_a_list() {
     let (first, second) = (dead_address(), dead_address());
-    for line in ["health", "raft status --stale", "raft recover --dc a --yes"] {
+    for line in ["health", "status --stale", "raft recover --dc a --yes"] {
         qiang(&[&first, &second], line).fails_naming(2, &["one node", "--server"]);
         // The flag replaces the list in the environment.
         qiang(&[&first, &second], &format!("{line} --server {second}")).fails_naming(3, &[&second]);

@@ -32,7 +32,7 @@ fn a_dash_means_stdout_and_never_creates_a_file() {
         command
     };
     let backup = File::create(folder.path().join("backup")).expect("a new file");
-    let saved = qiang("raft snapshot save -").stdout(backup).output();
+    let saved = qiang("backup -").stdout(backup).output();
     let saved = saved.expect("the command starts");
     assert!(saved.status.success(), "{saved:?}");
     run(&mut qiang("raft snapshot status backup")).ok();

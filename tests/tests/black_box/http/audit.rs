@@ -276,7 +276,7 @@ fn a_node_without_tokens_records_changes_without_a_name_and_restores_them() {
     assert_eq!(summary(&before), ["promotion.created A", "config.changed"]);
     let backup = node.scratch("backup");
     let file = backup.to_str().expect("a UTF-8 path");
-    node.cli(&["raft", "snapshot", "save", file]).ok();
+    node.cli(&["backup", file]).ok();
     let restored = restored(&backup, &node.scratch("restored"));
     let after = entries(&restored, "");
     assert_eq!(after[..2], before);

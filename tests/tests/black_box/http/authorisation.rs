@@ -314,7 +314,7 @@ fn the_command_line_sends_its_token_and_exits_with_4_if_it_is_rejected() {
     // Commands that stream their response use a different code path.
     let backup = home.path().join("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
-    node.cli_with_token(ADMIN, &["raft", "snapshot", "save", backup]).ok();
+    node.cli_with_token(ADMIN, &["backup", backup]).ok();
     node.cli_with_token(ADMIN, &["flows", "verify"]).ok();
 }
 

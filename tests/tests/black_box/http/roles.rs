@@ -361,7 +361,7 @@ fn checkout_cancels_no_paid_order_by_any_protocol() {
 fn the_roles_are_enough_for_their_commands() {
     let RoleNode { node, .. } = RoleNode::start(Node::builder());
     let backup = node.scratch("backup");
-    let save = format!("raft snapshot save {}", backup.display());
+    let save = format!("backup {}", backup.display());
     for (role, command) in [
         ("merchandiser", "promo create B --quantity 3"),
         ("checkout", "grab --order o-1 --pin alice --ip ::1 B:1"),
@@ -370,7 +370,7 @@ fn the_roles_are_enough_for_their_commands() {
         ("support", "order cancel o-1 --refund --yes"),
         ("merchandiser", "timeline B"),
         ("merchandiser", "promo stop B"),
-        ("monitor", "raft status"),
+        ("monitor", "status"),
         ("feed", "flows verify"),
         ("feed", &save),
     ] {

@@ -41,7 +41,7 @@ fn offline(arguments: &[&str]) -> Run {
 
 #[track_caller]
 fn save(node: &Node, file: &Path) -> Value {
-    let saved = node.cli(&["raft", "snapshot", "save", path_str(file), "-o", "json"]);
+    let saved = node.cli(&["backup", path_str(file), "-o", "json"]);
     saved.ok();
     saved.json()
 }
@@ -396,7 +396,7 @@ fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
 fn backup_and_restore_overwrite_no_existing_data() {
     let (node, file) = saved();
     let before = fs::read(&file).expect("a backup");
-    let save_again = ["raft", "snapshot", "save", path_str(&file)];
+    let save_again = ["backup", path_str(&file)];
     node.cli(&save_again).fails_naming(2, &[path_str(&file), "--yes"]);
     assert_eq!(fs::read(&file).expect("a backup"), before);
     node.cli(&[&save_again[..], &["--yes"]].concat()).ok();
@@ -444,7 +444,7 @@ fn a_save_that_fails_leaves_no_file() {
     let (mut node, _) = saved();
     node.kill();
     let file = node.scratch("never.qiang");
-    let save = ["raft", "snapshot", "save", path_str(&file)];
+    let save = ["backup", path_str(&file)];
     node.cli(&save).fails_naming(3, &[&node.http_address()]);
     let folder = file.parent().expect("a folder");
     let left = fs::read_dir(folder).expect("a folder").filter_map(|entry| {
@@ -453,8 +453,7 @@ fn a_save_that_fails_leaves_no_file() {
     });
     assert_eq!(left.count(), 0);
     let nowhere = node.scratch("no-such-folder").join("backup.qiang");
-    node.cli(&["raft", "snapshot", "save", path_str(&nowhere)])
-        .fails_naming(2, &[path_str(&nowhere)]);
+    node.cli(&["backup", path_str(&nowhere)]).fails_naming(2, &[path_str(&nowhere)]);
 }
 
 #[test]
@@ -476,7 +475,7 @@ fn a_backup_of_an_empty_new_cluster_does_not_replace_the_last_one_of_the_old() {
     let (_node, file) = saved();
     let status = offline(&["raft", "snapshot", "status", path_str(&file), "-o", "json"]).json();
     let before = fs::read(&file).expect("a backup");
-    let save = ["raft", "snapshot", "save", path_str(&file), "--yes"];
+    let save = ["backup", path_str(&file), "--yes"];
     Node::start().cli(&save).ok();
     let id = status["cluster_id"].as_str().expect("an id");
     let kept = fs::read(format!("{}.{id}", file.display()));

@@ -374,7 +374,7 @@ fn offline_commands_run_as_root_keep_the_owner_of_the_directory() {
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let backup = home.path().join("backup");
-    node.cli(&["raft", "snapshot", "save", path_str(&backup)]).ok();
+    node.cli(&["backup", path_str(&backup)]).ok();
     assert!(node.stop_gracefully().success());
     let data_dir = node.data_dir().to_owned();
     let paths = || contents(&data_dir).into_keys().chain(folders(&data_dir));

@@ -252,12 +252,12 @@ fn when_another_program_fills_the_disk_only_new_grabs_stop_until_there_is_room()
     node.order("cancelled").cancel("user").expect(200);
     assert_eq!(node.get("/readyz").status, 200);
     assert!(node.metric("qiang_disk_full") > 0.5);
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     let warning = "node 1: its disk is full, and new grabs are refused";
     assert!(status.stderr.contains(warning), "{status}");
     let backup = node.scratch("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
-    node.cli(&["raft", "snapshot", "save", backup]).ok();
+    node.cli(&["backup", backup]).ok();
     node.kill();
     node.restart();
     node.order("paid").confirm().expect(200);
@@ -411,12 +411,12 @@ fn a_snapshot_that_runs_out_of_space_fails_without_stopping_the_node() {
     let [filler, _] = disk.fill_with_reserve(node.data_dir());
     let backup = node.scratch("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
-    let saved = node.cli(&["raft", "snapshot", "save", backup]);
+    let saved = node.cli(&["backup", backup]);
     saved.fails_naming(5, &["no space"]);
     fs::remove_file(filler).expect("space is made");
     node.cli(&["config", "set", "degraded=true"]).ok();
     node.grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
-    node.cli(&["raft", "snapshot", "save", backup]).ok();
+    node.cli(&["backup", backup]).ok();
 }
 
 #[test]

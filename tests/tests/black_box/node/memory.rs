@@ -28,7 +28,7 @@ fn status_bytes(node: &Node, name: &str) -> u64 {
 }
 
 /// Waits until the node reports these values of `memory_full` for all nodes. Returns the warnings
-/// of `qiang raft status`.
+/// of `qiang status`.
 #[track_caller]
 fn wait_for_status(node: &Node, expected: &[bool]) -> String {
     wait_until(WITHIN, "the status shows the full nodes", || {
@@ -37,7 +37,7 @@ fn wait_for_status(node: &Node, expected: &[bool]) -> String {
         let found: Value = nodes.map(|node| node["memory_full"].clone()).collect();
         (found == json!(expected)).then_some(()).ok_or(found.to_string())
     });
-    node.cli(&["raft", "status"]).stderr
+    node.cli(&["status"]).stderr
 }
 
 /// Restarts a node with this budget.
@@ -68,7 +68,7 @@ fn fill(node: &Node, promotions: &[&str]) {
 #[track_caller]
 fn peak_after_a_backup(node: &Node) -> u64 {
     let backup = node.scratch("backup");
-    let save = ["raft", "snapshot", "save", backup.to_str().expect("UTF-8")];
+    let save = ["backup", backup.to_str().expect("UTF-8")];
     node.cli(&save).ok();
     status_bytes(node, "VmHWM:") - status_bytes(node, "RssFile:")
 }

@@ -104,7 +104,7 @@ fn an_idle_node_reports_its_stalled_disk_everywhere_and_stays_ready_as_the_last_
     let cluster = node.get("/v1/cluster").expect(200);
     assert_eq!(cluster["not_selling"]["cause"], "disk_stalled");
     assert_eq!(cluster["nodes"][0]["state"], "degraded");
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     status.exits(6);
     for part in ["node 1: its disk is stalled", "syncs hang on node 1"] {
         assert!(status.stderr.contains(part), "{}", status.stderr);

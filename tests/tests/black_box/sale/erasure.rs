@@ -179,7 +179,7 @@ fn no_route_command_or_new_snapshot_shows_an_erased_buyer() {
 
     assert!(!has_leaver(new_snapshot(&node)));
     let backup = node.scratch("backup");
-    node.cli(&["raft", "snapshot", "save", backup.to_str().expect("UTF-8")]).ok();
+    node.cli(&["backup", backup.to_str().expect("UTF-8")]).ok();
     assert!(!has_leaver(fs::read(backup).expect("a backup")));
     let online = node.cli(&["flows", "export"]).ok().to_owned();
     assert!(!has_leaver(node.log()));

@@ -53,7 +53,7 @@ fn an_operators_hold_covers_orders_and_offers_and_survives_a_restart() {
     node.restart();
     let_deadlines_pass(&node, "marker");
     assert_eq!(node.wait_for_expiry_hold()["reason"], "operator");
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     assert!(status.stderr.contains("expiry is held until"), "{status:?}");
     let checked = node.cli(&["check"]);
     assert!(checked.stdout.contains("no unpaid order expires before"), "{checked}");

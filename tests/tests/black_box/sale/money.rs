@@ -105,7 +105,7 @@ fn money_keeps_the_prices_paid_through_a_restart_and_a_restore() {
     node.cli(&["flows", "verify"]).ok();
     let backup = node.scratch("money.qiang");
     let file = backup.to_str().expect("a UTF-8 path");
-    node.cli(&["raft", "snapshot", "save", file]).ok();
+    node.cli(&["backup", file]).ok();
     assert_sold(&restored(&backup, &node.scratch("restored")));
     node.stop_gracefully();
     let data_dir = node.data_dir().to_str().expect("a UTF-8 path");

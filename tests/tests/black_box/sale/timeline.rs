@@ -153,7 +153,7 @@ fn the_timeline_of_a_restored_cluster_continues_from_the_remaining_stock() {
     old.grab("o-1", "alice").of("A", 3).granted();
     let (file, dir) = (old.scratch("backup"), old.scratch("restored"));
     let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a string"));
-    old.cli(&["raft", "snapshot", "save", file_name]).ok();
+    old.cli(&["backup", file_name]).ok();
     old.cli(&["restore", file_name, "--copy", "--data-dir", dir_name]).ok();
     let mut node = Node::builder().data_dir(&dir).prepare();
     node.restart();

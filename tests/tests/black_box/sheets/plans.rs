@@ -168,7 +168,7 @@ fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
     import(&node, SHEET, &format!("{PLAN} --save-mapping {}", mapping.display())).ok();
     raise_price(&node, MILK);
     node.cli(&["promo", "discard", TEA, "--yes"]).ok();
-    node.cli(&["raft", "snapshot", "save", &backup.to_string_lossy()]).ok();
+    node.cli(&["backup", &backup.to_string_lossy()]).ok();
     let copy = restored(&backup, &node.scratch("copy"));
     let flags = format!("--mapping {}", mapping.display());
     import(&copy, SHEET, &flags).fails_naming(0, &["0 created, 0 updated"]);

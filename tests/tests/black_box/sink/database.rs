@@ -175,7 +175,7 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("backup.qiang");
     let file = file.to_str().expect("a UTF-8 path");
-    node.cli(&["raft", "snapshot", "save", file]).ok();
+    node.cli(&["backup", file]).ok();
     cart(&node, "lost", "bob");
     node.order("before").cancel_with(&serde_json::json!({"reason": "user", "refund": true}));
     let sink = Sink::start(&database, &node);

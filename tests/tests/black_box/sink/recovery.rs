@@ -183,7 +183,7 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
     shop.start(&node, 2);
     shop.wait_for(50);
     shop.stop();
-    node.cli(&["raft", "snapshot", "save", &file("backup")]).ok();
+    node.cli(&["backup", &file("backup")]).ok();
     drop(node);
 
     let paid =
@@ -283,7 +283,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
         let data_dir = node.scratch(&format!("{backup}.data"));
         node_created_by(&["restore", &path(backup)], &[], &data_dir)
     };
-    node.cli(&["raft", "snapshot", "save", &path("first")]).ok();
+    node.cli(&["backup", &path("first")]).ok();
     node.order("paid").confirm().expect(200);
     let sink = Sink::start(&database, &node);
     wait_for_all(&database, &node);
@@ -293,7 +293,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
     // The second restore drops the log beyond the tables' cursors, as retention would.
     let first = restored("first");
     first.promotion("B").create();
-    first.cli(&["raft", "snapshot", "save", &path("second")]).ok();
+    first.cli(&["backup", &path("second")]).ok();
     let second = restored("second");
     let _sink = Sink::of(database.sink(&second.http_address(), &["--reconcile", &path("lost")]));
     wait_until(WITHIN, "the tables lose the payment", || {
@@ -322,7 +322,7 @@ fn the_status_lists_a_sink_and_warns_of_one_that_has_stalled_or_is_behind() {
     assert_eq!(stalled.status, 204);
     let slow = report(json!({"name": "slow", "stalled_ms": 0, "lag_ms": 600_000}));
     assert_eq!(slow.status, 204);
-    let status = node.cli(&["raft", "status"]);
+    let status = node.cli(&["status"]);
     status.ok();
     assert_eq!(status.stderr.matches("has stalled").count(), 1);
     assert!(status.stderr.contains("the sink stuck has stalled"));

@@ -44,7 +44,7 @@ impl Seasons {
 
     fn back_up(&self, name: &str) {
         let file = self.node.scratch(name);
-        self.node.cli(&["raft", "snapshot", "save", file.to_str().expect("UTF-8")]).ok();
+        self.node.cli(&["backup", file.to_str().expect("UTF-8")]).ok();
     }
 
     /// A node that starts from a backup. It has none of the flows before the backup.
