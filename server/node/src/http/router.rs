@@ -71,7 +71,7 @@ pub(super) async fn dispatch(
         Route::Availability | Route::AvailabilityList => {
             availability::get(context, route, request).await
         }
-        Route::Changes => changes::read(context, query, request.headers).await,
+        Route::Changes => changes::read(context, query).await,
         Route::ChangesSnapshot => feed_snapshot::read(context, query).await,
         Route::Flows => flows::read(context, query).await,
         Route::Events => events::listen(context, request),

@@ -140,7 +140,6 @@ impl ChangeReader {
         let filter = &self.filter;
         let types = (!filter.types.is_empty()).then(|| filter.types.join(","));
         let parameters = [
-            // Keep `view` first. Nodes recognise a SQL sink of 0.3.0 because it sends `view` last.
             ("view", filter.with_flows.then(|| "flows".to_owned())),
             ("after", Some(self.after.to_string())),
             ("history", self.history.clone()),

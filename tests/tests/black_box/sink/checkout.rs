@@ -1,8 +1,5 @@
 //! An order that is held again has only its new units in the tables, and its money counts once.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use super::database::{Sink, WITHIN, wait_for_all};
 use super::recovery::assert_rebuilds_exactly;
 use qiang_tests::{Database, DatabaseKind, Node, id_on_shard, rfc3339, wait_until};
@@ -99,44 +96,4 @@ fn mariadb_follows_orders_that_are_held_again() {
 #[test]
 fn postgresql_follows_orders_that_are_held_again() {
     holds_again(DatabaseKind::Postgres);
-}
-
-/// Sends a `GET` without a `User-Agent`, like a sink. Returns the whole response.
-fn get_like_a_sink(node: &Node, path: &str) -> String {
-    let mut stream = TcpStream::connect(node.address()).expect("a connection");
-    stream.set_read_timeout(Some(WITHIN)).expect("a timeout");
-    let request = format!("GET {path} HTTP/1.1\r\nhost: qiang\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("the node reads");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
-    response
-}
-
-#[test]
-fn only_an_old_sql_sink_is_stopped_at_an_order_with_replace() {
-    let node = Node::start();
-    node.promotion("P").create();
-    node.grab("plain", "alice").of("P", 1).granted();
-    // The first revision is a grant, and the second replaces the order.
-    for (revision, quantity) in [(1, 2), (2, 1)] {
-        let end = node.get("/v1/changes?after=now").expect(200);
-        let [after, history] = ["end", "history"].map(|name| end[name].as_str().unwrap());
-        let cart = node.grab("cart", "bob").replace(revision);
-        cart.of("P", quantity).granted();
-        let rest = format!("history={history}&limit=4000&wait_ms=20000");
-
-        let before = get_like_a_sink(&node, &format!("/v1/changes?after=0&{rest}&view=flows"));
-        assert!(before.contains(r#""plain""#), "{before}");
-        assert!(!before.contains(r#""revision""#), "{before}");
-
-        let old = format!("/v1/changes?after={after}&{rest}&view=flows");
-        let refused = get_like_a_sink(&node, &old);
-        assert!(refused.starts_with("HTTP/1.1 400"), "{refused}");
-        assert!(refused.contains("upgrade this sink"), "{refused}");
-
-        let new = format!("/v1/changes?view=flows&after={after}&{rest}");
-        for page in [get_like_a_sink(&node, &new), node.get(&old).text] {
-            assert!(page.contains(&format!(r#""revision":{revision}"#)), "{page}");
-        }
-    }
 }

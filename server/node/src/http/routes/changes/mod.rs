@@ -4,12 +4,10 @@
 //! Invariant: a client that keeps `next` and the history id gets every event exactly once, or an
 //! error. A long poll never delays shutdown.
 
-mod old_sink;
 mod page;
 
 use std::time::Duration;
 
-use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
@@ -42,18 +40,11 @@ struct ChangesQuery {
 }
 
 /// Reads changes. With `wait_ms`, waits for the first one (long polling).
-pub(crate) async fn read(
-    context: &ServerContext,
-    query: Option<&str>,
-    headers: &HeaderMap,
-) -> ApiResult {
-    let query = parse_changes(query, old_sink::is_sender(query, headers))?;
+pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
+    let query = parse_changes(query)?;
     check_history_is_named(context, query.after.unwrap_or(0), query.history.as_deref())?;
 
     let (history, page, end) = read_page(context, query).await.map_err(problem_of)?;
-    if page.is_blocked() && page.is_empty() {
-        return Err(old_sink::refusal());
-    }
 
     let mut reply = Reply::new(200, Media::Json, page.finish(end, &history));
     reply.history = HeaderValue::from_str(&history).ok();
@@ -79,8 +70,7 @@ async fn read_page(
     loop {
         let read_at = Instant::now();
         page = fill(context, page).await?;
-        let is_ready = !page.is_empty() || page.is_blocked();
-        if is_ready || Instant::now() >= deadline || context.service.draining() {
+        if !page.is_empty() || Instant::now() >= deadline || context.service.draining() {
             break;
         }
 
@@ -123,7 +113,7 @@ async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, F
     Ok(page)
 }
 
-fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQuery, Problem> {
+fn parse_changes(query: Option<&str>) -> Result<ChangesQuery, Problem> {
     let mut query = Query::parse_with_repeats(query, &["type"])?;
     let after = match query.take("after").as_deref() {
         None => Some(0),
@@ -157,7 +147,6 @@ fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQu
         history: query.take("history"),
         filter: FeedFilter {
             view,
-            is_for_old_sink,
             limit: usize::try_from(limit).expect("at most 10,000"),
             promotion_id: query.take_id("promotion_id")?,
             order_id: query.take_id("order_id")?,

@@ -11,8 +11,6 @@ use qiang_engine::change::ChangeEvent;
 use qiang_engine::{FlowRecord, OrderId, PromotionId};
 use qiang_raft::{FeedChunk, FeedEntry, FlowError};
 
-use super::old_sink;
-
 /// A page is built in memory, so it ends at this size even if it has fewer events than requested. A
 /// page of single-item grants stays below this size, even with the maximum `limit`.
 const PAGE_BYTES: usize = 4 << 20;
@@ -30,8 +28,6 @@ pub(super) enum FeedView {
 #[derive(Debug)]
 pub(super) struct FeedFilter {
     pub(super) view: FeedView,
-    /// The page ends before the first log entry that an old SQL sink cannot copy.
-    pub(super) is_for_old_sink: bool,
     pub(super) limit: usize,
     pub(super) promotion_id: Option<PromotionId>,
     pub(super) order_id: Option<OrderId>,
@@ -69,7 +65,6 @@ pub(super) struct FeedPage {
     json: Vec<u8>,
     count: usize,
     next: u64,
-    is_blocked: bool,
 }
 
 impl FeedPage {
@@ -79,7 +74,7 @@ impl FeedPage {
             FeedView::Changes { .. } => r#"{"changes":["#,
             FeedView::Flows => r#"{"flows":["#,
         };
-        FeedPage { filter, json: start.into(), count: 0, next: after, is_blocked: false }
+        FeedPage { filter, json: start.into(), count: 0, next: after }
     }
 
     /// The cursor up to which the log was read.
@@ -91,13 +86,8 @@ impl FeedPage {
         self.count == 0
     }
 
-    /// Whether the reader must not get the next log entry.
-    pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked
-    }
-
     pub(super) fn is_full(&self) -> bool {
-        self.is_blocked || self.count >= self.filter.limit || self.json.len() >= PAGE_BYTES
+        self.count >= self.filter.limit || self.json.len() >= PAGE_BYTES
     }
 
     /// Adds a chunk's matching events until the page is full. The chunk must start after the cursor
@@ -138,12 +128,6 @@ impl FeedPage {
     fn add_flows(&mut self, entry: &FeedEntry) -> Result<(), FlowError> {
         let mut flows = entry.flows()?;
         flows.retain(|flow| self.filter.matches_flow(&flow.record));
-        if self.filter.is_for_old_sink
-            && flows.iter().any(|flow| old_sink::cannot_copy(&flow.record))
-        {
-            self.is_blocked = true;
-            return Ok(());
-        }
 
         for flow in flows {
             write_flow(&flow, &mut self.json);
