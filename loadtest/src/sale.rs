@@ -155,10 +155,7 @@ async fn remove_some(node: &AdminClient, path: &str) -> Result<bool, LoadTestErr
     let view = node.post(&format!("{path}/call-off"), &refund).await?;
     let view: Value = serde_json::from_slice(&view).unwrap_or_default();
 
-    let units = PromotionCounters::from_view(&view);
-    let is_empty = units.is_none_or(|units| units.held + units.confirmed == 0);
-    // Older nodes do not send `done`.
-    if !view["done"].as_bool().unwrap_or(is_empty) {
+    if view["done"] == false {
         return Ok(false);
     }
 

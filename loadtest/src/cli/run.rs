@@ -194,7 +194,7 @@ fn require_a_purchase(summary: &RunSummary) -> Result<(), LoadTestError> {
 
     let step = if orders.granted > 0 { "settle" } else { "reserve" };
     Err(LoadTestError::Server(format!(
-        "no {step} succeeded, so this run measured no purchase: see the response codes in the report. `purchase` needs qiang 0.5.0 or later on every node"
+        "no {step} succeeded, so this run measured no purchase: see the response codes in the report"
     )))
 }
 

@@ -338,24 +338,9 @@ impl ClusterView {
         voters.into_keys().collect()
     }
 
-    /// The `sales` group, then `meta`. An older node may keep its shards in several logs. In that
-    /// case, each shard is listed as its own group.
+    /// The `sales` group, then `meta`. All shards share one log, so the first stands for all.
     pub fn groups(&self) -> impl Iterator<Item = &GroupView> {
-        let logs = if self.has_one_log() { 1 } else { usize::MAX };
-        self.shards.iter().take(logs).chain([&self.meta])
-    }
-
-    fn has_one_log(&self) -> bool {
-        self.shards.windows(2).all(|pair| pair[0].has_same_membership(&pair[1]))
-    }
-
-    /// The display name of one of the [groups](Self::groups).
-    pub fn name_of(&self, group: &GroupView) -> String {
-        match group.shard {
-            None => "meta".to_owned(),
-            Some(_) if self.has_one_log() => "sales".to_owned(),
-            Some(shard) => shard.to_string(),
-        }
+        self.shards.first().into_iter().chain([&self.meta])
     }
 
     /// The node with this id, if it belongs to the cluster.
@@ -466,12 +451,9 @@ impl NodeView {
 }
 
 impl GroupView {
-    /// Whether the two groups have the same actual and planned members and leader.
-    fn has_same_membership(&self, other: &Self) -> bool {
-        (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
-            && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
-            && (&self.voters, &self.learners) == (&other.voters, &other.learners)
-            && self.planned_voters == other.planned_voters
+    /// The display name of one of the cluster's [groups](ClusterView::groups).
+    pub fn name(&self) -> &'static str {
+        if self.is_meta() { "meta" } else { "sales" }
     }
 
     /// Whether this is the meta group, which holds the cluster's metadata.

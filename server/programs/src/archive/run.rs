@@ -131,7 +131,7 @@ async fn report_periodically(context: &Context) -> Infallible {
         };
 
         if let Some(report) = report {
-            // An older node lacks this route, and the archiver logs all other failures.
+            // The archiver logs the failures of its other requests, which have the same causes.
             drop(context.client.post("/v1/cluster/archivers", Some(&report)).await);
         }
 

@@ -23,7 +23,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
 pub struct SavedBackup {
     pub header: Header,
     pub bytes: u64,
-    /// The id of the change feed (history) when the backup was taken. Older nodes omit it.
+    /// The id of the change feed (history) when the backup was taken.
     pub history: Option<String>,
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use qiang_api::reply::cluster_view::{ClusterView, GroupView};
-use qiang_raft::divergence_in;
 
 use super::Client;
 use crate::program::Failure;
@@ -66,15 +65,10 @@ pub fn check_replicas_agree(view: &ClusterView) -> Result<(), Failure> {
     if reports.is_empty() { Ok(()) } else { Err(Failure::Check(reports.join("\n"))) }
 }
 
-/// Describes the nodes that have committed entries which the leader lacks. This reads the replicas
-/// rather than the `diverged` field, because nodes of older versions do not send that field.
+/// Describes the nodes that have committed entries which the leader lacks.
 fn divergence_report(view: &ClusterView) -> Option<String> {
-    let divergences: BTreeSet<String> = view
-        .groups()
-        .flat_map(|group| &group.replicas)
-        .filter_map(|replica| divergence_in(replica.stopped.as_deref()?))
-        .map(printable)
-        .collect();
+    let divergences: BTreeSet<String> =
+        view.nodes.iter().filter_map(|node| node.diverged.as_deref()).map(printable).collect();
     if divergences.is_empty() {
         return None;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use qiang_api::reply::change_json::FeedLineJson;
 
 use super::url::with_query;
-use super::{Client, ClientResponse, unreadable, until_responds};
+use super::{Client, unreadable, until_responds};
 use crate::program::Failure;
 
 /// The default page size in flows, which gives pages of a few hundred kilobytes.
@@ -110,19 +110,6 @@ impl HttpFlowReader {
         (last.is_some() || page.scanned_to.is_none()).then_some(page)
     }
 
-    /// Sends a request. If the reader has a filter, the node may stop early at its scan limit.
-    async fn get(&self, path: &str, wait: Duration) -> Result<ClientResponse, Failure> {
-        if self.filter.promotion_id.is_some() || self.filter.order_id.is_some() {
-            let partial = format!("{path}&partial=true");
-            match self.client.get_waiting(&partial, wait).await {
-                // An older node rejects the parameter.
-                Err(failure) if failure.has_code("invalid_request") => {}
-                response => return response,
-            }
-        }
-        self.client.get_waiting(path, wait).await
-    }
-
     async fn read(&self, wait: Duration) -> Result<FlowPage, Failure> {
         let client = &self.client;
         let filter = &self.filter;
@@ -131,6 +118,8 @@ impl HttpFlowReader {
             (history, _) => history.clone(),
         };
 
+        // With a filter, the node may stop early at its scan limit.
+        let is_filtered = filter.promotion_id.is_some() || filter.order_id.is_some();
         let parameters = [
             ("shard", Some(self.shard.to_string())),
             ("after", self.after.map(|cursor| cursor.to_string())),
@@ -139,10 +128,11 @@ impl HttpFlowReader {
             ("wait_ms", Some(wait.as_millis().to_string())),
             ("promotion_id", filter.promotion_id.clone()),
             ("order_id", filter.order_id.clone()),
+            ("partial", is_filtered.then(|| "true".to_owned())),
         ];
 
         let path = with_query("/v1/flows", &parameters);
-        let response = self.get(&path, wait).await?;
+        let response = client.get_waiting(&path, wait).await?;
         let text = response.text()?.to_owned();
 
         let last: Option<FeedLineJson> = text

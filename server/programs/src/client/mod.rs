@@ -174,7 +174,7 @@ impl Client {
         let response = self.get("/v1/flows?shard=0&limit=1").await?;
         response.history.ok_or_else(|| {
             Failure::Server(format!(
-                "{} does not report the history id of its flows: it runs an older version",
+                "{} does not report the history id of its flows",
                 self.server()
             ))
         })

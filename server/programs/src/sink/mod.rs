@@ -329,16 +329,9 @@ async fn report_progress(name: String, client: Client, progress: Arc<SinkProgres
             .map(|_| Duration::from_secs_f64(progress.lag().seconds))
             .and_then(|lag| u64::try_from(lag.as_millis()).ok());
 
-        // An older node refuses `lag_ms`, or lacks the route. The feed reader logs other failures.
-        for report in [
-            json!({"name": name, "stalled_ms": stalled_ms, "lag_ms": lag_ms}),
-            json!({"name": name, "stalled_ms": stalled_ms}),
-        ] {
-            let response = client.post("/v1/cluster/sinks", Some(&report)).await;
-            if !matches!(response, Err(Failure::Usage(_))) {
-                break;
-            }
-        }
+        // The feed reader logs the failures of the connection.
+        let report = json!({"name": name, "stalled_ms": stalled_ms, "lag_ms": lag_ms});
+        drop(client.post("/v1/cluster/sinks", Some(&report)).await);
 
         sleep(REPORT_INTERVAL).await;
     }

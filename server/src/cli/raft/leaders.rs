@@ -236,7 +236,7 @@ pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
         } else {
             return None;
         };
-        Some(format!("group {} {what}", view.name_of(group)))
+        Some(format!("group {} {what}", group.name()))
     });
 
     let problems: Vec<String> = match outsider_warning(view) {
@@ -261,11 +261,9 @@ fn plan(moves: &[MoveJson]) -> String {
     };
     let mut rows: Vec<_> = moves.iter().map(row).collect();
 
-    // The node reports the same move for every shard of the shared log, so merge those rows. Keep
-    // them if they differ, which happens in an older cluster with several logs.
+    // The node reports the same move for every shard of the shared log, so merge those rows.
     let shards = usize::from(SHARDS);
-    let alike = |rows: &[Vec<String>]| rows.iter().all(|row| row[1..] == rows[0][1..]);
-    if rows.get(..shards).is_some_and(alike) {
+    if rows.len() >= shards {
         rows.drain(1..shards);
         "sales".clone_into(&mut rows[0][0]);
     }

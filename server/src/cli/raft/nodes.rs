@@ -251,10 +251,10 @@ pub(super) async fn drain(args: &DrainArgs, session: &mut Session) -> Result<(),
 
 /// Counts the groups that a node does not lead.
 pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
-    let still_led: Vec<String> = view
+    let still_led: Vec<&str> = view
         .groups()
         .filter(|group| group.planned_leader == Some(node))
-        .map(|group| view.name_of(group))
+        .map(GroupView::name)
         .collect();
     if !still_led.is_empty() {
         return Err(Failure::Check(format!(

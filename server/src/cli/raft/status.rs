@@ -284,10 +284,10 @@ pub(super) fn check_no_voter_is_awaited(view: &ClusterView) -> Result<(), Failur
 
 /// Fails if any group is known to have no leader with a quorum.
 pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
-    let lost: Vec<String> = view
+    let lost: Vec<&str> = view
         .groups()
         .filter(|group| group.has_quorum == Some(false))
-        .map(|group| view.name_of(group))
+        .map(GroupView::name)
         .collect();
     if lost.is_empty() {
         return Ok(());

@@ -35,13 +35,13 @@ fn group(shard: Option<u16>, leader: Option<u64>, voters: &[u64]) -> Value {
     group
 }
 
-/// Two shards on nodes 1 and 2 of data centre a and 3 and 4 of b, led by 1 and 2.
+/// Two shards on nodes 1 and 2 of data centre a and 3 and 4 of b, led by node 1.
 fn cluster() -> Value {
     let all = [1, 2, 3, 4];
     json!({
         "cluster_id": "c", "incarnation": 1, "revision": 7, "preferred_dc": "a", "told_by": 1, "removed": [],
         "nodes": [node(1, "a", "ready", 1), node(2, "a", "ready", 1), node(3, "b", "ready", 0), node(4, "b", "ready", 0)],
-        "shards": [group(Some(0), Some(1), &all), group(Some(1), Some(2), &all)],
+        "shards": [group(Some(0), Some(1), &all), group(Some(1), Some(1), &all)],
         "meta": group(None, Some(1), &all),
         "something_newer": true
     })
@@ -317,7 +317,7 @@ fn the_status_of_a_single_faulted_node_does_not_refer_to_other_nodes() {
 fn status_reports_a_diverged_voter_beside_differing_replicas_without_other_advice() {
     let mut cluster = cluster();
     cluster["nodes"][1]["state"] = json!("diverged");
-    cluster["meta"]["replicas"][1]["stopped"] = json!("diverged: Keep node 2");
+    cluster["nodes"][1]["diverged"] = json!("Keep node 2");
     cluster["differing_replicas"] = json!({"index": 9, "sides": [[1, 3], [4]]});
     assert_eq!(redundancy::warnings(&view(&cluster), jiff::Timestamp::now()).concat(), "");
 
@@ -355,7 +355,7 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     // An unknown quorum does not count as lost.
     cluster["shards"][0]["has_quorum"] = json!(null);
     assert!(status::check_quorum(&view(&cluster)).is_ok());
-    cluster["shards"][1]["has_quorum"] = json!(false);
+    set_for_shards(&mut cluster, "has_quorum", &json!(false));
     cluster["meta"]["has_quorum"] = json!(false);
     let failure = status::check_quorum(&view(&cluster)).unwrap_err();
     let advice = "meta. All nodes respond, so check the speed of their disks";
@@ -365,7 +365,7 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     assert_eq!(failure.exit_code(), 6);
     assert_eq!(
         failure.to_string(),
-        "2 of 3 groups have no leader with a quorum: 1, meta. Restore the unreachable \
+        "2 of 2 groups have no leader with a quorum: sales, meta. Restore the unreachable \
          nodes; if a data centre is permanently lost, see `qiang raft recover --help`"
     );
 }
@@ -476,9 +476,9 @@ fn a_node_has_left_only_when_the_desired_state_omits_it() {
         cluster.pointer_mut(group).unwrap()["voters"] = json!([1, 2, 3]);
     }
     cluster["shards"][0]["learners"] = json!([4]);
-    assert_eq!(done(&cluster), 2);
+    assert_eq!(done(&cluster), 1);
     cluster["shards"][0]["learners"] = json!([]);
-    assert_eq!(done(&cluster), 2);
+    assert_eq!(done(&cluster), 1);
     cluster["nodes"].as_array_mut().unwrap().pop();
     assert!(nodes::left(&view(&cluster), 4).is_over());
 }
@@ -488,13 +488,13 @@ fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
     let mut cluster = cluster();
     cluster["shards"][0]["planned_leader"] = json!(3);
     let done = |cluster: &Value| nodes::drained(&view(cluster), 1).unwrap().done;
-    assert_eq!(done(&cluster), 1);
+    assert_eq!(done(&cluster), 0);
     cluster["shards"][0]["leader"] = json!(3);
-    assert_eq!(done(&cluster), 2);
+    assert_eq!(done(&cluster), 1);
     cluster["meta"]["leader"] = json!(2);
     assert!(nodes::drained(&view(&cluster), 1).unwrap().is_over());
-    // No other node can lead this shard, so waiting would not help.
-    cluster["shards"][1]["planned_leader"] = json!(1);
+    // No other node can lead the shards, so waiting would not help.
+    cluster["shards"][0]["planned_leader"] = json!(1);
     assert_eq!(nodes::drained(&view(&cluster), 1).unwrap_err().exit_code(), 6);
 }
 
@@ -625,7 +625,7 @@ fn progress_names_an_unreachable_planned_leader() {
     let mut cluster = cluster();
     set_for_shards(&mut cluster, "planned_leader", &json!(4));
     cluster["nodes"][3]["state"] = json!("unreachable");
-    let stage = leaders::transferred(&view(&cluster), 0, 4).unwrap();
+    let stage = leaders::transferred(&view(&cluster), 4).unwrap();
     assert_eq!(
         Progress::new("to node 4".to_owned(), "steps").text(&stage),
         "to node 4 (node 4 is unreachable, and leads only once it is back)"
@@ -637,7 +637,7 @@ fn progress_names_the_stalled_disk_of_a_planned_leader() {
     let mut cluster = cluster();
     set_for_shards(&mut cluster, "planned_leader", &json!(4));
     cluster["nodes"][3]["disk_stalled"] = json!(true);
-    let stage = leaders::transferred(&view(&cluster), 0, 4).unwrap();
+    let stage = leaders::transferred(&view(&cluster), 4).unwrap();
     assert_eq!(
         stage.blocked_by.unwrap(),
         "node 4 has a stalled disk, and leads only once that is healthy"
@@ -663,14 +663,13 @@ fn recovery_lists_excluded_nodes_before_and_after() {
     );
     let mut cluster = cluster();
     cluster["meta"]["has_quorum"] = json!(false);
-    assert_eq!(recovery::recovered_groups(&view(&cluster)).done, 2);
+    assert_eq!(recovery::recovered_groups(&view(&cluster)).done, 1);
 }
 
 #[test]
 fn a_recovery_ends_only_when_the_node_knows_its_new_generation() {
     let is_over = |cluster: &Value| recovery::recovered_groups(&view(cluster)).is_over();
     let mut cluster = cluster();
-    cluster["shards"][1] = group(Some(1), Some(1), &[1, 2, 3, 4]);
     cluster["protocol"] = json!(15);
     assert!(is_over(&cluster), "this protocol has no generations");
     cluster["protocol"] = json!(16);
