@@ -26,11 +26,11 @@ fn brokers() -> MockCluster<'static, DefaultProducerContext> {
     brokers
 }
 
-fn sink(node: &Node, brokers: &str, state: &Path) -> Command {
+fn sink(node: &Node, feed: &str, brokers: &str, state: &Path) -> Command {
     let program = Path::new(env!("CARGO_BIN_EXE_qiang-sink-kafka"));
     let folder = program.parent().expect("a program is in a folder");
     let mut command = Command::new(binary());
-    command.args(["sink", "kafka", TOPIC, "--brokers", brokers]);
+    command.args(["sink", "kafka", TOPIC, "--feed", feed, "--brokers", brokers]);
     command.arg("--state").arg(state);
     command.env("QIANG_SERVER", node.http_address());
     command.env("PATH", folder).stdin(Stdio::null());
@@ -108,7 +108,8 @@ fn every_flow_arrives_in_order_despite_crashes() {
     }
     let state = node.scratch("kafka.json");
     let random = Random::from_environment();
-    let start = |node: &Node| Sink(sink(node, &addresses, &state).spawn().expect("a sink"));
+    let start =
+        |node: &Node| Sink(sink(node, "flows", &addresses, &state).spawn().expect("a sink"));
     let mut running = start(&node);
     for round in 0..4 {
         let load = Load::start(&node, &format!("r{round}"), &promotions, 4, &random);
@@ -164,7 +165,7 @@ fn assert_resumes_from_an_old_checkpoint(codec: &str) {
     let (state, settings) = (node.scratch("kafka.json"), node.scratch("kafka.conf"));
     std::fs::write(&settings, format!("compression.codec={codec}")).expect("a scratch file");
     let start = || {
-        let mut command = sink(&node, &addresses, &state);
+        let mut command = sink(&node, "flows", &addresses, &state);
         command.arg("--settings").arg(&settings);
         Sink(command.spawn().expect("a sink"))
     };
@@ -208,8 +209,8 @@ fn each_change_arrives_once_under_its_order_id_despite_an_old_checkpoint() {
             cart.of(&promotions[1], 1).granted();
             node.order(&order).confirm().expect(200);
         }
-        let mut command = sink(&node, &addresses, &state);
-        let running = Sink(command.args(["--feed", "changes"]).spawn().expect("a sink"));
+        let mut command = sink(&node, "changes", &addresses, &state);
+        let running = Sink(command.spawn().expect("a sink"));
         let (began, all) = (Instant::now(), node.changes(""));
         while !all.iter().all(|change| received.contains(change)) {
             assert!(began.elapsed() < WITHIN, "only these arrived: {received:?}");
@@ -239,6 +240,6 @@ fn a_missing_topic_is_named_in_the_error() {
     let brokers = MockCluster::<DefaultProducerContext>::new(1).expect("brokers");
     let node = Node::start();
     let state = node.scratch("kafka.json");
-    let mut sink = sink(&node, &brokers.bootstrap_servers(), &state);
+    let mut sink = sink(&node, "flows", &brokers.bootstrap_servers(), &state);
     run(&mut sink).fails_naming(5, &[TOPIC]);
 }

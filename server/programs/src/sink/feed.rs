@@ -34,13 +34,13 @@ const FLOW_TYPES: [&str; 20] = [
 ];
 
 /// What a sink delivers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Feed {
     /// One event for each decision, as in GET /v1/changes
     Changes,
-    /// The older feed: the records of each shard, as in GET /v1/flows
-    #[default]
+    /// The stored records of each shard, as in GET /v1/flows. They lack buyers and prices when
+    /// units are released
     Flows,
 }
 

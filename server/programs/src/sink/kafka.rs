@@ -43,9 +43,9 @@ pub struct KafkaOptions {
     /// A file of librdkafka settings, such as TLS and authentication, with one NAME=VALUE per line
     #[arg(long, value_name = "FILE")]
     pub settings: Option<PathBuf>,
-    /// What to deliver. A checkpoint file belongs to one feed
-    #[arg(long, value_enum, default_value_t)]
-    pub feed: Feed,
+    /// What to deliver. A new sink needs it; otherwise it defaults to the checkpoint file's feed
+    #[arg(long, value_enum)]
+    pub feed: Option<Feed>,
     #[command(flatten)]
     pub flows: FlowOptions,
 }
@@ -62,13 +62,14 @@ struct Pipes {
 /// Sends flows until the future is dropped or a fatal error occurs.
 pub(super) async fn run(
     options: KafkaOptions,
+    feed: Feed,
     client: Client,
     progress: Arc<SinkProgress>,
 ) -> Result<(), Failure> {
     let (_program, pipes) = Producer::start(&options)?;
 
     let (mut file, checkpoint) =
-        StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
+        StateFile::open(&options.state, &client, feed, &options.flows).await?;
 
     // The producer advances the checkpoint to the end of the topic. Its response lacks the feed and
     // the promotion.
@@ -85,7 +86,7 @@ pub(super) async fn run(
         let mut page = source.next(BATCH_FLOWS).await?;
 
         let response;
-        (pipes, response) = pipes.exchange(lines(&page.flows, &options)).await?;
+        (pipes, response) = pipes.exchange(lines(&page.flows, feed, &options.flows.types)).await?;
 
         state.offsets = response.offsets;
         state.cursors.append(&mut page.cursors);
@@ -99,12 +100,11 @@ pub(super) async fn run(
 }
 
 /// Formats the producer's input. Each change is prefixed with its lane, as its JSON has no lane.
-fn lines(flows: &[SinkFlow], options: &KafkaOptions) -> String {
-    let types = &options.flows.types;
+fn lines(flows: &[SinkFlow], feed: Feed, types: &[String]) -> String {
     let mut lines = String::new();
     for flow in flows {
         if types.is_empty() || types.contains(&flow.type_name) {
-            if options.feed == Feed::Changes {
+            if feed == Feed::Changes {
                 lines.extend([itoa::Buffer::new().format(flow.shard), " "]);
             }
             lines.extend([flow.line.as_str(), "\n"]);

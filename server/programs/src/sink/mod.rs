@@ -156,23 +156,23 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
     let mut stop = StopSignals::listen()?;
 
     let (name, feed, flows) = match &mut destination {
-        Destination::Webhook(options)
-            if options.concurrency.is_some() && options.feed == Feed::Flows =>
-        {
-            let why = "--concurrency needs --feed changes: flows use one request per shard";
-            return Err(Failure::Usage(why.to_owned()));
-        }
-
-        // Use only the host, because the rest of the URL may contain a secret.
         Destination::Webhook(options) => {
+            let feed = state::choose_feed(&options.state, options.feed)?;
+            if options.concurrency.is_some() && feed == Feed::Flows {
+                let why = "--concurrency needs --feed changes: flows use one request per shard";
+                return Err(Failure::Usage(why.to_owned()));
+            }
+
+            // Use only the host, because the rest of the URL may contain a secret.
             let host = options.url.host();
             let name = format!("webhook {host} ({})", options.state.display());
-            (name, options.feed, &mut options.flows)
+            (name, feed, &mut options.flows)
         }
 
         Destination::Kafka(options) => {
+            let feed = state::choose_feed(&options.state, options.feed)?;
             let name = format!("kafka {} ({})", options.topic, options.state.display());
-            (name, options.feed, &mut options.flows)
+            (name, feed, &mut options.flows)
         }
     };
     flows.types = feed.types_named(&flows.types)?;
@@ -184,8 +184,10 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
     let sink_progress = progress.clone();
     let delivery = async {
         match destination {
-            Destination::Webhook(options) => webhook::run(options, client, sink_progress).await,
-            Destination::Kafka(options) => kafka::run(options, client, sink_progress).await,
+            Destination::Webhook(options) => {
+                webhook::run(options, feed, client, sink_progress).await
+            }
+            Destination::Kafka(options) => kafka::run(options, feed, client, sink_progress).await,
         }
     };
     let outcome = tokio::select! {
@@ -204,13 +206,16 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
 fn restart_advice(failure: &Failure) -> Option<&'static str> {
     if failure.has_code("other_history") {
         Some(
-            "to continue, delete the state file and pass --from CURSOR, with the first change in \
-             `qiang changes` that your consumer has not processed. Do not start from the oldest \
-             change: message ids contain the history id, so the consumer would not recognise the \
-             duplicates. See docs/guides/sinks.md",
+            "to continue, delete the state file and pass --feed and --from CURSOR, with the first \
+             change in `qiang changes` that your consumer has not processed. Do not start from the \
+             oldest change: message ids contain the history id, so the consumer would not \
+             recognise the duplicates. See docs/guides/sinks.md",
         )
     } else if failure.has_code("flows_forgotten") {
-        Some("to continue after the purged changes, delete the state file and pass --from start")
+        Some(
+            "to continue after the purged changes, delete the state file and pass --feed and \
+             --from start",
+        )
     } else {
         None
     }

@@ -18,8 +18,8 @@ use crate::program::{AtomicFile, Failure};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// The feed that the cursors belong to. Older files lack this field, and default to flows.
-    #[serde(default)]
+    /// The feed that the cursors belong to. A file without this field is for flows.
+    #[serde(default = "feed_of_older_files")]
     pub(super) feed: Feed,
     /// The delivered position of each shard (for flows) or each lane (for changes).
     pub(super) cursors: BTreeMap<u16, u64>,
@@ -32,6 +32,40 @@ pub(super) struct SinkState {
     /// A random id that distinguishes this sink's Kafka messages from those of other producers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) sink: String,
+}
+
+fn feed_of_older_files() -> Feed {
+    Feed::Flows
+}
+
+/// The feed to deliver: the `requested` one, or else that of the checkpoint file. There is no
+/// default, because a consumer cannot switch to the other feed without a new file.
+pub(super) fn choose_feed(path: &Path, requested: Option<Feed>) -> Result<Feed, Failure> {
+    if let Some(feed) = requested {
+        return Ok(feed);
+    }
+
+    read(path)?.map(|state| state.feed).ok_or_else(|| {
+        Failure::Usage(format!(
+            "{} does not exist, so this is a new sink: give --feed changes, or --feed flows for \
+             the stored records of each shard",
+            path.display()
+        ))
+    })
+}
+
+/// Reads the checkpoint file, if it exists.
+fn read(path: &Path) -> Result<Option<SinkState>, Failure> {
+    let invalid = |why: &dyn std::fmt::Display| {
+        let path = path.display();
+        Failure::Usage(format!("{path} is not a valid sink checkpoint: {why}"))
+    };
+
+    match fs::read_to_string(path) {
+        Ok(text) => serde_json::from_str(&text).map(Some).map_err(|error| invalid(&error)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(invalid(&error)),
+    }
 }
 
 /// The locked checkpoint file.
@@ -53,28 +87,21 @@ impl StateFile {
     ) -> Result<(Self, SinkState), Failure> {
         let mut file = StateFile { path: path.to_owned(), written: None, _lock: lock(path)? };
 
-        let state_error = |why: &dyn std::fmt::Display| {
-            let path = path.display();
-            Failure::Usage(format!("{path} is not a valid sink checkpoint: {why}"))
-        };
-
         let (promotion, shard) = flows.promotion().unzip();
-        let mut state: SinkState = match fs::read_to_string(path) {
-            Ok(text) => serde_json::from_str(&text).map_err(|error| state_error(&error))?,
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let (history, cursors) = begin(client, flows.from).await?;
-                let state = SinkState {
-                    history,
-                    feed,
-                    cursors,
-                    offsets: BTreeMap::new(),
-                    promotion: promotion.clone(),
-                    sink: format!("{:016x}", rand::random::<u64>()),
-                };
-                file.write(&state)?;
-                state
-            }
-            Err(error) => return Err(state_error(&error)),
+        let mut state = if let Some(state) = read(path)? {
+            state
+        } else {
+            let (history, cursors) = begin(client, flows.from).await?;
+            let state = SinkState {
+                history,
+                feed,
+                cursors,
+                offsets: BTreeMap::new(),
+                promotion: promotion.clone(),
+                sink: format!("{:016x}", rand::random::<u64>()),
+            };
+            file.write(&state)?;
+            state
         };
 
         if state.feed != feed {

@@ -7,7 +7,7 @@ use std::process::Command;
 fn a_missing_kafka_sink_binary_is_reported() {
     let node = Node::start();
     let mut sink = Command::new(binary());
-    sink.args(["sink", "kafka", "flows", "--brokers", &node.http_address()]);
+    sink.args(["sink", "kafka", "changes", "--feed=changes", "--brokers", &node.http_address()]);
     sink.arg("--state").arg(node.scratch("kafka.json"));
     sink.env("QIANG_SERVER", node.http_address());
     sink.env("PATH", node.scratch("no-programs"));

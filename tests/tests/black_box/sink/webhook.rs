@@ -136,6 +136,13 @@ fn hook(node: &Node, service: &Service, state: &Path) -> Command {
     hook_to(&format!("http://127.0.0.1:{}/flows", service.port), node, state)
 }
 
+/// A new sink for flows. Its state file is `webhook.json`.
+fn flows_hook(node: &Node, service: &Service) -> Command {
+    let mut command = hook(node, service, &node.scratch("webhook.json"));
+    command.arg("--feed=flows");
+    command
+}
+
 fn hook_to(url: &str, node: &Node, state: &Path) -> Command {
     let mut command = Command::new(binary());
     command.args(["sink", "webhook", url]);
@@ -176,7 +183,7 @@ fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
         });
         drop(running);
     };
-    delivers_all(Hook(hook(&node, &service, &state).spawn().expect("a webhook")));
+    delivers_all(Hook(flows_hook(&node, &service).spawn().expect("a webhook")));
     node.grab("later", "bob").of("A", 1).granted();
     delivers_all(Hook(hook(&node, &service, &state).spawn().expect("a webhook")));
     let first = service.received.lock().expect("the lock is not poisoned")[0].clone();
@@ -206,7 +213,7 @@ fn an_undeliverable_flow_goes_to_the_dead_letter_file_and_delivery_continues() {
     let service = Service::refusing_only("promotion_created", usize::MAX, BROKEN);
     let letters = node.scratch("letters.ndjson");
     let metrics = format!("127.0.0.1:{}", free_port());
-    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let mut hook = flows_hook(&node, &service);
     hook.args(["--metrics", &metrics, "--give-up-after", "0", "--dead-letters"]).arg(&letters);
     let _running = Hook(hook.spawn().expect("a webhook"));
 
@@ -253,7 +260,7 @@ fn a_rotated_secret_is_used_without_a_restart() {
     node.promotion("A").quantity(100_000).create();
     let (service, secrets) = (Service::start(0), node.scratch("secrets"));
     std::fs::write(&secrets, SECRET).expect("a file");
-    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let mut hook = flows_hook(&node, &service);
     let _running = Hook(hook.arg("--secret-file").arg(&secrets).spawn().expect("a webhook"));
     service.wait_for(1);
 
@@ -346,7 +353,7 @@ fn neither_a_retry_nor_a_dead_letter_names_a_buyer_who_was_erased_meanwhile() {
 fn a_webhook_with_an_invalid_secret_does_not_start() {
     let node = Node::start();
     let service = Service::start(0);
-    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let mut hook = flows_hook(&node, &service);
     run(hook.env("QIANG_WEBHOOK_SECRET", "short")).fails_naming(2, &["QIANG_WEBHOOK_SECRET"]);
 }
 
@@ -355,7 +362,7 @@ fn a_state_file_that_cannot_be_written_is_named() {
     let node = Node::start();
     node.promotion("A").quantity(10).create();
     let service = Service::start(0);
-    let hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let hook = flows_hook(&node, &service);
     // With this file size limit, every write fails as it does on a full disk. The limit does not
     // apply to a pipe, so the message goes through `cat`.
     let script = r#"(trap '' XFSZ; ulimit -f 0; exec "$@") 2>&1 | cat >&2"#;
@@ -389,7 +396,11 @@ fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
     let (service, state) = (Service::start(0), node.scratch("webhook.json"));
     let start = |concurrency: &str| {
         let mut hook = hook(&node, &service, &state);
-        hook.args(["--feed", "changes", "--types", "order.*", "--promotion", "C"]);
+        // The second start takes the feed from the state file.
+        if !state.exists() {
+            hook.arg("--feed=changes");
+        }
+        hook.args(["--types", "order.*", "--promotion", "C"]);
         Hook(hook.args(["--concurrency", concurrency]).spawn().expect("a webhook"))
     };
     let running = start("1");
@@ -408,7 +419,7 @@ fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
         (0..16).all(is_saved).then_some(()).ok_or(text)
     });
     drop(running);
-    run(&mut hook(&node, &service, &state)).fails_naming(2, &["--feed changes"]);
+    run(hook(&node, &service, &state).arg("--feed=flows")).fails_naming(2, &["--feed changes"]);
 
     sell_and_cancel(&node, 10..20);
     let _running = start("5");
@@ -510,7 +521,7 @@ fn a_retry_waits_as_long_as_the_service_asks() {
     let refusal = "HTTP/1.1 429 Slow Down\r\nretry-after: 3\r\ncontent-length: 0\r\n\r\n";
     let service = Service::refusing(1, refusal);
     let started_at = Instant::now();
-    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let mut hook = flows_hook(&node, &service);
     let _running = Hook(hook.spawn().expect("a webhook"));
     // A slow machine can only make the wait longer.
     assert!(service.wait_for(1)[0].at - started_at >= Duration::from_secs(3));
@@ -522,7 +533,7 @@ fn a_connection_error_is_reported_with_its_cause() {
     node.promotion("A").create();
     let closed = Service { refusals: Arc::default(), port: free_port(), received: Arc::default() };
     let log = node.scratch("stderr");
-    let mut hook = hook(&node, &closed, &node.scratch("webhook.json"));
+    let mut hook = flows_hook(&node, &closed);
     hook.args(["--give-up-after", "0", "--dead-letters"]);
     hook.arg(node.scratch("letters.ndjson"));
     hook.stderr(std::fs::File::create(&log).expect("a file"));
@@ -535,6 +546,19 @@ fn a_connection_error_is_reported_with_its_cause() {
 }
 
 #[test]
+fn a_sink_without_a_state_file_needs_a_feed() {
+    let node = Node::start();
+    let state = node.scratch("state.json");
+    let (address, path) = (node.http_address(), state.to_string_lossy());
+    for sink in [format!("webhook http://{address}/"), format!("kafka topic --brokers {address}")] {
+        let line = format!("sink {sink} --state {path}");
+        let arguments: Vec<&str> = line.split(' ').collect();
+        node.cli(&arguments).fails_naming(2, &[&path, "--feed changes", "--feed flows"]);
+    }
+    assert!(!state.exists());
+}
+
+#[test]
 fn every_sink_refuses_a_type_that_its_feed_does_not_have() {
     let node = Node::start();
     let state = node.scratch("state.json");
@@ -543,10 +567,10 @@ fn every_sink_refuses_a_type_that_its_feed_does_not_have() {
     let kafka = format!("kafka topic --brokers {} --state {path}", node.http_address());
     let database = format!("mysql://qiang@{}/qiang", node.http_address());
     for (arguments, named) in [
-        (format!("{webhook} --types granted,retruned"), "\"retruned\""),
-        (format!("{webhook} --types order.returned"), "--feed changes"),
+        (format!("{webhook} --feed flows --types granted,retruned"), "\"retruned\""),
+        (format!("{webhook} --feed flows --types order.returned"), "--feed changes"),
         (format!("{webhook} --feed changes --types returned"), "order.returned"),
-        (format!("{kafka} --types grant"), "\"grant\""),
+        (format!("{kafka} --feed flows --types grant"), "\"grant\""),
         (format!("{database} --types Granted"), "\"Granted\""),
     ] {
         let arguments: Vec<&str> = ["sink"].into_iter().chain(arguments.split(' ')).collect();

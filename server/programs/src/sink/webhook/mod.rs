@@ -97,9 +97,9 @@ pub struct WebhookOptions {
     /// PEM file with the CA certificates to trust for the URL; defaults to the system's trust store
     #[arg(long, value_name = "FILE")]
     pub webhook_ca: Option<PathBuf>,
-    /// What to deliver. A checkpoint file belongs to one feed
-    #[arg(long, value_enum, default_value_t)]
-    pub feed: Feed,
+    /// What to deliver. A new sink needs it; otherwise it defaults to the checkpoint file's feed
+    #[arg(long, value_enum)]
+    pub feed: Option<Feed>,
     /// With --feed changes: the number of requests in flight, 1 to 16. With more than the default
     /// of 1, only the changes of the same order or promotion stay in order, so a rejected change
     /// does not delay other orders
@@ -130,12 +130,13 @@ struct Webhook {
 /// Sends flows until the future is dropped or a fatal error occurs.
 pub(super) async fn run(
     options: WebhookOptions,
+    feed: Feed,
     client: Client,
     progress: Arc<SinkProgress>,
 ) -> DeliveryResult {
     let signer = Signer::new(options.secret_file.as_deref())?;
     let (mut file, mut state) =
-        StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
+        StateFile::open(&options.state, &client, feed, &options.flows).await?;
 
     let keeps_order = options.concurrency <= Some(1);
     let hook = Arc::new(Webhook {
@@ -143,12 +144,12 @@ pub(super) async fn run(
         url: options.url,
         signer,
         history: state.history.clone(),
-        feed: options.feed,
+        feed,
         types: options.flows.types.clone(),
         dead_letters: options.dead_letters,
         refresher: Refresher {
             client: client.clone(),
-            feed: options.feed,
+            feed,
             wanted: state.wanted(&options.flows),
             types: options.flows.types.clone(),
         },
@@ -159,7 +160,7 @@ pub(super) async fn run(
 
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
     let mut senders = JoinSet::new();
-    for (sender, cursors) in cursors_by_sender(&state.cursors, options.feed, options.concurrency) {
+    for (sender, cursors) in cursors_by_sender(&state.cursors, feed, options.concurrency) {
         let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
         senders.spawn(hook.clone().send_all(sender, source));
     }
