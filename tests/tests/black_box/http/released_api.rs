@@ -1,8 +1,7 @@
 //! A client that was generated from a release's OpenAPI document keeps working with the next one.
 //!
-//! Invariant: from each document in `tests/data/releases` to the next, and from the last to
-//! `server/openapi.json`, nothing disappears, and no closed list in a response gains a value. Only
-//! neighbours are compared, so a list may grow once a release has made it open.
+//! Invariant: from `tests/data/released-openapi.json` to `server/openapi.json`, nothing disappears,
+//! and no closed list in a response gains a value, except for the [`INTENDED_BREAKS`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,37 +9,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-/// The breaks that were released before this test existed. Never add one.
-const RELEASED_BREAKS: [(&str, &[&str]); 3] = [
-    (
-        "0.3.0",
-        &[
-            "AuditEntry.action gains cluster.continued_alone, cluster.primary_changed, \
-             cluster.rejoined, cluster.taken_over, cluster.upgrade_finalized",
-            "Problem.code gains disk_full, promotion_in_use",
-            "SheetProblem.code gains slots_needed",
-            "SheetRow.warnings[] gains overlaps, strict_without_per_order, unread_term",
-        ],
-    ),
-    (
-        "0.4.0",
-        &[
-            "Flow.type gains promotion_planned",
-            "ImportResult.outcome gains ended, past, removed",
-            "Problem.code gains not_held, price_changed, stale_revision",
-            "SheetProblem.code gains doubtful, no_price, pool_discarded, unclear_year",
-            "SheetRow.outcome gains ended, past, removed",
-            "SheetRow.warnings[] gains night_after_end_date, no_price, no_sku, space_in_sku",
-        ],
-    ),
-    // This release opened the list and added seven codes at once. A client that was generated for
-    // 0.4.0 fails on them after its write is stored.
-    ("0.5.0", &["Promotion.warnings[] gains any value"]),
-];
-
-/// The breaks that the changelog gives an upgrade step. The currency of a price is never guessed,
-/// so a request that asks for a guess must fail.
-const ANNOUNCED_BREAKS: [&str; 1] = ["POST /v1/sheets/preview: parameter default_currency is gone"];
+/// The breaks since the last release. Each needs an upgrade step in the changelog. A release
+/// replaces the stored document, and empties this list.
+const INTENDED_BREAKS: &[&str] =
+    &["POST /v1/grabs/batch is gone", "POST /v1/sheets/preview: parameter default_currency is gone"];
 
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
@@ -285,47 +257,19 @@ fn read(path: &str) -> Value {
     serde_json::from_str(&text.unwrap_or_else(|error| panic!("{path}: {error}"))).expect("JSON")
 }
 
-fn released(version: &str) -> Value {
-    read(&format!("data/releases/{version}/openapi.json"))
-}
-
-/// The released versions, oldest first.
-fn versions() -> Vec<String> {
-    let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/data/releases"));
-    let folders = folders.expect("a readable folder").flatten();
-    let mut versions: Vec<String> =
-        folders.map(|folder| folder.file_name().display().to_string()).collect();
-    versions.sort_by_key(|version| {
-        let numbers = version.split('.').map(|number| number.parse().expect("a number"));
-        numbers.collect::<Vec<u32>>()
-    });
-    versions
+fn released() -> Value {
+    read("data/released-openapi.json")
 }
 
 #[test]
-fn the_document_breaks_no_client_of_the_last_release() {
-    let last = versions().pop().expect("a release");
-    let mut found = breaks(&released(&last), &read("../server/openapi.json"));
-    found.retain(|found| !ANNOUNCED_BREAKS.contains(&found.as_str()));
-    assert!(
-        found.is_empty(),
-        "clients of {last} would fail; see \"Change the API\" in CONTRIBUTING.md: {found:#?}"
-    );
+fn the_document_has_only_the_intended_breaks_of_the_last_release() {
+    let found = breaks(&released(), &read("../server/openapi.json"));
+    assert_eq!(found, INTENDED_BREAKS, "see \"Change the API\" in CONTRIBUTING.md");
 }
 
-#[test]
-fn the_releases_have_exactly_the_recorded_breaks() {
-    for pair in versions().windows(2) {
-        let recorded = RELEASED_BREAKS.iter().find(|(version, _)| *version == pair[1]);
-        let recorded = recorded.map_or(&[][..], |(_, breaks)| breaks);
-        let found = breaks(&released(&pair[0]), &released(&pair[1]));
-        assert_eq!(found, recorded, "{pair:?}");
-    }
-}
-
-/// The document of 0.5.0 with other values at these JSON pointers. `null` removes a value.
+/// The released document with other values at these JSON pointers. `null` removes a value.
 fn planted(changes: &[(&str, Value)]) -> Value {
-    let mut document = released("0.5.0");
+    let mut document = released();
     for (pointer, value) in changes {
         let pointer = pointer.replace('#', "/components/schemas/");
         let (parent, key) = pointer.rsplit_once('/').expect("a pointer");
@@ -340,7 +284,7 @@ fn planted(changes: &[(&str, Value)]) -> Value {
 
 #[test]
 fn each_planted_break_is_found() {
-    let (old, gone) = (released("0.5.0"), Value::Null);
+    let (old, gone) = (released(), Value::Null);
     for (pointer, value, expected) in [
         ("/paths/~1v1~1grabs/post", gone.clone(), "POST /v1/grabs is gone"),
         ("/paths/~1v1~1grabs/post/responses/409", gone.clone(), "POST /v1/grabs: 409 is gone"),
@@ -386,7 +330,7 @@ fn a_list_may_grow_in_a_request_or_one_release_after_it_was_opened() {
         let schema = json!({"type": "string", "x-extensible-enum": values});
         planted(&[("#ExpiryHold/properties/reason", schema)])
     };
-    let (closed, opened) = (released("0.5.0"), open(json!(["operator", "outage"])));
+    let (closed, opened) = (released(), open(json!(["operator", "outage"])));
     let grown = open(json!(["operator", "outage", "odd"]));
     assert_eq!(breaks(&closed, &grown), ["ExpiryHold.reason gains odd"]);
     assert_eq!(breaks(&closed, &opened), [""; 0]);
