@@ -37,7 +37,6 @@ const SEARCHES = {
   备份: /zh-CN\/concepts/,
   "data center": /layouts|primary|disaster-recovery/,
   "partial refund": /reference\/orders/,
-  deprecated: /reference\/older/,
   热点: /zh-CN\/concepts/,
   预热: /zh-CN\/concepts/,
   倒计时: /zh-CN\/checkout/,

@@ -121,7 +121,7 @@ fn the_api_examples_work_as_printed() {
         "reference/timeline.md",
         "reference/spreadsheet-formats.md",
         "reference/changes.md",
-        "reference/older.md",
+        "reference/flows.md",
         "reference/audit.md",
     ] {
         Sandbox::new().run_examples(page);
