@@ -58,3 +58,13 @@ QIANG_PEER__TRUSTED_NETWORK=true QIANG_PEER__ADVERTISE=127.0.0.1:7500 \
 stop
 grep -q 'the peer port is not' node.log
 test -z "$(grep 'only this machine' node.log)"
+
+# No command ignores invalid settings. A restore would otherwise become node 1.
+echo 'colour = "red"' >>/etc/qiang/node.toml
+for command in health 'restore backup.qiang --replace --yes --data-dir refused'; do
+    status=0
+    eval "qiang $command" 2>error.log || status=$?
+    test $status = 2
+    grep -q 'node.toml is invalid.*colour' error.log
+done
+test ! -e refused

@@ -132,9 +132,9 @@ fn tokens_and_the_certificate_are_reloaded_independently() {
     const LEAKED: &str = "client-0123456789abcdef0123456789abcdef";
     let (authority, next) = (TestCa::new(), TestCa::new());
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    fs::write(&file, LEAKED).expect("written");
+    fs::write(&file, format!("shop checkout {LEAKED}")).expect("written");
     let setting = format!("@{}", file.path().display());
-    let builder = Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", &setting);
+    let builder = Node::builder().env("QIANG_HTTP__TOKENS", &setting);
     let node = start(&authority, builder);
     let server = format!("https://{}", node.http_address());
     let ca = authority.file("authority.pem");

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 /// The breaks since the last release. Each needs an upgrade step in the changelog. A release
 /// replaces the stored document, and empties this list.
 const INTENDED_BREAKS: &[&str] =
-    &["POST /v1/grabs/batch is gone", "POST /v1/sheets/preview: parameter default_currency is gone"];
+    &["POST /v1/grabs/batch is gone", "POST /v1/sheets/preview: parameter default_currency is gone", "Token.roles[] loses client"];
 
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
@@ -328,11 +328,11 @@ fn each_planted_break_is_found() {
 fn a_list_may_grow_in_a_request_or_one_release_after_it_was_opened() {
     let open = |values: Value| {
         let schema = json!({"type": "string", "x-extensible-enum": values});
-        planted(&[("#ExpiryHold/properties/reason", schema)])
+        planted(&[("#Check/properties/status", schema)])
     };
-    let (closed, opened) = (released(), open(json!(["operator", "outage"])));
-    let grown = open(json!(["operator", "outage", "odd"]));
-    assert_eq!(breaks(&closed, &grown), ["ExpiryHold.reason gains odd"]);
+    let (closed, opened) = (released(), open(json!(["ok", "warning", "failed"])));
+    let grown = open(json!(["ok", "warning", "failed", "odd"]));
+    assert_eq!(breaks(&closed, &grown), ["Check.status gains odd"]);
     assert_eq!(breaks(&closed, &opened), [""; 0]);
     assert_eq!(breaks(&opened, &grown), [""; 0]);
     let reasons = json!(["user", "stock", "downstream", "odd"]);
