@@ -123,3 +123,17 @@ fn an_import_that_adds_the_limit_reports_the_prefix_once() {
     assert_eq!(import(&node, "plan=weekly", &wider).get("overrides"), None);
     assert_eq!(prefix(&node, "P0-1"), 56);
 }
+
+#[test]
+fn clearing_the_purchase_limits_keeps_the_prefix_of_a_rate_limit() {
+    let node = Node::start();
+    let rate = json!({"window_ms": 3_600_000, "per_ip": 1});
+    let sale = node.promotion("A").per_pin(1).with("rate", rate).create();
+
+    sale.patch(&json!({"limits": null})).expect(200);
+    assert!(sale.view()["limits"]["per_pin"].is_null());
+    assert_eq!(prefix(&node, "A"), 64);
+
+    sale.patch(&json!({"limits": null, "rate": null})).expect(200);
+    assert!(prefix(&node, "A").is_null());
+}

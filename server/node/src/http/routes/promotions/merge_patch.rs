@@ -35,7 +35,8 @@ pub(super) async fn change(
     by: Option<&str>,
 ) -> Result<(Option<PromotionView>, PromotionView), Problem> {
     // A patch with nothing to merge, such as a restock, never conflicts with another change.
-    let must_read = MERGED_OBJECTS.iter().any(|name| patch[name].is_object());
+    let must_read =
+        MERGED_OBJECTS.iter().any(|name| patch[name].is_object()) || patch.get("limits").is_some();
     // If the client sent its own expected version, a conflict is not retried.
     let is_expected = patch.get("expected_version").is_some();
 
@@ -150,8 +151,7 @@ fn merged_change(
 ) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
         let new = match (name.as_str(), new) {
-            // `limits` itself cannot be removed, so null clears all limits within it.
-            ("limits", Value::Null) => Value::Object(Map::new()),
+            ("limits", Value::Null) => cleared_limits(present, patch),
             // Replace a draw instead of merging it. The current value has read-only fields, which
             // the parser would reject.
             ("draw", _) => new.clone(),
@@ -164,6 +164,16 @@ fn merged_change(
     let mut change: Value = patch.as_object().into_iter().flatten().map(merge).collect();
     keep_ipv6_prefix(present, patch, &mut change);
     parse_change(change.to_string().as_bytes(), declared)
+}
+
+/// `limits` itself cannot be removed, so null clears all limits within it. The IPv6 prefix stays
+/// while a rate limit per IP address needs it.
+fn cleared_limits(present: &Value, patch: &Value) -> Value {
+    if merged(present, patch)["rate"]["per_ip"].is_number() {
+        json!({"ipv6_prefix": present["limits"]["ipv6_prefix"]})
+    } else {
+        json!({})
+    }
 }
 
 /// Whether a request body sets a purchase limit or a rate limit per IP address.
