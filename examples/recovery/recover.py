@@ -53,13 +53,13 @@ class Cluster:
             return HTTPSConnection(server.removeprefix("https://"), timeout=RESPONSE_TIMEOUT_S, context=tls)
         return HTTPConnection(server.removeprefix("http://"), timeout=RESPONSE_TIMEOUT_S)
 
-    def call(self, path: str, body: Json | None = None) -> Json:
+    def call(self, path: str, body: Json | None = None, method: str = "POST") -> Json:
         """Returns the response. That of a refusal has a `code`."""
         deadline = time.monotonic() + RETRY_FOR_S
         while True:
             node = self._nodes[0]
             try:
-                node.request("POST" if body else "GET", path, json.dumps(body) if body else None, self._headers)
+                node.request(method if body else "GET", path, json.dumps(body) if body else None, self._headers)
                 response = node.getresponse()
                 reply: Json = json.loads(response.read())
                 why = f"{reply.get('code')}: {reply.get('detail')}"
@@ -148,7 +148,8 @@ def agrees(paid: Paid, order: Json) -> bool:
 
 
 def repair(qiang: Cluster, order_id: str, paid: Paid) -> str:
-    confirm = (f"/v1/orders/{quote(order_id, safe='')}/confirm", {"items": paid.lines})
+    path = f"/v1/orders/{quote(order_id, safe='')}"
+    confirm = (f"{path}/confirm", {"items": paid.lines})
     grab: Json = {"order_id": order_id, "pin": paid.pin, "ip": paid.ip, "channel": paid.channel}
     grab |= {"items": paid.lines, "replace": True, "revision": time.time_ns() // 1000}
     if paid.keys:
@@ -158,7 +159,21 @@ def repair(qiang: Cluster, order_id: str, paid: Paid) -> str:
     code = qiang.call(*confirm).get("code")
     if code in ("order_not_found", "not_held", "price_changed", "order_returned"):
         code = qiang.call("/v1/grabs", grab).get("code") or qiang.call(*confirm).get("code")
+    if code == "order_waiting":
+        code = keep_place(qiang, path, paid)
     return f"refused: {code}" if code else "repaired"
+
+
+def keep_place(qiang: Cluster, path: str, paid: Paid) -> str:
+    """Moves a paid order that still waits ahead of the unpaid ones. Returns why it has no units yet."""
+    for line in paid.lines:
+        # The list of a sale that has ended is dismissed instead of served.
+        if qiang.call(f"/v1/promotions/{quote(line['promotion_id'], safe='')}").get("state") == "ended":
+            return "ended"
+
+    # An entry of a pending draw refuses this, and keeps its rank.
+    qiang.call(path, {"position": 1}, "PATCH")
+    return "order_waiting"
 
 
 def compare(qiang: Cluster, orders: dict[str, Paid], repairs: bool) -> Iterator[tuple[str, str]]:

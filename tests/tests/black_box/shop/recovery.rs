@@ -2,7 +2,7 @@
 
 use super::{ROOT, blocks, read};
 use qiang_tests::{
-    DocExamples, Node, free_port, matches_printed, run, skip_missing, succeeds, wait_until,
+    DocExamples, Node, free_port, matches_printed, rfc3339, run, skip_missing, succeeds, wait_until,
 };
 use serde_json::json;
 use std::process::Command;
@@ -89,6 +89,7 @@ fn the_script_repairs_a_restored_cluster_before_its_take_over() {
     let source = Node::start();
     source.promotion("watch").create();
     source.promotion("list").quantity(0).waiting_list(9).create();
+    source.grab("unpaid", "unpaid").of("list", 1).waits();
     source.grab("o-2", "o-2").of("list", 1).waits();
     source.promotion("draw").quantity(1).waiting_list(9).draw_in_ms(3_600_000).create();
 
@@ -109,9 +110,18 @@ fn the_script_repairs_a_restored_cluster_before_its_take_over() {
         run(command.env("QIANG_SERVER", node.http_address()).arg("--repair").arg(&file)).stdout
     };
 
-    node.promotion_by_id("list").merge(&json!({"add_quantity": 1})).expect(200);
+    let list = node.promotion_by_id("list");
+    list.merge(&json!({"add_quantity": 1, "ends_at": rfc3339(300)})).expect(200);
+    wait_until(Duration::from_secs(30), "the sale has ended", || {
+        let state = list.state();
+        (state == "ended").then_some(()).ok_or(state)
+    });
+    assert!(repair().contains("o-2: refused: ended"));
+    list.merge(&json!({"ends_at": null})).expect(200);
+
     let found = repair();
-    for line in ["o-1: repaired", "o-2: refused: order_waiting", "o-3: refused: draw_pending"] {
+    assert_eq!(node.order("o-1").state(), "confirmed");
+    for line in ["o-2: refused: order_waiting", "o-3: refused: draw_pending"] {
         assert!(found.contains(line), "{found}");
     }
 
