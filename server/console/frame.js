@@ -88,6 +88,7 @@ function notices(known, { view }) {
   const wrong = isCutOff(known) && view !== "cluster" ? noQuorum(known) : trouble(known);
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
+    currentToken()?.awaits_take_over && paragraph("notice trouble", t("frame.awaits_take_over")),
     isStopped && paragraph("notice trouble", t("health.rate_is_zero"), " ", link(t("config.title"), "config")),
     config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
     hold && paragraph("notice warning", t(`held.${hold.reason}`, { time: time(hold.until) })),

@@ -37,6 +37,8 @@ export const en = {
   "frame.other_nodes": "Other nodes:",
   "held.operator": "Expiry is held until {time}. Unpaid orders keep their stock, and can still be paid.",
   "held.outage": "Expiry is held until {time} after an outage, so that delayed payments can be confirmed.",
+  "frame.awaits_take_over":
+    "This cluster was restored, and sells nothing yet. Recover the paid orders first, and then run qiang raft take-over.",
   "frame.lowered": "Load shedding is on. Traffic limits are at {degraded_percent}%, so more requests are declined.",
   "dialog.close": "Close",
   "dialog.meant": "I have reviewed these warnings",

@@ -38,6 +38,7 @@ export const zh = {
   "frame.other_nodes": "其他节点：",
   "held.operator": "已暂停超时取消，至 {time}：未支付订单继续占用库存，仍可支付。",
   "held.outage": "故障恢复后暂停超时取消，至 {time}，以便确认延迟到达的支付。",
+  "frame.awaits_take_over": "本集群由备份恢复而来，尚未开始售卖。请先找回已支付的订单，再运行 qiang raft take-over。",
   "frame.lowered": "已降级：限流阈值降至 {degraded_percent}%，更多抢购请求会被拒绝。",
   "dialog.close": "关闭",
   "dialog.meant": "我已核对，确认无误",

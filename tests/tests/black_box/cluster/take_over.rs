@@ -5,7 +5,8 @@
 use super::FAILS_OVER_WITHIN;
 use crate::http::roles::token;
 use qiang_tests::{
-    Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, rfc3339, wait_until,
+    Browser, Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, rfc3339,
+    wait_until,
 };
 use serde_json::json;
 use std::path::Path;
@@ -172,6 +173,18 @@ fn nothing_expires_and_no_list_is_served_until_the_take_over() {
     take_over(&node);
     node.order("dan").wait_for_expiry();
     assert_eq!(states(), ["held", "held", "returned"]);
+}
+
+#[test]
+fn the_console_says_that_the_cluster_waits() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = restored(&mut source(), "--replace", Node::builder());
+    page.open(&node, "promotions").sees("Recover the paid orders first");
+
+    take_over(&node);
+    page.reload().sees("On sale").does_not_see("Recover the paid orders first");
 }
 
 #[test]

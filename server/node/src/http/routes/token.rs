@@ -1,10 +1,12 @@
 //! `GET /v1/token`: the name, the roles and the permissions of the client's own token.
 //!
-//! Every role may call it, so it also reports a hold of expiry, which customer service must know.
+//! Every role may call it, so it also reports what customer service must know: a hold of expiry,
+//! and the wait of a restored cluster.
 
 use qiang_api::reply::cluster_view::ExpiryHoldView;
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::request::query::Query;
+use qiang_raft::TakeOver;
 use serde::Serialize;
 
 use super::cluster::expiry_hold_view;
@@ -19,6 +21,8 @@ struct TokenJson<'a> {
     permissions: Vec<Permission>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expiry_hold: Option<ExpiryHoldView>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_take_over: bool,
 }
 
 /// Describes the token of the request.
@@ -34,6 +38,7 @@ pub(crate) fn get(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult
             .filter(|permission| identity.may(*permission))
             .collect(),
         expiry_hold: context.service.node().expiry_hold().map(expiry_hold_view),
+        awaits_take_over: context.service.node().take_over() == TakeOver::Awaited,
     };
     Ok(Reply::json(200, &token))
 }
