@@ -151,10 +151,16 @@ pub const CHECKPOINT_RECORDS: u64 = 10_000;
 
 /// With this many proposed but uncommitted log entries, commands queue up in the mailbox, so
 /// batches grow with the load. Only on a long link does the leader propose further entries.
+// Two entries were 2 to 15 % slower. One entry lowered a single node's p99 at half load by a
+// quarter, but cost 9 % of throughput. Starting syncs at least 1.2 ms apart lowered that p99 by a
+// third, but raised the median by half.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
 /// While at most this many changes are uncommitted, any queued command starts a new log entry.
 /// Above that, the queue must first reach half the number of uncommitted changes.
+// Waiting even with so few was 7 to 21 % slower with four connections. Doubling the queue's
+// threshold lowered one node's throughput by 4 to 7 %. A minimum wait of up to 4 ms did not raise
+// throughput.
 pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
 
 /// The number of commands that justifies one more thread, not counting the busiest shard's. For
@@ -194,6 +200,7 @@ pub const CHUNK_ITEMS_MAX: usize = 8_192;
 pub const CART_ITEM_ITEMS_MAX: usize = CHUNK_ITEMS_MAX / CHUNK_COMMANDS_MAX - 2 * (1 + POOLS_MAX);
 
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.
+// Limiting batches to 128 commands slowed four nodes by 10 %.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
 
 /// The most items that commands may add to one log entry. Item ids make up most of a large record.

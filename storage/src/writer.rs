@@ -6,6 +6,8 @@
 //! Invariant: a callback receives `Ok` only after its batch is synced. After the first failure, all
 //! queued and later operations receive that error.
 
+// Delaying syncs to get larger batches lowered throughput by 4 to 33 %.
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

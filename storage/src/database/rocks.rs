@@ -26,6 +26,19 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// would delay WAL syncs.
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
 /// The lowest pace of a flush, in bytes per second.
+// All nodes store the same entries, so they flush their memtables at the same moment, and no quorum
+// can hide that. At full speed, a flush delays the log's syncs by up to 0.2 s. So RocksDB's rate
+// limiter spreads it over about half a second.
+//
+// This has two costs. A log that grows faster than this pace, as in a catch-up, waits until RocksDB
+// has raised the pace. And another program has more time to fill the disk during a flush, which
+// stops the node. It must take about 40 MiB from a flush that uses the reserve.
+//
+// Rejected alternatives:
+// - Flushing at a different time on each node helped half as much, on a shared disk.
+// - Waiting for the disk after each megabyte (`strict_bytes_per_sync`) did not help, because the
+//   disk stayed saturated.
+// - Direct IO would make snapshots and lagging followers read the recent log from the disk.
 const PACE_BYTES_MIN: i64 = 64 << 20;
 /// RocksDB's rate limiter is given its highest rate, which is this many times its lowest.
 const PACE_RANGE: i64 = 20;
@@ -404,6 +417,7 @@ fn family_options(options: &Options) -> rocksdb::Options {
     family.set_write_buffer_size(options.memtable_bytes);
     family.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
     family.set_max_write_buffer_number(MEMTABLES_MAX.into());
+    // LZ4 shrank entries by 60 %, but added a sixth to the sequencer's work.
     family.set_compression_type(DBCompressionType::None);
     family
 }

@@ -11,6 +11,11 @@
 //! Invariant: the database is modified only after the preview has passed every check, and the
 //! original manifest is kept.
 
+// Rejected alternatives:
+// - RocksDB's best-efforts recovery accepts any damage, and can silently return to an older state.
+// - Cutting the file first would change a directory that is then refused, and a crash would skip
+//   the checks.
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::symlink;

@@ -13,6 +13,13 @@
 //! Invariant: an empty file never takes the name of a live one, because it would hide the loss. If
 //! the process ends before the repair does, the next start therefore refuses the directory.
 
+// Rejected alternatives:
+// - A hard link to each file would also cover a stopped node. But it would add to the directory's
+//   format, and would have to follow RocksDB's renames and deletions across crashes and older
+//   releases.
+// - Touching the files would stop only the jobs that look at their age.
+// - Stopping the node would stop the cluster, because every machine runs the same job.
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;

@@ -2,6 +2,16 @@
 //!
 //! Invariant: the order of the variants is part of the peer protocol, and their codes are public.
 
+// The reasons come from the refusals that the deciding settle has met, and a shop already stores
+// that first result. A retry has no reasons if the first attempt has changed the order, so a lost
+// response costs the buyer her explanation, but never money.
+// - Storing the reasons needs a new record, memory in every refused order, and a place in the
+//   archive and the SQL tables.
+// - A retry cannot compute them again, because stock and limits have changed. It would find only
+//   its own cancel.
+// - The reasons are beside `unsold` and not in its lines, so that those lines stay equal in every
+//   retry.
+
 use serde::{Deserialize, Serialize};
 
 /// Why a paid line, or a part of it, is unsold.

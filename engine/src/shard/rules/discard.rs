@@ -3,6 +3,9 @@
 //!
 //! Invariant: no order and no other promotion refers to a discarded promotion.
 
+// A discard is a separate command because a delete must keep blocking the id: a late retry of a
+// create would otherwise revive the sale. A restore to a cursor keeps both records or neither.
+
 use smallvec::smallvec;
 
 use super::checks::{known_promotion, reject};

@@ -19,6 +19,12 @@
 //! - If a list can use some free units, its queue has a candidate that fits those units. That
 //!   candidate is not newer than the list's next order.
 
+// Rejected alternatives:
+// - Visiting every member's list makes each request slower as the pool sells out.
+// - With one queue per pool, the orders that wait for a second pool would have to be skipped one by
+//   one.
+// - Moving those orders between queues costs as much, whenever that second pool sells out.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 

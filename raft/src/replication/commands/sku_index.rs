@@ -4,6 +4,10 @@
 //! - A promotion is listed under exactly the SKUs of its published terms.
 //! - While a promotion is replaced, a reader of a SKU that it keeps finds it exactly once.
 
+// An index in the shards would need sixteen commands for each SKU, on the leader. It would also be
+// copied for every snapshot. A search that must be linearizable asks the leader for its index,
+// under its lease.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -34,6 +34,9 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum log growth, in bytes, that triggers a snapshot. Replaying this much takes a few
 /// seconds. See "New orders make no snapshot due" in docs/internals/decisions.md.
+// With 900,000 orders that are purged as fast as they arrive, a restart takes 8.8 s of CPU time
+// when this minimum makes a snapshot due, and 3.3 s just after that snapshot. These restarts are of
+// 0.8.0 without PGO, on busy cores.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Loading this many bytes of a snapshot takes about as long as replaying one small log entry.

@@ -9,6 +9,12 @@
 //!
 //! Invariant: only liveness depends on this module. To Raft, a hold looks like lost messages.
 
+// Rejected alternatives:
+// - A longer election timeout slows every failover, and lengthens the lease.
+// - Doubling the timeout after each failed election wastes several slow elections before one has
+//   enough time.
+// - A longer wait of the candidate alone is not enough, because its voters time out too.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 

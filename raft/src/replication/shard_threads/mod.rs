@@ -18,6 +18,13 @@ use crate::base::runtime::{is_simulated, random_u64};
 
 /// How much the nice value of background threads is raised. Each then gets a tenth of the CPU time
 /// of a normal thread on a busy core, so background work also finishes during a sale.
+// A snapshot keeps its threads busy for many seconds, so on a small machine, requests would
+// otherwise wait for a core. In return, a saturated node needs longer for a snapshot and for
+// retention. Rejected alternatives:
+// - At the idle priority, a busy node might never finish a snapshot.
+// - Pauses between the steps of a build help as much, but also slow an idle node's snapshot.
+// - At nice 19, a snapshot gets a seventh as much of a busy core. The benchmark `whole-sale` was
+//   faster in only one of three rounds.
 const BACKGROUND_NICENESS: i32 = 10;
 
 /// A node's executors. They share the same worker threads.

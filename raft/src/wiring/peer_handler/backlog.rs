@@ -9,6 +9,9 @@
 //!
 //! Invariant: a refused request has no effect, so to Raft it is a lost message.
 
+// The leader could instead ignore the full memory of a stalled node. But that node would still grow
+// until the kernel kills it.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //! reach this very process through address translation, or stop the original after a copy has
 //! registered its own address.
 
+// The exit code is one that supervisors retry, so a node that is moved starts as soon as its old
+// process has ended. A marker outside the data volume could also reveal a copy, but it would block
+// the replacement of a machine.
+
 use std::time::Duration;
 
 use qiang_storage::{Store, node_number};

@@ -6,6 +6,11 @@
 //!
 //! Invariant: a heartbeat succeeds only if the follower has responded to that same heartbeat.
 
+// Rejected alternatives:
+// - A longer election timeout slows every failover.
+// - Counting a late response would extend the lease beyond the time that the followers promised.
+// - UDP needs another port and its own encryption.
+
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -20,6 +25,8 @@ use crate::replication::log::types::TypeConfig;
 
 /// How long heartbeats are duplicated after a missed response. A lossy network misses another
 /// response within this time, so the duplication continues. On a healthy network, it stops.
+// A leader also stops its heartbeats only after three election timeouts without a quorum. With a 31
+// ms round trip and 1 % loss, failed readiness probes fell from 74 of 2,364 to none.
 const DUPLICATE_FOR: Duration = Duration::from_mins(1);
 
 /// The two connections that carry duplicated heartbeats. A single heartbeat uses the first.
