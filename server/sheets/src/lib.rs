@@ -10,6 +10,18 @@
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
 //! sample.
 
+// Rejected alternatives:
+// - A keyword search in unused cells blocks ordinary titles, but misses rows marked as rejected.
+// - A library that reads only values needs a second pass for formats, hidden rows and comments.
+// - If a corrected sheet listed additional units, a retry would add them again.
+// - If footnotes counted as settings, "free shipping from 99 USD" would set the currency.
+// - A script does not read warnings, so a costly mistake stops it until a flag answers the
+//   question.
+// - A default currency would sell prices of other countries in CNY, and rules that let notes
+//   correct it cannot be complete.
+// - Every detector of text encodings misjudges short files. So `chardetng` guesses, but a guess
+//   never reaches an id.
+
 pub mod cell;
 mod error;
 pub mod file;

@@ -10,6 +10,14 @@
 //! - There is one list of tokens, to which each node's folder links. So no folder can bring back a
 //!   token that was revoked.
 
+// `qiang init` stays offline, and its script copies the folders with `ssh`. An operator can read
+// that script, or replace it with a configuration tool, and the binary needs no SSH client. The
+// script records a checksum of each installed file. So it can tell an edit on a machine, which it
+// must not discard unasked, from an older version of the folder.
+//
+// The script, and not `init`, removes `expect`. Only the script can see that a node has data, and a
+// directory that is copied by other means must still found its cluster.
+
 mod authority;
 mod files;
 mod folders;

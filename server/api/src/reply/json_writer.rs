@@ -6,6 +6,8 @@
 //! Invariant: the output equals that of serde_json. Types that no view uses, such as floats, are
 //! not supported. If a value contains such a type, serde_json writes the whole value instead.
 
+// Handwritten writers would duplicate each response's definition.
+
 #![expect(clippy::inline_always, reason = "a field name is a constant only after inlining")]
 
 use std::fmt;

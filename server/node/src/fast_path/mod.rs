@@ -17,6 +17,8 @@
 //! [`crate::frontend`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
 //! requests of one connection in order.
 
+// Spinning before a thread sleeps lowered the throughput by a third on a loaded machine.
+
 mod batch;
 mod connection;
 mod event_loop;

@@ -48,6 +48,7 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 /// After this many consecutive sale requests, a connection returns to the fast path. Moving a
 /// connection costs as much as a few requests. The threshold keeps a client that alternates between
 /// routes on hyper.
+// Moving a connection back at once doubles that client's cost.
 const SALE_REQUESTS_BEFORE_HANDBACK: u32 = 4;
 
 /// Serves HTTP until `shutdown` completes. Then waits up to the drain timeout for in-flight

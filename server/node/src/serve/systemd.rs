@@ -3,6 +3,10 @@
 //!
 //! Invariant: neither result depends on another node.
 
+// A reload uses a Unix socket. `systemctl reload` must fail for an invalid file, but a signal has
+// no result. Checking the files in a second process would miss what only the node knows, such as
+// the hosts of its current certificate. An HTTP route would need a token on the node.
+
 use std::ffi::OsStr;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;

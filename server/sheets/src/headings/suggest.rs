@@ -3,6 +3,9 @@
 //! Invariant: a suggestion changes nothing until the user accepts it. A price that is suggested
 //! only by its values always needs a review, because the column may hold the shop's cost.
 
+// Headings of other shop systems are suggested and not read at once, because reading a new heading
+// would change what an existing script imports.
+
 use std::collections::HashSet;
 
 use jiff::Timestamp;

@@ -3,6 +3,9 @@
 //! Invariant: a row is repeated only if the user asks for it. Otherwise a row that has no other
 //! meaning is refused.
 
+// A recurrence rule in the engine would need time zones in the replicated state, and a way to reset
+// counters and limits that every reader of the log would have to follow.
+
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span as Days, Zoned};

@@ -4,6 +4,9 @@
 //! Invariant: a cached encoding is used only for a view that equals the one it was made from.
 //! Nothing has to invalidate it, whether stock, a pool or only the time has changed.
 
+// Invalidating a response on each change would add work to grabs. It would also have to follow
+// pools and the clock.
+
 use std::cell::RefCell;
 
 use base64::Engine;

@@ -7,6 +7,12 @@
 //! Invariant: a renamed row is marked as purged. It is renamed in the transaction that writes its
 //! successor, together with all rows that refer to it.
 
+// The new id contains the row's start time, so a reconcile can compute it from a snapshot, and
+// finds the rows that a restore has brought back. Rejected alternatives:
+// - A generation column in the keys would break users' joins and older sinks.
+// - With separate tables for purged rows, every sum over all sales would need a union.
+// - A rename at the purge would change the id of every old order, although few ids are reused.
+
 mod unseen;
 
 use std::collections::HashMap;

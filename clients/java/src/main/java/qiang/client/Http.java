@@ -30,7 +30,8 @@ import javax.net.ssl.SSLContext;
  * HTTP/1.1 on the event loop, with one request at a time on each connection. It never repeats a request.
  *
  * <p>The JDK's HttpClient passes each response through several threads, and starts a new one on a machine with two
- * CPUs. HttpURLConnection needs a thread for each request in flight, and cannot send PATCH.
+ * CPUs. HttpURLConnection needs a thread for each request in flight, and cannot send PATCH. Netty or OkHttp could
+ * conflict with the application's own version.
  */
 final class Http {
     private static final String USER_AGENT = "qiang-java/0.8.3";
