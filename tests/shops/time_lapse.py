@@ -234,7 +234,7 @@ async def main() -> None:
     token = await shell(f"qiang token new example {roles} --append-to cluster/tokens && cluster/install.sh >&2")
     os.environ["QIANG_TOKEN"] = token.strip()
     await shell(f"qiang config set order_retention_ms={RETENTION_S}000 flow_retention_ms={RETENTION_S}000 --yes")
-    price = f"--original-cents {PRODUCTS['cable'].usual_cents} --promotion-cents {SALE} --currency {CURRENCY}"
+    price = f"--original-price {PRODUCTS['cable'].usual_cents / 100:.2f} --price {SALE / 100:.2f} --currency {CURRENCY}"
     await shell(f"qiang promo create evergreen --quantity 100 --sku cable {price} --yes")
     urls = os.environ["QIANG_SERVER"].split(",")
     async with contextlib.AsyncExitStack() as stack:

@@ -185,11 +185,6 @@ mod tests {
         for (line, field, name) in [
             ("promo update A --per-pin 1", "limits.per_pin", "--per-pin"),
             ("promo update A --price 1", "price.promotion_cents", "--price"),
-            (
-                "promo update A --promotion-cents 1 --currency CNY",
-                "price.promotion_cents",
-                "--promotion-cents",
-            ),
             ("promo update A --waiting-list 1", "waiting_list.max", "--waiting-list"),
             ("promo update A --per-key card=1", "limits.per_key.card", "--per-key card"),
             ("promo create A --quantity 1 --skus a", "sku_ids[0]", "--skus"),

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Command, Id};
 use jiff::Timestamp;
 use qiang_api::fields::Field;
-use qiang_api::limits::CENTS_MAX;
 use qiang_engine::PromotionId;
 use qiang_engine::limits::SKUS_MAX;
 use qiang_programs::program::Failure;
@@ -23,7 +22,7 @@ use crate::cli::values::read_json;
 /// The flags that `create` and `update` share, apart from the generated `FieldFlags`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("prices").multiple(true)
-    .args(["price", "original_price", "promotion_cents"]))]
+    .args(["price", "original_price"]))]
 #[command(group = ArgGroup::new("rates").multiple(true)
     .args(["rate_attempts", "rate_per_pin", "rate_per_ip"]))]
 pub(super) struct TermsArgs {
@@ -37,24 +36,11 @@ pub(super) struct TermsArgs {
     #[arg(long, conflicts_with = "pools")]
     no_pools: bool,
     /// Price while the promotion is active, such as 39.90
-    #[arg(
-        long,
-        value_name = "AMOUNT",
-        alias = "promotion-price",
-        conflicts_with_all = ["original_cents", "promotion_cents"]
-    )]
+    #[arg(long, value_name = "AMOUNT")]
     price: Option<String>,
     /// Price outside the promotion; without it, the promotion has one price
-    #[arg(long, value_name = "AMOUNT", conflicts_with_all = ["original_cents", "promotion_cents"])]
+    #[arg(long, value_name = "AMOUNT")]
     original_price: Option<String>,
-    /// As --original-price, in minor units; needs --promotion-cents and --currency
-    #[arg(long, value_name = "CENTS", requires_all = ["promotion_cents", "currency"])]
-    #[arg(hide = true, value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
-    original_cents: Option<u64>,
-    /// As --price, in minor units; needs --currency
-    #[arg(long, value_name = "CENTS", requires = "currency")]
-    #[arg(hide = true, value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
-    promotion_cents: Option<u64>,
     /// ISO 4217 currency code; needed unless the price names one, or the promotion has one
     #[arg(long, value_name = "CODE", requires = "prices", value_parser = money::currency)]
     currency: Option<String>,
@@ -117,45 +103,38 @@ pub(crate) struct UpdateArgs {
 impl TermsArgs {
     /// Whether the current price may be needed to fill in an omitted price or currency.
     pub(super) fn needs_current_price(&self) -> bool {
-        self.has_amounts() || self.promotion_cents.is_some() && self.original_cents.is_none()
-    }
-
-    /// Whether a price is given as a decimal amount.
-    fn has_amounts(&self) -> bool {
         self.price.is_some() || self.original_price.is_some()
     }
 
     /// Builds the price fields from the flags. An omitted price keeps its value from `before`.
     /// However, if both prices were equal, an omitted original price is set to the new sale price.
     pub(super) fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
-        let mut price = json!({"currency": self.currency});
-        let mut amounts = [self.promotion_cents, self.original_cents];
-        if self.has_amounts() {
-            let named = [&self.price, &self.original_price]
-                .into_iter()
-                .find_map(|amount| money::currency_in(amount.as_deref()?));
-            let Some(currency) = self.currency.as_deref().or(named).or(before["currency"].as_str())
-            else {
-                let reason = "the price has no currency: add --currency with a code such as USD";
-                return Err(Failure::Usage(reason.to_owned()));
-            };
-
-            let cents = |flag: &str, amount: Option<&str>| {
-                let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));
-                let parse = |text| money::cents(text, currency).map_err(|why| wrong(text, why));
-                amount.map(parse).transpose()
-            };
-            amounts = [
-                cents("--price", self.price.as_deref())?,
-                cents("--original-price", self.original_price.as_deref())?,
-            ];
-            price["currency"] = json!(currency);
+        if !self.needs_current_price() {
+            return Ok(None);
         }
 
-        let is_same_currency = before["currency"] == price["currency"];
+        let named = [&self.price, &self.original_price]
+            .into_iter()
+            .find_map(|amount| money::currency_in(amount.as_deref()?));
+        let Some(currency) = self.currency.as_deref().or(named).or(before["currency"].as_str())
+        else {
+            let reason = "the price has no currency: add --currency with a code such as USD";
+            return Err(Failure::Usage(reason.to_owned()));
+        };
+
+        let cents = |flag: &str, amount: Option<&str>| {
+            let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));
+            let parse = |text| money::cents(text, currency).map_err(|why| wrong(text, why));
+            amount.map(parse).transpose()
+        };
+        let amounts = [
+            cents("--price", self.price.as_deref())?,
+            cents("--original-price", self.original_price.as_deref())?,
+        ];
+
+        let is_same_currency = before["currency"] == currency;
         let had_one_price = before["original_cents"] == before["promotion_cents"];
         let missing = match amounts {
-            [None, None] => return Ok(None),
             [None, _] if !is_same_currency => Some(("sale", "--price")),
             [_, None] if !is_same_currency && !had_one_price => {
                 Some(("original", "--original-price"))
@@ -168,6 +147,7 @@ impl TermsArgs {
         }
 
         let [sale, original] = amounts;
+        let mut price = json!({"currency": currency});
         if let Some(cents) = sale {
             price["promotion_cents"] = json!(cents);
         }

@@ -145,6 +145,8 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         (&["flows", "verify", "--colour"], "--colour"),
         (&["raft", "add-node", "5", "--dc", "a"], "--address"),
         (&["raft", "transfer-leader", "16", "1"], "unexpected argument '1'"),
+        (&["promo", "update", "A", "--promotion-cents", "1"], "unexpected argument"),
+        (&["promo", "update", "A", "--promotion-price", "1"], "unexpected argument"),
         (&["raft", "status"], "unrecognized subcommand 'status'"),
         (&["raft", "snapshot", "save", "backup"], "unrecognized subcommand 'save'"),
         (&["raft", "remove-node", "meta"], "meta"),

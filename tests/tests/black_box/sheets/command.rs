@@ -193,14 +193,6 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
 }
 
 #[test]
-fn a_price_in_money_beside_one_in_cents_is_refused_and_not_dropped() {
-    let node = Node::start();
-    node.promotion("A").price(5900, 4990).create();
-    let both = "promo update A --original-price 59 --promotion-cents 3990 --currency CNY";
-    in_shanghai(&node, both).fails_naming(2, &["--original-price", "--promotion-cents"]);
-}
-
-#[test]
 fn a_promotion_with_one_price_keeps_one_price() {
     let node = Node::start();
     let prices = |line: &str| {
@@ -210,8 +202,7 @@ fn a_promotion_with_one_price_keeps_one_price() {
     assert_eq!(prices("create A --quantity 5 --price 49RMB"), json!([4900, 4900]));
     assert_eq!(prices("update A --price 59"), json!([5900, 5900]));
     assert_eq!(prices("update A --original-price 99"), json!([5900, 9900]));
-    let cents = "update A --promotion-cents 100 --currency CNY --yes";
-    assert_eq!(prices(cents), json!([100, 9900]));
+    assert_eq!(prices("update A --price 1 --yes"), json!([100, 9900]));
     let one = json!({"price": {"promotion_cents": 7, "original_cents": null}});
     let changed = node.promotion_by_id("A").patch(&one).expect(200);
     assert_eq!(changed["price"]["original_cents"], 7);

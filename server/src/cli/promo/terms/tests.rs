@@ -37,10 +37,10 @@ fn only_what_was_given_is_sent() {
         "1000",
         "--starts-at",
         "2026-06-18T00:00:00Z",
-        "--original-cents",
-        "2",
-        "--promotion-cents",
-        "1",
+        "--original-price",
+        "0.02",
+        "--price",
+        "0.01",
         "--currency",
         "CNY",
     ]);
@@ -69,8 +69,7 @@ fn file_conflicts_with_every_other_argument() {
 
 #[test]
 fn incomplete_rate_or_price_is_a_usage_error() {
-    for half in [&["--rate-attempts", "5"][..], &["--original-cents", "2"], &["--currency", "CNY"]]
-    {
+    for half in [&["--rate-attempts", "5"][..], &["--currency", "CNY"]] {
         let line = [&["promo", "create", "A", "--quantity", "3"], half].concat();
         assert!(CommandLine::try_parse_from(&line).is_err(), "{line:?}");
     }
