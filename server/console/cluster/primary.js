@@ -20,7 +20,7 @@ export const primaryProblems = (cluster) => [
 ];
 
 /**
- * The buttons of a data centre that may lead. An older node reports no `primary`, and gets none.
+ * The buttons of a data centre that may lead.
  * @type {(cluster: Cluster, dc: string) => Child}
  */
 export function primaryButtons(cluster, dc) {
@@ -32,7 +32,7 @@ export function primaryButtons(cluster, dc) {
   }
   // A cluster with a witness has three.
   const hasTwoCentres = new Set(cluster.nodes.map((node) => node.dc)).size === 2;
-  return cluster.primary !== undefined && hasTwoCentres && button(t("primary.button"), () => makePrimary(dc));
+  return hasTwoCentres && button(t("primary.button"), () => makePrimary(dc));
 }
 
 /** @param {string} dc */

@@ -96,27 +96,14 @@ const filterOf = ({ promotion, pin, state = "" }) => ({
 
 /** @typedef {{ orders: Order[], next: Maybe<string>, isSortedHere: boolean }} Page */
 
-/** @type {(place: Place, signal: AbortSignal) => Promise<Page>} */
-async function loadPage(place, signal) {
-  try {
-    return await followPages(place, isNewestOfAll(place) ? "newest" : "pay_by", signal);
-  } catch (thrown) {
-    // The nodes sort only once an upgrade is final. A later page then has the other list's cursor.
-    // An older node knows no `pay_by`, but has that order by default.
-    const { message, told } = Problem.of(thrown);
-    if (!message.includes("needs peer protocol") && told.field !== "sort" && told.field !== "after") throw thrown;
-    return followPages(place, undefined, signal);
-  }
-}
-
 /**
  * Follows `next` until the page is full. A response may be short, and few of its orders may match.
- * @type {(place: Place, nodeSort: "newest" | "pay_by" | undefined, signal: AbortSignal) => Promise<Page>}
+ * @type {(place: Place, signal: AbortSignal) => Promise<Page>}
  */
-async function followPages(place, nodeSort, signal) {
+async function loadPage(place, signal) {
   const { from, to, state = "", sort = "newest" } = place;
-  const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: nodeSort };
-  const isSortedByNode = nodeSort === "newest";
+  const isSortedByNode = isNewestOfAll(place);
+  const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: isSortedByNode ? "newest" : "pay_by" };
   const compare = isSortedByNode || isWaitingList(place) ? undefined : SORTS[sort];
   const isRefined = compare || from || to || CLOSED.includes(state);
   const full = compare ? ROWS_REFINED : ROWS;

@@ -1,6 +1,6 @@
 // The audit trail of one promotion or order: which token changed it, newest first.
 
-import { api, Problem } from "../base/api.js";
+import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, toAmount } from "../base/format.js";
 import { span, time } from "../base/time.js";
@@ -32,8 +32,7 @@ const IMPLIED = ["stopped", "closed"];
 const kept = new Map();
 
 /**
- * One page of the audit records that match `filter`. It is read again at once when `version` changes. Null if the node
- * is too old to have a trail.
+ * One page of the audit records that match `filter`. It is read again at once when `version` changes.
  * @param {Query} filter
  * @param {unknown} version
  * @param {Partial<Place>} place
@@ -46,14 +45,9 @@ export async function loadAudit(filter, version, { after }, signal) {
   const known = kept.get(key);
   if (known) return known.page;
 
-  try {
-    const page = await api.audit({ limit: PAGE_ENTRIES, ...filter, after, order: "desc" }, signal);
-    kept.set(key, { at: performance.now(), page });
-    return page;
-  } catch (thrown) {
-    if (Problem.of(thrown).status === 404) return null;
-    throw thrown;
-  }
+  const page = await api.audit({ limit: PAGE_ENTRIES, ...filter, after, order: "desc" }, signal);
+  kept.set(key, { at: performance.now(), page });
+  return page;
 }
 
 /**

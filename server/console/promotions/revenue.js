@@ -45,7 +45,7 @@ export async function loadExchanged(promotions, signal) {
 
 /**
  * One figure of the revenue, summed for each currency. A promotion that has sold nothing shows 0 in
- * the currency of its price. An older node reports no revenue.
+ * the currency of its price.
  * @type {(promotions: Promotion[], figure: (total: Schemas["Revenue"]) => number) => string}
  */
 function amounts(promotions, figure) {

@@ -249,13 +249,6 @@ async function readFile() {
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
-
-    // No plan exists until an upgrade is final. Any other 503 must not turn the plan off.
-    if (settings.plan && !enteredPlan(chosen.file) && problem.message.includes("needs peer protocol")) {
-      setPlan("");
-      return readFile();
-    }
-
     read = { problem };
     if (mapping.update(problem.told, true)) return readFile();
     chosen.sheets = problem.told.sheets ?? chosen.sheets;

@@ -76,12 +76,7 @@ pub(super) async fn send(
     let mut parts = Parts::of(lines);
     let mut tally = Tally::default();
     while let Some(part) = parts.next()? {
-        // Older nodes refuse `current_stock`, so it is sent only if it can change a result.
-        let current_stock =
-            mode.current_stock && mode.update && may_lower_stock(&part, mode, client).await?;
-        let part_mode = Mode { current_stock, ..mode };
-        let path = import_path(part.first_line, part_mode);
-
+        let path = import_path(part.first_line, mode);
         let response = client.post_lines(&path, part.text).await?;
         for text in response.text()?.lines() {
             let result: LineResult = client.read_line(text)?;
@@ -107,25 +102,6 @@ fn import_path(first_line: u64, mode: Mode<'_>) -> String {
         ("plan", mode.plan.map(PlanName::to_string)),
     ];
     with_query("/v1/promotions/import", &parameters)
-}
-
-/// Finds out with a dry run whether a line of `part` may lower a quantity.
-async fn may_lower_stock(
-    part: &LineChunk,
-    mode: Mode<'_>,
-    client: &Client,
-) -> Result<bool, Failure> {
-    let probe = Mode { dry_run: true, current_stock: false, ..mode };
-    let path = import_path(part.first_line, probe);
-    let response = client.post_lines(&path, part.text.clone()).await?;
-
-    for text in response.text()?.lines() {
-        let result: LineResult = client.read_line(text)?;
-        if result.may_lower_stock() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Splits a file into chunks within the node's import limits.
@@ -217,18 +193,6 @@ impl LineResult {
     pub(super) fn has_failed(&self, text: &str) -> bool {
         let failure = || Failure::from_problem(self.status, text.as_bytes());
         self.outcome.is_none() && matches!(failure(), Failure::Server(_))
-    }
-
-    /// A refusal lists no changes, so it counts unless its cause cannot be a lower quantity.
-    fn may_lower_stock(&self) -> bool {
-        let lowers = |change: &Value| {
-            change["field"] == "quantity" && change["new"].as_u64() < change["old"].as_u64()
-        };
-        match self.code.as_deref() {
-            None => self.changes.iter().any(lowers),
-            Some("deleted" | "ended" | "invalid_request") => false,
-            Some(_) => true,
-        }
     }
 
     fn row(&self) -> String {
@@ -368,23 +332,6 @@ mod tests {
         let exact = "x".repeat(BODY_BYTES_MAX);
         assert_eq!(parts_of(&exact).len(), 1);
         assert_eq!(parts_of(""), []);
-    }
-
-    #[test]
-    fn current_stock_matters_only_if_a_quantity_may_be_lower() {
-        let matters = |mut result: Value| {
-            result["line"] = json!(1);
-            result["status"] = json!(200);
-            let result: LineResult = serde_json::from_value(result).unwrap();
-            result.may_lower_stock()
-        };
-        let change =
-            |field: &str, new: u64| json!({"changes": [{"field": field, "old": 45, "new": new}]});
-        assert!(matters(change("quantity", 25)));
-        assert!(matters(json!({"code": "unavailable"})));
-        assert!(!matters(change("quantity", 60)));
-        assert!(!matters(change("price.promotion_cents", 25)));
-        assert!(!matters(json!({"code": "ended"})));
     }
 
     #[test]

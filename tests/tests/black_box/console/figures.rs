@@ -114,17 +114,6 @@ fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
         .sees("Payment due late Refunded")
         .sees("Next page")
         .does_not_see("are sorted");
-
-    // Until an upgrade is final, a node refuses to sort. It checks a cursor before that.
-    page.until(
-        "const real = fetch;
-        const problem = { status: 503, code: 'unavailable', detail: 'needs peer protocol 18' };
-        const isRefused = (url) => url.includes('sort=newest') && !url.includes('after=');
-        return window.fetch = async (url, options) => isRefused(String(url))
-            ? Response.json(problem, { status: 503 })
-            : real(url, options)",
-    );
-    page.sees("are sorted").press("Next page").sees("late Refunded");
 }
 
 fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {

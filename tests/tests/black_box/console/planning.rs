@@ -185,23 +185,6 @@ fn a_plan_has_the_whole_name_of_its_file_and_its_own_currency_and_time_zone() {
 }
 
 #[test]
-fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
-    let Some(page) = Browser::with_language("en") else {
-        return;
-    };
-    let node = Node::start();
-    open_import(&page, &node).until(
-        "const real = fetch;
-        const problem = { status: 503, code: 'unavailable', detail: 'needs peer protocol 17' };
-        return window.fetch = async (url, options) => String(url).includes('plan=week')
-            ? Response.json(problem, { status: 503 })
-            : real(url, options)",
-    );
-    page.upload("week.csv", b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00-12:00\n");
-    page.sees("Without a plan").press("Create 1 promotion").press("Create").sees("1 created");
-}
-
-#[test]
 fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discarded() {
     let Some(page) = Browser::with_language("en") else {
         return;
