@@ -79,12 +79,15 @@ fn node_committed_to(index: Option<u64>, responses: Arc<Responses>) -> Client {
                     let cluster = ClusterView { shards: vec![shard; 16], ..ClusterView::default() };
                     (200, json!(cluster).to_string())
                 }
+                // A reader sends this request only for the history id.
+                "/v1/flows?shard=0&limit=1" => (200, String::new()),
                 path => responses(path),
             };
             let length = body.len();
             write!(
                 stream,
-                "HTTP/1.1 {status} x\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+                "HTTP/1.1 {status} x\r\nqiang-history: h\r\ncontent-length: {length}\r\n\
+                 connection: close\r\n\r\n{body}"
             )
             .unwrap();
         }
