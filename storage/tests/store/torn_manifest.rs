@@ -22,7 +22,7 @@ struct Flushed {
     records: Range<usize>,
     /// The write-ahead log file that was flushed. It is still there, as if the power had failed
     /// before the records were synced.
-    flushed_wal: PathBuf,
+    wal: PathBuf,
 }
 
 impl Flushed {
@@ -34,26 +34,26 @@ impl Flushed {
         let manifest_bytes = || fs::read(manifest(dir.path())).unwrap().len();
         let start = manifest_bytes();
 
-        let flushed_wal = newest_wal(dir.path());
+        let wal = newest_wal(dir.path());
         let saved_wal = dir.path().join("saved");
-        fs::hard_link(&flushed_wal, &saved_wal).unwrap();
+        fs::hard_link(&wal, &saved_wal).unwrap();
 
         let mut entries = 0;
-        while newest_wal(dir.path()) == flushed_wal {
+        while newest_wal(dir.path()) == wal {
             append(&log, entries..entries + 100).unwrap();
             entries += 100;
         }
 
         let deadline = Instant::now() + DEADLINE;
-        while flushed_wal.exists() {
-            assert!(Instant::now() < deadline, "{} was not flushed", flushed_wal.display());
+        while wal.exists() {
+            assert!(Instant::now() < deadline, "{} was not flushed", wal.display());
             thread::sleep(Duration::from_millis(5));
         }
         drop((log, store));
 
-        fs::rename(saved_wal, &flushed_wal).unwrap();
+        fs::rename(saved_wal, &wal).unwrap();
         let records = start..manifest_bytes();
-        Self { dir, entries, records, flushed_wal }
+        Self { dir, entries, records, wal }
     }
 
     /// A copy of the directory, with `change` applied to its manifest.
@@ -156,7 +156,7 @@ fn a_store_that_was_killed_during_a_flush_can_be_salvaged() {
 #[test]
 fn zeros_in_records_that_had_been_synced_are_refused() {
     let flushed = Flushed::new();
-    fs::remove_file(&flushed.flushed_wal).unwrap();
+    fs::remove_file(&flushed.wal).unwrap();
 
     // The first record says that the file must exist. Without it, only the gap shows the loss.
     for offset in [flushed.records.start + 8, flushed.near_the_end()] {

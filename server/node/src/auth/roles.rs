@@ -141,8 +141,9 @@ impl Permission {
         match self {
             Self::Grab | Self::ConfirmOrders => &[Checkout],
             Self::CancelOrders => &[Checkout, Support],
-            Self::RefundOrders | Self::FindOrders | Self::ChangeOrders => &[Support],
-            Self::EraseBuyers => &[Support],
+            Self::RefundOrders | Self::FindOrders | Self::ChangeOrders | Self::EraseBuyers => {
+                &[Support]
+            }
             // The SQL sink reads single orders when it reconciles its tables.
             Self::ReadOrder => &[Checkout, Support, Feed],
             Self::ReadPromotions | Self::ReadToken => {
@@ -150,11 +151,10 @@ impl Permission {
             }
             Self::ChangePromotions => &[Merchandiser],
             Self::ReadTimeline => &[Monitor, Merchandiser],
-            Self::ReadFeed => &[Feed],
             Self::ReadCluster => &[Monitor, Feed],
             Self::ReadMetrics => &[Monitor],
             // A backup contains the audit trail, so the same roles may read both.
-            Self::Backup | Self::ReadAudit => &[Feed],
+            Self::ReadFeed | Self::Backup | Self::ReadAudit => &[Feed],
             Self::ReadOrderAudit => &[Support, Feed],
             Self::Administer => &[],
         }
