@@ -2,8 +2,8 @@
 # Usage: tests/upgrade/store-release.sh BINARY
 #
 # Runs a small sale on a released binary, and keeps what it wrote in tests/data/releases/VERSION: the data directory, a
-# backup, an archive, and its responses. `released_data.rs` opens them with the current code. The script also keeps the
-# release's OpenAPI document, which `released_api.rs` compares with the next one.
+# backup, an archive, and its responses. `released_data.rs` opens them with the current code. The script also replaces
+# tests/data/released-openapi.json, which `released_api.rs` compares with the next release's document.
 set -euo pipefail
 
 binary=$(realpath "${1:?name the binary of a release}")
@@ -84,7 +84,7 @@ for path in /v1/config /v1/audit /v1/promotions/{a,b}-{hall,seat,tea,rare,planne
     get "$path" | jq -c --arg path "$path" '{$path, body: .}'
 done >responses.ndjson
 get '/v1/changes?after=0&limit=1000' | jq -c '.changes[]' >changes.ndjson
-get /openapi.json >openapi.json
+get /openapi.json >../../released-openapi.json
 
 qiang backup backup
 wait_until compgen -G 'node/snapshots/0/*.snapshot'
