@@ -33,6 +33,8 @@ pub const BEFORE_DETAILS: u16 = 13;
 pub struct Leader {
     pub driver: Driver,
     pub context: DecisionContext,
+    /// The entry that has created the promotions.
+    pub creation: Bytes,
 }
 
 impl Leader {
@@ -43,6 +45,7 @@ impl Leader {
                 protocol_version: protocol,
                 ..DecisionContext::at(UnixMs(1_750_000_000_000))
             },
+            creation: Bytes::new(),
         };
         // Golden files hold this write session.
         leader.driver.append_blank(Some(7));
@@ -58,7 +61,8 @@ impl Leader {
                 ..Terms::default()
             }),
         };
-        leader.decide(&(101..).zip(PROMOTIONS).map(create).collect::<Vec<_>>());
+        let creations: Vec<Command> = (101..).zip(PROMOTIONS).map(create).collect();
+        leader.creation = leader.decide(&creations).unwrap();
         leader
     }
 
@@ -263,7 +267,7 @@ fn every_call_off_that_has_an_effect_has_one_event() {
 }
 
 /// One entry with every kind of decision about orders.
-fn mixed_change_set(protocol: u16) -> Bytes {
+pub fn mixed_change_set(protocol: u16) -> Bytes {
     let commands = [
         grab_of("cart", &[("D", 2), ("A", 2), ("E", 1), ("B", 1)]),
         grab_of("one", &[("C", 1)]),

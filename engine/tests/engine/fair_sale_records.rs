@@ -12,7 +12,7 @@ use crate::script::ScriptLine;
 use crate::support::RECORDS;
 
 /// One batch with every term, record and order field that these features add.
-const BATCH: &str = "\
+pub const BATCH: &str = "\
     create hall quantity=3 per_card=2 period_ms=500 unpaid_per_pin=2 counts_cancels=true; \
     create A quantity=2 pools=hall list=9 price=10 rate_per_pin=7; \
     create B quantity=5 pools=hall price=20; \
@@ -27,7 +27,7 @@ const BATCH: &str = "\
     patch o1 keep=B:0 no-restock";
 
 /// One batch with every option of protocol 15.
-const BATCH_WITH_OPTIONS: &str = "\
+pub const BATCH_WITH_OPTIONS: &str = "\
     create hall quantity=3 per_pin=2 count_waiting=false; \
     create A quantity=1 pools=hall list=9 strict offer_ms=500 price=10; \
     create B quantity=5 price=20; \

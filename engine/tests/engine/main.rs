@@ -26,6 +26,7 @@ mod legacy_orders;
 mod limits;
 mod model;
 mod multi_shard_orders;
+mod old_logs;
 mod order_search;
 mod plans;
 mod protocol_gate;

@@ -16,6 +16,7 @@ use qiang_engine::{ChangeSet, Command, FlowRecord, Refusal, Replica, Shard, Unix
 
 use super::{BEGINS_AT, NO_PURGE_MS};
 use crate::driver::{Driver, Schedule};
+use crate::old_logs::freeze;
 use crate::support::{self, order_id, promotion_id};
 
 const PAYMENT_TIMEOUT_MS: u64 = 1_000;
@@ -25,6 +26,7 @@ struct Cluster {
     follower: Replica,
     context: DecisionContext,
     retention: Retention,
+    log: Vec<bytes::Bytes>,
 }
 
 impl Cluster {
@@ -38,6 +40,7 @@ impl Cluster {
                 ..DecisionContext::at(UnixMs(BEGINS_AT))
             },
             retention: Retention::of(NO_PURGE_MS),
+            log: Vec::new(),
         };
         cluster.run(commands);
         cluster
@@ -60,6 +63,7 @@ impl Cluster {
             for (_, record) in ChangeSet::decode(entry).unwrap().records() {
                 assert!(record.min_protocol_version() <= self.context.protocol_version);
             }
+            self.log.push(entry.clone());
             let entries = [(1, entry.clone())];
             self.follower.apply_entries(&entries, &SingleThread).unwrap();
         }
@@ -164,7 +168,9 @@ fn one_payment() -> Cluster {
 #[test]
 fn no_amount_is_stored_before_the_switch() {
     let mut cluster = one_payment();
+    freeze("payment", &cluster.log);
     cluster.run(&[cancel("1")]);
+    freeze("payment_refunded", &cluster.log);
     assert_eq!(cluster.promotion("A").revenue, Revenue::default());
     assert_eq!(cluster.revenue("A"), (vec![], true));
     let mut orders = cluster.follower.shards().flat_map(Shard::orders);
@@ -177,6 +183,7 @@ fn earlier_payments_are_counted_at_their_own_prices_and_later_ones_are_added() {
     cluster.run(&[reprice("A", 10), take("1", "A", 3), grab("2", &[("A", 5)])]);
     cluster.wait(2 * PAYMENT_TIMEOUT_MS);
     cluster.run(&[grab("3", &[("A", 4)])]);
+    freeze("payment_repriced", &cluster.log);
     cluster.leader = cluster.leader.restarted();
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(210, 0)], false));
@@ -190,6 +197,7 @@ fn a_pool_is_counted_without_the_units_of_its_members() {
     let mut cluster = Cluster::before_upgrade(&[create("A", 100, &[]), create("C", 7, &["A"])]);
     cluster.run(&[grab("1", &[("C", 3)]), grab("2", &[("C", 2), ("A", 1)])]);
     cluster.run(&[confirm("1"), confirm("2"), grab("3", &[("C", 1)]), cancel("3")]);
+    freeze("payments_in_a_pool", &cluster.log);
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(100, 0)], false));
     assert_eq!(cluster.revenue("C"), (vec![(35, 0)], false));
@@ -201,6 +209,7 @@ fn earlier_refunds_are_counted_by_a_leader_that_has_applied_them() {
     cluster.run(&[reprice("A", 10), take("1", "A", 4), take("1", "A", 1)]);
     cluster.run(&[grab("2", &[("A", 3)]), confirm("2"), take("2", "A", 2), cancel("2")]);
     cluster.run(&[grab("3", &[("A", 7)]), cancel("3")]);
+    freeze("payments_with_refunds", &cluster.log);
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(250, 150)], false));
 }
@@ -209,6 +218,7 @@ fn earlier_refunds_are_counted_by_a_leader_that_has_applied_them() {
 fn a_return_before_the_leaders_snapshot_makes_the_revenue_incomplete() {
     let mut cluster = one_payment();
     cluster.run(&[take("1", "A", 1)]);
+    freeze("payment_reduced", &cluster.log);
     cluster.leader = cluster.leader.restarted();
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(100, 0)], true));
@@ -221,6 +231,7 @@ fn an_earlier_purge_of_a_paid_order_makes_the_revenue_incomplete() {
     cluster.run(&[grab("2", &[("A", 1)]), Command::EndPromotion { promotion_id }]);
     cluster.retention = Retention::of(100);
     cluster.wait(200);
+    freeze("payment_purged", &cluster.log);
     cluster.switch(&[confirm("2")]);
     assert_eq!(cluster.revenue("A"), (vec![(100, 0)], true));
 }
@@ -236,6 +247,7 @@ fn money_that_moves_between_the_switch_and_the_count_is_counted_once() {
 fn a_large_shard_is_counted_in_steps_while_its_orders_change() {
     let mut cluster = one_payment();
     cluster.run(&[grab("2", &[("A", 3)]), confirm("2"), grab("3", &[("A", 5)])]);
+    freeze("payments_and_a_hold", &cluster.log);
     let others = (0..2 * REVENUE_SCAN_BUDGET).map(|number| format!("other-{number}"));
     let others: Vec<_> = others.map(|order| grab(&order, &[("A", 1)])).collect();
     cluster.run(&others);
@@ -271,6 +283,9 @@ fn a_total_beyond_64_bits_is_shown_as_the_largest_number_and_as_incomplete() {
 fn without_price(changes: &[Command]) -> Cluster {
     let mut cluster = one_payment();
     cluster.run(changes);
+    if !changes.is_empty() {
+        freeze("payment_and_two_prices", &cluster.log);
+    }
     let shard = shard_of(&promotion_id("A")).shard_index();
     let shard = cluster.follower.shard_mut(shard);
     let mut orders = vec![shard.order(&order_id("1")).unwrap()];
