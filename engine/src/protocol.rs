@@ -4,8 +4,12 @@
 //! upgrades, no node writes or sends anything from a later protocol. But a node accepts every
 //! protocol that it supports, because another node may switch to a newer protocol first.
 
-/// The oldest protocol that this binary supports.
+/// The protocol that a node without history states in a handshake. Every release accepts it, so it
+/// must not be raised. No cluster runs in it.
 pub const OLDEST: u16 = 12;
+
+/// The lowest protocol in which a cluster runs. Older data is migrated before its node starts.
+pub const PREVIOUS: u16 = NEWEST - 1;
 
 /// The newest protocol that this binary supports.
 pub const NEWEST: u16 = 20;

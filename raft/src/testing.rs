@@ -72,6 +72,7 @@ pub async fn start_node(dir: &TempDir, newest: u16) -> Node {
         timing: Timing { election_ms_min: 2_000 },
         version: "test".to_owned(),
         holds_upgrade: false,
+        may_migrate: false,
         protocols: protocol::OLDEST..=newest,
         storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     };

@@ -20,6 +20,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::promotion::{Channel, PromotionState, Terms};
+use qiang_engine::protocol::{OLDEST, PREVIOUS};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Refusal, ShardId};
 use qiang_raft::offline;
@@ -28,7 +29,6 @@ use qiang_raft::{
     ClusterChange, CommandResult, Environment, Flow, FlowError, FlowQuery, GroupStatus, ListKind,
     Node, NodeInfo, NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC, only_result,
 };
-use qiang_storage::FIRST_START_FORMAT;
 use qiang_storage::{GroupId, GroupLog, node_number};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -175,6 +175,7 @@ impl Cluster {
             timing: Timing { election_ms_min: self.election_ms_min },
             version: "test".to_owned(),
             holds_upgrade: self.holds_upgrade,
+            may_migrate: false,
             protocols: self.protocols.clone(),
             storage: qiang_storage::Options {
                 wal_warm_bytes: 0,
@@ -507,7 +508,7 @@ async fn a_node_that_lost_its_disk_does_not_vote_whichever_node_it_joins_through
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_it() {
-    let (older, newer) = (*PROTOCOLS.start()..=*PROTOCOLS.start(), PROTOCOLS);
+    let (older, newer) = (OLDEST..=PREVIOUS, PROTOCOLS);
     let newest = *newer.end();
     let mut cluster = Cluster::knowing(older.clone(), 400, 3).await;
     cluster.create(1, "A", 100).await;
@@ -518,7 +519,7 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
     // Node 1 is upgraded, rolled back, and upgraded again.
     let steps = [(1, &newer), (2, &newer), (1, &older), (3, &newer), (1, &newer)];
     for (step, (id, protocols)) in steps.into_iter().enumerate() {
-        assert_eq!(formats(&cluster), [FIRST_START_FORMAT; 3], "step {step}");
+        assert_eq!(formats(&cluster), [u64::from(PREVIOUS); 3], "step {step}");
         cluster.stop(id).await;
         cluster.protocols = protocols.clone();
         cluster.start(id, StartMode::Existing).await;

@@ -44,6 +44,8 @@ pub struct NodeOptions {
     pub protocols: RangeInclusive<u16>,
     /// Whether the cluster keeps its protocol until an operator finalizes the upgrade.
     pub holds_upgrade: bool,
+    /// Whether the operator has allowed a migration from a protocol that the node does not speak.
+    pub may_migrate: bool,
     /// How the store is opened.
     pub storage: qiang_storage::Options,
 }
@@ -283,6 +285,17 @@ pub enum StartError {
     OlderProgram {
         /// The protocol that the cluster uses.
         active: u16,
+        /// The newest protocol that this binary supports.
+        newest: u16,
+    },
+    /// The directory has a protocol that this binary does not speak, and may not migrate by itself.
+    #[error(
+        "{} needs a migration, because its peer protocol is too old for this binary. The migration rules out a rollback, and has not begun, because {why}. To migrate, stop all nodes, and start each with upgrade.migrate_to = {newest} (QIANG_UPGRADE__MIGRATE_TO={newest}). To upgrade without a pause instead, first upgrade all nodes to 0.8.3, and run `qiang raft finalize-upgrade` there",
+        .dir.display()
+    )]
+    NeedsMigration {
+        dir: PathBuf,
+        why: &'static str,
         /// The newest protocol that this binary supports.
         newest: u16,
     },

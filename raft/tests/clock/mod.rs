@@ -30,6 +30,7 @@ pub fn options(dir: &Path) -> NodeOptions {
         timing: Timing::default(),
         version: String::new(),
         holds_upgrade: false,
+        may_migrate: false,
         protocols: PROTOCOLS,
         storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     }

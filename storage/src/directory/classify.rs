@@ -30,6 +30,14 @@ impl Identity {
             Err(error) => Err(OpenError::from_io("inspecting", root, &error)),
         }
     }
+
+    /// Reads the format version of a data directory that has an identity.
+    ///
+    /// # Errors
+    /// The identity cannot be read.
+    pub fn read_format(root: &Path) -> Result<u64, OpenError> {
+        identity::read(root).map(|(_, format)| format)
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -361,6 +361,11 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
 
 /// The snapshot files of all groups, including unfinished ones.
 pub(crate) fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
+    // A copy of the data directory may lack the folder, and only opening it for writing creates it.
+    if !fs::exists(snapshots)? {
+        return Ok(Vec::new());
+    }
+
     let mut paths = Vec::new();
     for group in fs::read_dir(snapshots)? {
         let group = group?.path();

@@ -51,10 +51,9 @@ impl Upgrade {
     }
 
     /// Whether the cluster still uses the protocol of an older release, to which it could be rolled
-    /// back. The oldest protocol is an exception. A cluster uses it only after an upgrade has
-    /// converted the data directory, and no release has it as its newest protocol.
+    /// back. A node without history has no cluster's protocol yet.
     pub fn is_rollback_possible(&self) -> bool {
-        (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.groups.protocol_version())
+        (protocol::PREVIOUS..self.newest_protocol()).contains(&self.groups.protocol_version())
     }
 
     /// On the meta leader: proposes `switch` now, if every node supports the newest protocol.

@@ -82,7 +82,8 @@ impl StateFile {
 /// More than the space for a new copy of the file [`KNOWLEDGE`].
 const KNOWLEDGE_BYTES_MAX: u64 = 256 << 10;
 
-fn replace(dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
+/// Writes a file. Blocks on the disk.
+pub fn replace(dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
     let checksum = crc32c::crc32c(value).to_le_bytes();
     // A verdict must be stored even on a full disk.
     let _claim =

@@ -19,6 +19,7 @@
 //! | `observation` | what a node sees of its own cluster |
 //! | `state` | whether this node may sell, and what its leader must commit |
 //! | `status`, `files` | messages for operators; the files in the data directory |
+//! | `implicit` | the files of a cluster that has never recorded generations |
 //!
 //! `control::generations` feeds this module from a running node.
 //!
@@ -27,6 +28,7 @@
 
 pub(crate) mod card;
 mod files;
+mod implicit;
 pub(crate) mod knowledge;
 mod observation;
 mod quorum_times;
@@ -39,17 +41,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::{UnixMs, codec, protocol};
+use qiang_engine::codec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::files::StateFile;
-use self::quorum_times::QuorumTimes;
 use crate::base::options::NodeOptions;
-use crate::replication::clock::steady_time::latest_run;
 use crate::replication::group::sales_permit::Permission;
 use crate::replication::group::shard_group::ShardGroup;
 
+pub use self::implicit::store_implicit_lineage;
 pub use self::knowledge::{OtherGeneration, Standing};
 pub use self::observation::Observation;
 pub use self::state::LineageState;
@@ -86,19 +87,7 @@ impl Lineage {
         let (knowledge_file, knowledge) = StateFile::open(dir, files::KNOWLEDGE);
         let (times_file, quorum_times) = StateFile::open(dir, files::QUORUM_TIMES);
 
-        let quorum_times = quorum_times.unwrap_or_else(|| {
-            // An older binary has recorded no times. Assume a quorum for as long as it has run.
-            let mut assumed = QuorumTimes::default();
-            let is_older = on_disk.identity.has_history && on_disk.protocol < protocol::GENERATIONS;
-            if let Some(last_run) = latest_run(dir, on_disk.now)
-                && is_older
-            {
-                assumed.add(UnixMs(0), last_run);
-            }
-            assumed
-        });
-
-        let stored = (knowledge.unwrap_or_default(), quorum_times);
+        let stored = (knowledge.unwrap_or_default(), quorum_times.unwrap_or_default());
         let info = options.info.clone();
         let state = LineageState::new(stored, info, options.timing, on_disk, is_founder);
         shards.permit.take_over.store(state.take_over());

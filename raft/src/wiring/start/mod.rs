@@ -4,11 +4,12 @@
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
 //! mistake, and `running_twin` a copy of a running node. `first_entry` starts the logs of a cluster
-//! that discovery has founded.
+//! that discovery has founded. `migration` moves old data to the current protocol.
 
 mod first_entry;
 mod join;
 mod listener;
+mod migration;
 mod running_twin;
 mod second_cluster;
 mod store;
@@ -25,6 +26,7 @@ use qiang_storage::Store;
 use tokio::task::JoinHandle;
 
 use self::first_entry::write_first_entries;
+use self::migration::migrate_protocol;
 use self::running_twin::check_no_twin_runs;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
 use self::store::{known_founding, known_state, migrate_old_logs, open_store};
@@ -112,6 +114,8 @@ impl Node {
         let meta = known_state(&store, &options).await?;
         check_no_twin_runs(&store, &meta.cluster, &options, &environment).await?;
         let founding = known_founding(&store).await?;
+        let now = environment.clock.now();
+        migrate_protocol(&store, &meta, founding.as_ref(), &options, now).await?;
 
         let is_restored = meta.cluster.restored_from.0.is_some();
         let is_new = !store.identity().has_history;

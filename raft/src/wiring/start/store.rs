@@ -5,6 +5,7 @@ use std::io;
 use qiang_storage::{Identity, Store, node_number};
 
 use super::join::join;
+use super::migration::check_before_opening;
 use super::second_cluster::check_not_marked;
 use crate::base::cluster::state::MetaState;
 use crate::base::options::{Environment, NodeOptions, StartError, StartMode};
@@ -32,6 +33,9 @@ pub(super) async fn open_store(
         blocking(move || old_logs::check(&dir))
             .await
             .map_err(|source| StartError::System { doing: "read the data directory", source })??;
+    }
+    if stored_identity.is_some() {
+        check_before_opening(options).await?;
     }
 
     let identity = match (stored_identity, &options.start_mode) {

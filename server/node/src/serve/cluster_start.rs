@@ -131,6 +131,7 @@ impl NodeStart {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protocols: PROTOCOLS,
             holds_upgrade: config.upgrade.hold,
+            may_migrate: config.upgrade.migrate_to == *PROTOCOLS.end(),
             storage: config.storage_options(),
         }
     }

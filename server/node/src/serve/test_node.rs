@@ -47,6 +47,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
         timing: Timing { election_ms_min: config.peer.election_timeout_ms },
         version: "test".to_owned(),
         holds_upgrade: false,
+        may_migrate: false,
         protocols: protocol::OLDEST..=newest,
         storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     };

@@ -2,14 +2,13 @@
 //! read.
 //!
 //! Both binaries run the current code. The "older" one advertises only the protocols of a release,
-//! but could really decode everything. So this module has its own list of what each release knows.
+//! but could really decode everything. So this module has its own list of what that release knows.
 //! The list is used to check every frame sent to an older binary, and every log that an older
 //! binary may open.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use qiang_engine::promotion::Terms;
 use qiang_engine::{ChangeSet, Command, FlowRecord, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
@@ -27,90 +26,22 @@ pub struct Release {
     last_change_set_version: u8,
 }
 
-/// The releases from which an upgrade is rolling, newest first. The tags are from their sources.
-pub const RELEASES: &[Release] = &[
-    Release {
-        name: "0.7.1",
-        protocol: 19,
-        last_kind: 17,
-        last_query: 13,
-        last_meta_request: 5,
-        last_meta_command: 4,
-        last_record: 22,
-        last_command: 19,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "0.5.0",
-        protocol: 18,
-        last_kind: 17,
-        last_query: 13,
-        last_meta_request: 5,
-        last_meta_command: 4,
-        last_record: 22,
-        last_command: 19,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "0.4.0",
-        protocol: 17,
-        last_kind: 17,
-        last_query: 13,
-        last_meta_request: 5,
-        last_meta_command: 4,
-        last_record: 22,
-        last_command: 18,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "0.3.0",
-        protocol: 16,
-        last_kind: 17,
-        last_query: 13,
-        last_meta_request: 5,
-        last_meta_command: 4,
-        last_record: 21,
-        last_command: 17,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "0.2.0",
-        protocol: 15,
-        last_kind: 17,
-        last_query: 11,
-        last_meta_request: 4,
-        last_meta_command: 3,
-        last_record: 21,
-        last_command: 16,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "5f2d23d",
-        protocol: 14,
-        last_kind: 16,
-        last_query: 9,
-        last_meta_request: 3,
-        last_meta_command: 3,
-        last_record: 18,
-        last_command: 15,
-        last_change_set_version: 3,
-    },
-    Release {
-        name: "b78fc2d",
-        protocol: 13,
-        last_kind: 15,
-        last_query: 7,
-        last_meta_request: 2,
-        last_meta_command: 2,
-        last_record: 14,
-        last_command: 13,
-        last_change_set_version: 2,
-    },
-];
+/// The last release with the previous protocol. The tags are from its source.
+pub const PREVIOUS_RELEASE: Release = Release {
+    name: "0.7.1",
+    protocol: 19,
+    last_kind: 17,
+    last_query: 13,
+    last_meta_request: 5,
+    last_meta_command: 4,
+    last_record: 22,
+    last_command: 19,
+    last_change_set_version: 3,
+};
 
 const _: () = assert!(
-    RELEASES[0].protocol + 1 == protocol::NEWEST,
-    "add the release that has the previous protocol"
+    PREVIOUS_RELEASE.protocol == protocol::PREVIOUS,
+    "describe the release that has the previous protocol"
 );
 
 /// The message kinds for log entries, forwarded client commands, requests to the meta leader, and
@@ -130,8 +61,6 @@ const ENTRY_HEAD_BYTES: usize = 18;
 /// Which binary each machine starts.
 #[derive(Default)]
 pub struct Binaries {
-    /// The older binary, if the run has one.
-    pub release: Option<&'static Release>,
     /// The machines that start the older binary. All others start the newer one.
     pub older: BTreeSet<u64>,
     /// The machines in `older` that have never had the newer binary.
@@ -143,8 +72,7 @@ pub struct Binaries {
 impl Binaries {
     /// The protocols of the binary that this machine starts.
     pub fn of(&self, id: u64) -> RangeInclusive<u16> {
-        let release = self.release.filter(|_| self.older.contains(&id));
-        release.map_or(PROTOCOLS, |release| protocol::OLDEST..=release.protocol)
+        if self.older.contains(&id) { protocol::OLDEST..=protocol::PREVIOUS } else { PROTOCOLS }
     }
 
     /// Makes a machine start the newer binary from now on.
@@ -157,7 +85,7 @@ impl Binaries {
 impl Release {
     /// The release that supports these protocols. `None` for the current binary.
     pub fn supporting(protocols: &RangeInclusive<u16>) -> Option<&'static Self> {
-        RELEASES.iter().find(|release| release.protocol == *protocols.end())
+        (*protocols.end() == PREVIOUS_RELEASE.protocol).then_some(&PREVIOUS_RELEASE)
     }
 
     /// Checks that this release can read a frame.
@@ -238,46 +166,13 @@ impl Release {
         unknown.map_or(Ok(()), |record| Err(format!("a record {}", record.type_name())))
     }
 
-    /// Checks a command's kind and terms. Other newer fields show in the version byte.
+    /// Checks a command's kind. Newer fields show in the version byte.
     fn knows_command(&self, command: &Command) -> bool {
         let knows_kind = |command: &Command| codec::encode(command)[1] <= self.last_command;
-        let knows_content = match command.inner() {
-            Command::CreatePromotion { terms, .. } => protocol_of(terms) <= self.protocol,
-            inner => knows_kind(inner),
-        };
-        knows_kind(command) && knows_content
+        knows_kind(command) && knows_kind(command.inner())
     }
 
     fn knows_record(&self, record: &FlowRecord) -> bool {
-        let terms: Option<&Terms> = match record {
-            FlowRecord::PromotionCreated { promotion } => Some(&promotion.terms),
-            FlowRecord::PromotionChanged(changed)
-            | FlowRecord::PromotionReopened { changed, .. } => changed.terms_after.as_deref(),
-            _ => None,
-        };
         codec::encode(record)[1] <= self.last_record
-            && terms.is_none_or(|terms| protocol_of(terms) <= self.protocol)
-    }
-}
-
-/// The first protocol with all these terms. It does not use the engine's rule, which it checks.
-fn protocol_of(terms: &Terms) -> u16 {
-    let (limits, list) = (&terms.limits, terms.waiting_list.as_ref());
-    if limits.ignores_waiting
-        || terms.imported_quantity.is_some()
-        || list.is_some_and(|list| list.strict || list.payment_timeout_ms.is_some())
-    {
-        15
-    } else if list.is_some()
-        || terms.draw.is_some()
-        || !terms.pools.is_empty()
-        || terms.caller_rate.is_some()
-        || !limits.per_key.is_empty()
-        || limits.period_ms.is_some()
-        || limits.unpaid_counts_cancels
-    {
-        14
-    } else {
-        protocol::OLDEST
     }
 }

@@ -254,6 +254,7 @@ impl Machine {
             timing: self.timing,
             version: "simulated".to_owned(),
             holds_upgrade: false,
+            may_migrate: false,
             protocols,
             storage: storage(),
         };

@@ -7,16 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::promotion::Terms;
-use qiang_engine::{Command, PromotionId, protocol};
+use qiang_engine::protocol;
 use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
-use crate::environment::binaries::{Binaries, RELEASES};
+use crate::environment::binaries::{Binaries, PREVIOUS_RELEASE};
 use crate::sim::Sim;
-use crate::workloads::buyers::promotion_command;
 
 /// One in this many runs starts with the older binary.
 const UPGRADES_ONE_IN: u32 = 3;
@@ -37,19 +35,8 @@ pub fn begin_older(sim: &Sim, machines: &[u64]) -> bool {
     }
     let is_older = |id: &u64| *id == machines[0] || Random.random_range(0..2) == 0;
     let older: BTreeSet<u64> = machines.iter().copied().filter(is_older).collect();
-    let trace = &sim.trace;
-    // Most shops upgrade from the previous release.
-    let release = match Random.random_range(0..2) {
-        0 => &RELEASES[0],
-        _ => &RELEASES[Random.random_range(1..RELEASES.len())],
-    };
-    trace.note(format_args!("{older:?} run the release {}", release.name));
-    *sim.binaries() = Binaries {
-        release: Some(release),
-        never_upgraded: older.clone(),
-        older,
-        has_refused: false,
-    };
+    sim.trace.note(format_args!("{older:?} run the release {}", PREVIOUS_RELEASE.name));
+    *sim.binaries() = Binaries { never_upgraded: older.clone(), older, has_refused: false };
     true
 }
 
@@ -71,34 +58,9 @@ pub async fn wait_for_newer_protocol(sim: &Sim) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates and deletes a promotion, to leave a closed promotion without orders. Other workloads
-/// rarely do that. The log record that purges such a promotion differs between protocols.
-async fn create_and_delete(sim: Arc<Sim>, number: usize) {
-    let id = PromotionId::new(&format!("U{number}")).expect("an id");
-    let create = Command::CreatePromotion {
-        promotion_id: id.clone(),
-        quantity: 1,
-        terms: Box::new(Terms::default()),
-    };
-    let promotion_id = id.clone();
-    for command in [create, Command::DeletePromotion { promotion_id }] {
-        // Failures do not matter, because this runs many times.
-        drop(promotion_command(&sim, &id, command).await);
-    }
-}
-
 impl Faults {
     /// Takes the next step of the upgrade.
     pub(super) fn upgrade_step(&mut self, sim: &Arc<Sim>) {
-        if let Some(process) = sim.any_process() {
-            // Send a request that the oldest release lacks, and that no workload sends.
-            let node = process.node.clone();
-            let request = async move { node.redis_addresses().query().await };
-            process.life.spawn(request);
-        }
-        let leaving = create_and_delete(sim.clone(), self.operators.len());
-        self.operators.push(tokio::spawn(leaving));
-
         let mut processes = sim.processes().into_iter();
         let is_newer_in_use =
             processes.any(|(_, process)| process.node.protocol_version() == protocol::NEWEST);

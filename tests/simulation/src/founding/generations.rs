@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use super::host::{Host, HostSettings};
 use super::mistakes::grab;
 use super::{Deployment, SETTLE_WITHIN};
-use crate::environment::binaries::RELEASES;
+use crate::environment::binaries::PREVIOUS_RELEASE;
 use crate::environment::machine::{Process, true_clock};
 use crate::environment::net::Net;
 use crate::scenario::home;
@@ -142,12 +142,9 @@ impl Run {
         ];
         let birth = any(if is_directed { &births[1..3] } else { &births });
         if is_directed || matches!(birth, Birth::Restore | Birth::Rebuild) && one_in(2) {
-            let mut releases = RELEASES.iter();
-            let release = releases.find(|release| release.protocol < protocol::EARLY_TAKE_OVER);
-            let release = release.expect("0.4.0 has no early take-over");
-            self.note(format!("the old nodes run {}", release.name));
+            self.note(format!("the old nodes run {}", PREVIOUS_RELEASE.name));
             for host in &mut self.deployment.hosts {
-                host.settings.protocols = protocol::OLDEST..=release.protocol;
+                host.settings.protocols = protocol::OLDEST..=protocol::PREVIOUS;
             }
         }
 

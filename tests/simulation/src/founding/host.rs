@@ -279,6 +279,7 @@ impl HostProcess {
             timing: Timing::default(),
             version: "simulated".to_owned(),
             holds_upgrade: false,
+            may_migrate: false,
             protocols: self.settings.protocols.clone(),
             storage: storage(),
         }

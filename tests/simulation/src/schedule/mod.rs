@@ -9,7 +9,6 @@
 //! - a pipeline whose first request is delayed;
 //! - a voter that never returns;
 //! - an outage during which payment deadlines pass;
-//! - disks that hang during an upgrade;
 //! - a clock that is wrong by days.
 //!
 //! Invariant: once a new leader has granted an order, the old leader never answers a read with the
@@ -26,8 +25,6 @@ mod lagging_successor;
 pub mod large_draw;
 pub mod leader_transfer;
 pub mod lost_voter;
-#[cfg(test)]
-mod older_leader;
 pub mod outage;
 pub mod removed_leader;
 pub mod slow_clock;

@@ -20,7 +20,7 @@ use qiang_engine::command::{
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
-use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, UnixMs, protocol};
+use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
 use qiang_raft::runtime::Random;
 use qiang_server::sale::SaleList;
 use qiang_server::service::Service;
@@ -89,19 +89,10 @@ pub struct DrawSale {
 impl DrawSale {
     async fn play(&self) -> Option<()> {
         self.pause(DRAW_EVERY_MS).await?;
-        while !self.is_supported() {
-            self.pause(DRAW_EVERY_MS).await?;
-        }
         self.create(UNITS, BATCHES * BATCH_ENTRIES, PAYMENT_TIMEOUT_MS).await?;
         let batch = |batch| self.enter(batch * BATCH_ENTRIES..(batch + 1) * BATCH_ENTRIES);
         join(join_all((0..BATCHES).map(batch)), self.draw_and_pay()).await;
         Some(())
-    }
-
-    /// Whether the cluster has switched to a protocol that has draws.
-    fn is_supported(&self) -> bool {
-        let mut processes = self.sim.processes().into_iter();
-        processes.any(|(_, process)| process.node.protocol_version() >= protocol::FAIR_SALES)
     }
 
     /// Creates the promotion, with a draw that is far ahead.

@@ -4,7 +4,6 @@
 //! pool, and finally deletes the promotions. Every other sale uses the options of waiting lists: a
 //! strict list, offers, limits that ignore entries, and entries that shrink or are moved.
 //!
-//! It sends commands of the newer protocol from the start, also while older nodes are running.
 //! `checks/fairness.rs` checks the outcome. This module checks what one buyer can see.
 
 use std::sync::Arc;
@@ -153,16 +152,6 @@ impl FairSale {
         let create =
             Command::CreatePromotion { promotion_id: id.clone(), quantity, terms: Box::new(terms) };
         while !self.is_decided(id, &create).await? {
-            // The cluster may still use the older protocol. An exchange on a promotion of that
-            // protocol must then be held back too.
-            let offer = &self.sim.offers[1].id;
-            let grab = new_grab(order_id(&format!("{id} early")), 0, offer);
-            let mut plain = grab.clone();
-            plain.options = Since(None);
-            let exchange = Command::ChangeOrder(exchange(&grab.order_id, None, item(offer)));
-            for command in [Command::Grab(plain), Command::Grab(grab), exchange] {
-                self.send(vec![command]).await;
-            }
             self.pause(BATCH_EVERY_MS).await?;
         }
         Some(())

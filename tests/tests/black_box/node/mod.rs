@@ -10,5 +10,6 @@ mod full_disk;
 mod legacy_format;
 mod log;
 mod memory;
+mod migration;
 mod released_data;
 mod stalled_disk;

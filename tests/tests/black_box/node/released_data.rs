@@ -73,7 +73,7 @@ fn assert_extends(actual: &Value, released: &Value, path: &str) {
 }
 
 #[track_caller]
-fn assert_has_the_same_state(node: &Node, release: &Path) {
+pub fn assert_has_the_same_state(node: &Node, release: &Path) {
     for response in json_lines(release, "responses.ndjson") {
         let path = response["path"].as_str().expect("a path");
         let name = format!("{}: {path}", release.display());
@@ -136,7 +136,7 @@ fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_
 #[test]
 fn the_status_mentions_a_held_upgrade_until_a_person_finalizes_it() {
     let mut node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").prepare();
-    copy(&data("releases").join("0.3.0/node"), node.data_dir());
+    copy(&data("releases").join("0.7.1/node"), node.data_dir());
     node.restart();
     node.cli(&["status"]).fails_naming(0, &["a rollback is possible until `qiang raft finalize"]);
     node.cli_with_slow_yes(&["raft", "finalize-upgrade"]).ok();

@@ -61,6 +61,7 @@ impl Credentials {
     pub(crate) fn of_non_member(protocols: RangeInclusive<u16>) -> Self {
         let node_id = new_node_id(0, random_u64()).expect("0 is a small number");
         let credentials = Self::new("", 0, node_id);
+        credentials.write(|state| state.active = protocol::OLDEST);
         credentials.set_protocols(protocols);
         credentials
     }
@@ -96,7 +97,7 @@ impl Credentials {
         let state = RwLock::new(CredentialsState {
             identity,
             protocols: PROTOCOLS,
-            active: store.as_ref().map_or(protocol::OLDEST, protocol_of),
+            active: store.as_ref().map_or(protocol::PREVIOUS, protocol_of),
             members: Vec::new(),
             removed: Vec::new(),
             known: Vec::new(),
@@ -330,7 +331,20 @@ impl Credentials {
             }
 
             let accept_if_compatible = || {
-                if !request.is_member_connection() || peer_protocol_max >= state.active {
+                if !request.is_member_connection() {
+                    return HandshakeResponse::Accepted(local.clone());
+                }
+
+                // Only a node without history has such a protocol, and it must get no history in it.
+                if request.protocol.max(state.active) < protocol::PREVIOUS {
+                    let reason = format!(
+                        "node {number} cannot run in protocol {}: upgrade the cluster before you add it",
+                        request.protocol
+                    );
+                    return reject(reason, None);
+                }
+
+                if peer_protocol_max >= state.active {
                     return HandshakeResponse::Accepted(local.clone());
                 }
                 let active = state.active;
@@ -410,6 +424,39 @@ mod tests {
         node.set_exclusion(Exclusion::SupersededBy(4), "a late notice of its current incarnation");
         assert_eq!(node.fenced(), None);
         assert_eq!(*written.lock().expect("one thread"), [4]);
+    }
+
+    #[test]
+    fn a_node_without_history_accepts_members_only_in_the_protocols_that_it_speaks() {
+        let (_dir, store) = crate::testing::empty_store();
+        let node = Credentials::of(&store);
+        let accepts = |protocol, to| {
+            let identity = Credentials::new("tested", 1, 2).identity();
+            let class = TrafficClass::Log;
+            let request = HandshakeRequest { magic: MAGIC, protocol, identity, to, class };
+            matches!(node.respond_to(&request, protocol::NEWEST), HandshakeResponse::Accepted(_))
+        };
+
+        assert!(accepts(protocol::PREVIOUS, Some(1)));
+        assert!(!accepts(protocol::PREVIOUS - 1, Some(1)));
+        assert!(accepts(protocol::OLDEST, None), "a probe");
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_states_the_oldest_protocol_and_is_accepted() {
+        let caller = Credentials::of_non_member(PROTOCOLS);
+        assert_eq!(caller.active_protocol(), 12);
+
+        let request = HandshakeRequest {
+            magic: MAGIC,
+            protocol: caller.active_protocol(),
+            identity: caller.identity(),
+            to: None,
+            class: TrafficClass::Control,
+        };
+        let member = Credentials::new("sale", 1, 1);
+        let response = member.respond_to(&request, protocol::NEWEST);
+        assert_eq!(response, HandshakeResponse::Accepted(member.identity()));
     }
 
     #[test]

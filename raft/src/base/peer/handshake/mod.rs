@@ -28,7 +28,7 @@ use super::{Stream, TrafficClass};
 pub use credentials::Credentials;
 pub(crate) use credentials::{protocol_of, removal_message};
 
-/// The peer protocols that this binary supports.
+/// The protocols that a handshake may state. Members use none before [`protocol::PREVIOUS`].
 pub const PROTOCOLS: RangeInclusive<u16> = protocol::OLDEST..=protocol::NEWEST;
 
 // A data directory's format version is the newest protocol whose data it may contain.

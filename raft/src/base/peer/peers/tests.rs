@@ -387,7 +387,7 @@ async fn both_sides_persist_a_newer_protocol_before_any_message_passes() {
 async fn no_newer_message_is_exchanged_with_an_older_binary_in_either_direction() {
     for older in 0..2 {
         let sides = [1, 2].map(|node| Credentials::new("c", 1, node));
-        sides[older].set_protocols(protocol::OLDEST..=protocol::OLDEST);
+        sides[older].set_protocols(protocol::OLDEST..=protocol::PREVIOUS);
         let (peers, dialer) = links_of(sides[0].clone(), sides[1].clone());
         let in_flight = ask(&peers, b"older");
         let kept = dialer.node.take(1).await;

@@ -202,6 +202,9 @@ section! {
         /// Whether the cluster keeps its old protocol until `qiang raft finalize-upgrade`, so that
         /// a rollback stays possible. It is enough that one node has this setting.
         hold: bool = false,
+        /// Set it to the number that a node names when it refuses data of a much older release. The
+        /// node then migrates its data directory, which rules out a rollback. Stop all nodes first.
+        migrate_to: u16 = 0,
     }
 }
 
