@@ -23,6 +23,7 @@ use crate::base::runtime::blocking;
 use crate::operation::discovery::Founding;
 use crate::operation::lineage::store_implicit_lineage;
 use crate::replication::group::groups::group_error;
+use crate::replication::log::group_id::GROUPS;
 
 /// Refuses a directory that may not migrate. It runs before the store is opened for writing,
 /// because that already converts the oldest formats.
@@ -88,7 +89,9 @@ pub(super) async fn migrate_protocol(
 /// Whether the directory has Raft state. The identity says so only after the groups have started.
 fn has_history(store: &Store) -> Result<bool, StartError> {
     let groups = store.groups().map_err(|error| group_error("of this node", &error))?;
-    Ok(store.identity().has_history || !groups.is_empty())
+    // A node that joins a cluster with merged logs has those logs before it has any history.
+    let has_raft_group = groups.iter().any(|group| GROUPS.contains(group));
+    Ok(store.identity().has_history || has_raft_group)
 }
 
 /// The protocol to which a directory with history may migrate.

@@ -154,7 +154,6 @@ fn a_single_node_that_holds_its_upgrade_migrates_only_on_request() {
     for directory in ["one_log", "format_14/node-1", "releases/0.5.0/node"] {
         let node = holding().prepare();
         copy(&data(directory), node.data_dir());
-        let _ = fs::remove_file(node.data_dir().join("flows.ndjson"));
         assert_refuses_unchanged(&node, "upgrade.hold is set");
     }
 
@@ -255,13 +254,17 @@ fn a_node_without_history_restarts_in_its_first_format_and_joins_a_migrated_node
     let Some(clock) = FakeClock::starting_at(NOW) else {
         return;
     };
-    let mut first = node_of("format_13", 1, clock.apply_to(Node::builder()));
+    // The new node prepares the merged logs of this cluster at once, and they are no history.
+    let mut first = clock.apply_to(Node::builder()).prepare();
+    copy(&data("four_logs"), first.data_dir());
     first.restart();
 
     let builder = clock.apply_to(Node::builder()).node_id(2, "a").join(&first.peer_address());
     let mut joiner = builder.prepare();
-    for _ in 0..2 {
-        joiner.kill();
+    for is_restart in [false, true] {
+        if is_restart {
+            assert!(joiner.stop_gracefully().success());
+        }
         joiner.launch(false);
         wait_until(SOON, "the node runs", || {
             joiner.try_get("/livez").map(drop).map_err(|error| error.to_string())
@@ -272,5 +275,6 @@ fn a_node_without_history_restarts_in_its_first_format_and_joins_a_migrated_node
     let body = json!({"node_id": 2, "address": joiner.peer_address(), "dc": "a"});
     first.post("/v1/cluster/nodes", &body).expect(200);
     joiner.wait_ready();
-    assert_has_everything(&joiner, "format_13");
+    assert_eq!(format(&joiner), PROTOCOL);
+    joiner.grab("new", "ann").of("A", 1).granted_within(SOON);
 }
