@@ -1,8 +1,9 @@
 //! Protocol versions, which cover both stored data and messages between nodes.
 //!
-//! Invariant: a cluster uses the newest protocol that all its nodes support. To allow rolling
-//! upgrades, no node writes or sends anything from a later protocol. But a node accepts every
-//! protocol that it supports, because another node may switch to a newer protocol first.
+//! Invariant: a cluster uses the newest protocol that all its nodes support, and at least
+//! [`PREVIOUS`]. To allow rolling upgrades, no node writes or sends anything from a later protocol.
+//! But a node reads the data of every protocol, because old log entries never change, and another
+//! node may switch to a newer protocol first.
 
 /// The protocol that a node without history states in a handshake. Every release accepts it, so it
 /// must not be raised. No cluster runs in it.
@@ -14,28 +15,14 @@ pub const PREVIOUS: u16 = NEWEST - 1;
 /// The newest protocol that this binary supports.
 pub const NEWEST: u16 = 20;
 
-// Each of the following is the first protocol with one feature.
-
-/// Nodes exchange clock readings.
-pub const CLOCK_READINGS: u16 = 13;
-
-/// The leader of `meta` accepts requests that reserve a node number.
-pub const NODE_NUMBERS: u16 = 13;
-
-/// Nodes request the timelines of other nodes.
-pub const TIMELINE: u16 = 13;
+// Each of the following is the first protocol with one feature. Up to `PREVIOUS`, they only select
+// an encoding or a migration, because every cluster has those features.
 
 /// Waiting lists, draws, pools, exchanges and the limits by key and period.
 pub const FAIR_SALES: u16 = 14;
 
-/// Audited commands are sent and recorded.
-pub const AUDIT: u16 = 14;
-
 /// A buyer can be erased.
 pub const ERASURE: u16 = 14;
-
-/// Log entries carry order details.
-pub const ORDER_DETAILS: u16 = 14;
 
 /// Heartbeats report when a node's memory is full. Grabs are then refused with `memory_full`.
 pub const MEMORY_FULL: u16 = 14;
@@ -46,20 +33,8 @@ pub const CATCHING_UP: u16 = 14;
 /// A node's report has the field `snapshot_progress`.
 pub const SNAPSHOT_PROGRESS: u16 = 18;
 
-/// Members send discovery requests.
-pub const DISCOVERY: u16 = 14;
-
-/// Nodes request the Redis addresses of other nodes.
-pub const REDIS_ADDRESSES: u16 = 14;
-
 /// Nodes compare their logs, and can start a new history.
 pub const LOG_COMPARISON: u16 = 14;
-
-/// A search lists orders by the time of their grant, newest first.
-pub const NEWEST_ORDERS: u16 = 18;
-
-/// A read of a promotion need not name its shard. The leader finds the shard.
-pub const READS_ON_ANY_SHARD: u16 = 14;
 
 /// A node's report has the fields `certificate` and `sinks`.
 pub const CERTIFICATE_EXPIRY: u16 = 15;
@@ -73,16 +48,9 @@ pub const EXACT_MONEY: u16 = 15;
 /// Changes of a promotion's imported quantity, SKUs and kind.
 pub const REVISIONS: u16 = 15;
 
-/// Call-offs have a command and a record of their own.
-pub const CALL_OFFS: u16 = 15;
-
 /// Strict waiting lists, offers, and limits that ignore waiting orders. Also changing a waiting
 /// order, reading a waiting list in order, and swaps at the paid price.
 pub const LIST_OPTIONS: u16 = 15;
-
-/// Lists of promotions, their states and flows that are read from another node may end at a scan
-/// limit.
-pub const SCAN_LIMITS: u16 = 15;
 
 /// A node's report has the fields `archivers`, `memory` and `sink_lags_ms`.
 pub const READINESS_CHECKS: u16 = 16;
@@ -119,44 +87,20 @@ pub const REPLACEMENTS: u16 = 17;
 /// A replacement records a take-over before it has met the generations that it replaces.
 pub const EARLY_TAKE_OVER: u16 = 18;
 
-/// A promotion without orders can be discarded.
-pub const DISCARDS: u16 = 16;
-
 /// An imported quantity can be the shop's current stock, which caps the remaining units.
 pub const CURRENT_STOCK: u16 = 16;
 
 /// Nodes report their disks. Grabs are refused with `disk_full` if too few nodes have room.
 pub const DISK_FULL: u16 = 16;
 
-/// Nodes look up the promotions of SKUs in the leader's index.
-pub const SKU_LOOKUPS: u16 = 16;
-
-/// The audit trail records take-overs and finalized upgrades.
-pub const AUDITED_SWITCHES: u16 = 16;
-
-/// Timelines count `memory_full` and `disk_full` apart from `overloaded`.
-pub const FULL_IN_TIMELINE: u16 = 16;
-
 /// A primary data centre, and the log entries that switch between one and both data centres.
 pub const PRIMARY_DC: u16 = 16;
-
-/// An order stores which later owner added a key.
-pub const KEY_OWNERS: u16 = 16;
 
 /// Grabs with `replace`, confirms with items, and call-offs that stop late payments.
 pub const CHECKOUT: u16 = 17;
 
-/// A payment is settled by one command.
-pub const SETTLE: u16 = 18;
-
 /// The response to a settle says why its lines are unsold.
 pub const UNSOLD_REASONS: u16 = 19;
-
-/// The keys of a held order can change. Older nodes would derive no event from such a record.
-pub const KEY_CHANGES: u16 = 18;
-
-/// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
-pub const FORWARDED_BATCHES: u16 = 16;
 
 /// A vote request names the leader that transferred its leadership to the candidate.
 pub const TRANSFER_SOURCE: u16 = 17;

@@ -470,9 +470,9 @@ fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
 #[test]
 fn a_forwarded_batch_keeps_its_encoding() {
     use crate::replication::commands::messages::{Forwarded, ListKind};
-    use qiang_engine::{Command, protocol};
+    use qiang_engine::Command;
 
-    let shard = ListKind::Batch.encode(protocol::FORWARDED_BATCHES);
+    let shard = ListKind::Batch.encode();
     let commands = Vec::<Command>::new();
     golden_value("forwarded_batch", &Forwarded { shard, commands });
 }

@@ -52,7 +52,7 @@ pub fn refuse(
         let mut rejection = Rejection::new(code, Some(item.promotion_id.clone()));
         if matches!(code, Code::RateLimited { .. }) {
             let remaining = published.counters().remaining;
-            rejection.note_sell_out(grab, terms, remaining, context.protocol_version);
+            rejection.note_sell_out(grab, terms, remaining);
         }
         Some(EarlyRefusal { rejection, counts_as_attempt: false, overtakes_max: u64::MAX })
     };

@@ -6,7 +6,6 @@
 use crate::ids::UnixMs;
 use crate::model::command::{Basis, Code, Grab, Rejection};
 use crate::model::promotion::{Channel, Promotion, PromotionState, PromotionView, Terms};
-use crate::protocol;
 
 impl Grab {
     /// Rejects a grab on a channel that is not declared. Call it once the grab is known to be new.
@@ -25,11 +24,10 @@ impl Grab {
 impl Rejection {
     /// Marks a rejection for a rate limit if a retry is pointless, because no unit is `available`
     /// and the grab would not join a waiting list.
-    pub fn note_sell_out(&mut self, grab: &Grab, terms: &Terms, available: u64, protocol: u16) {
+    pub fn note_sell_out(&mut self, grab: &Grab, terms: &Terms, available: u64) {
         if matches!(self.code, Code::RateLimited { .. })
             && available == 0
             && !(grab.waits() && terms.waiting_list.is_some())
-            && protocol >= protocol::STOCK_DETAILS
         {
             self.basis = Basis::SoldOut;
         }

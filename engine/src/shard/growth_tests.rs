@@ -20,7 +20,6 @@ use crate::model::command::{
 };
 use crate::model::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::model::waiting_list::WaitingList;
-use crate::protocol;
 
 /// The number of unrelated orders or promotions. It is far above the work that the tests allow.
 const OTHERS: usize = 2_000;
@@ -330,14 +329,13 @@ fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
     for (number, id) in ids.iter().enumerate() {
         create(&mut shard, id, (!is_sold_out(&number)).into(), Terms::default());
     }
-    let list = |after: Option<PromotionId>, protocol_version| {
+    let list = |after: Option<PromotionId>| {
         let (state, shards) = (Some(PromotionState::SoldOut), ShardSet::new([&shard]));
-        let context = DecisionContext { protocol_version, ..context() };
-        list_promotions(&shard, &shards, state, None, after.as_ref(), 9, &context)
+        list_promotions(&shard, &shards, state, None, after.as_ref(), 9, &context())
     };
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let (page, work) = count_work(|| list(after, protocol::NEWEST));
+        let (page, work) = count_work(|| list(after));
         assert!(work < 3 * PROMOTIONS_SCAN_BUDGET as u64, "{work}");
         let (views, next) = match page {
             Answer::PromotionsUpTo { views, scanned_to } => (views, Some(scanned_to)),
@@ -352,6 +350,4 @@ fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
     }
     let found_ids: Vec<_> = found.iter().map(|view| view.promotion.id.as_str()).collect();
     assert_eq!(found_ids, ["p-01023", "p-02523", "p-04023"]);
-    let older = list(None, protocol::SCAN_LIMITS - 1);
-    assert_eq!(older, Answer::Promotions(found), "older nodes know no limit");
 }

@@ -65,18 +65,14 @@ fn a_full_memory_refuses_only_new_orders() {
     for command in [create("A"), create("B"), grab(0)] {
         accept(&mut shard, &command);
     }
-    let decide = |command: &Command, protocol_version| {
-        let context = DecisionContext {
-            is_memory_full: true,
-            protocol_version,
-            ..DecisionContext::at(UnixMs(1_000))
-        };
+    let decide = |command: &Command| {
+        let context =
+            DecisionContext { is_memory_full: true, ..DecisionContext::at(UnixMs(1_000)) };
         let decided = ShardSet::new([&shard]).decide(ShardIndex(0), command, &context);
         decided.map(drop).map_err(|rejection| rejection.code)
     };
-    assert_eq!(decide(&grab(1), 14), Err(Code::MemoryFull));
-    assert_eq!(decide(&grab(1), 13), Err(Code::ShardFull), "an older code");
-    assert_eq!(decide(&grab(0), 14), Ok(()), "a retry");
+    assert_eq!(decide(&grab(1)), Err(Code::MemoryFull));
+    assert_eq!(decide(&grab(0)), Ok(()), "a retry");
 }
 
 #[test]
@@ -85,18 +81,13 @@ fn full_disks_refuse_only_new_orders() {
     for command in [create("A"), create("B"), grab(0)] {
         accept(&mut shard, &command);
     }
-    let decide = |command: &Command, protocol_version| {
-        let context = DecisionContext {
-            is_disk_full: true,
-            protocol_version,
-            ..DecisionContext::at(UnixMs(1_000))
-        };
+    let decide = |command: &Command| {
+        let context = DecisionContext { is_disk_full: true, ..DecisionContext::at(UnixMs(1_000)) };
         let decided = ShardSet::new([&shard]).decide(ShardIndex(0), command, &context);
         decided.map(drop).map_err(|rejection| rejection.code)
     };
-    assert_eq!(decide(&grab(1), 16), Err(Code::DiskFull));
-    assert_eq!(decide(&grab(1), 15), Err(Code::ShardFull), "an older code");
-    assert_eq!(decide(&grab(0), 16), Ok(()), "a retry");
+    assert_eq!(decide(&grab(1)), Err(Code::DiskFull));
+    assert_eq!(decide(&grab(0)), Ok(()), "a retry");
 }
 
 #[test]

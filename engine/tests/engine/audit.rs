@@ -8,11 +8,12 @@ use qiang_engine::command::PromotionChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Price, Terms};
 use qiang_engine::replica::Head;
-use qiang_engine::{ChangeSet, Command, Replica, codec, protocol};
+use qiang_engine::{ChangeSet, Command, Replica, codec};
 use qiang_testkit::golden;
 
-use crate::changes::{BEFORE_DETAILS, Leader, change, confirm, grab_of, refund};
+use crate::changes::{Leader, change, confirm, grab_of, refund};
 use crate::driver::Driver;
+use crate::old_logs::{replayed, stored, stored_entry};
 use crate::support::{RECORDS, promotion_id};
 
 const BY: Option<&str> = Some("li.lei");
@@ -48,7 +49,7 @@ fn commands() -> Vec<Command> {
 
 #[test]
 fn an_entry_has_the_old_and_new_values_and_no_buyer() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     leader.decide(&commands()).unwrap();
     let trail = &leader.driver.replica().audit;
     let summary = |entry: AuditEntry<AuditedChange>| match entry.change {
@@ -85,7 +86,7 @@ fn an_entry_has_the_old_and_new_values_and_no_buyer() {
 
 #[test]
 fn units_that_a_member_takes_from_a_pool_are_not_listed_as_an_item() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let member = Command::CreatePromotion {
         promotion_id: promotion_id("M"),
         quantity: 10,
@@ -113,7 +114,7 @@ fn units_that_a_member_takes_from_a_pool_are_not_listed_as_an_item() {
 
 #[test]
 fn exactly_the_events_of_audited_commands_have_a_name() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let change_set = leader.decide(&commands()).unwrap();
     let events = attributed_events_in(&change_set).unwrap().into_iter();
     let named = events.filter_map(|(event, by)| Some(format!("{} {}", event.type_name(), by?)));
@@ -125,10 +126,10 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
 
 #[test]
 fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
-    let mut leader = Leader::with_promotions(protocol::FAIR_SALES);
+    let mut leader = Leader::with_promotions();
     let mut follower = leader.driver.replica().clone();
     let change_set = leader.decide(&commands()).unwrap();
-    assert_eq!(golden(RECORDS, "change_set_with_audit", &change_set), change_set);
+    assert_eq!(golden(RECORDS, "change_set_with_audit_and_bookings", &change_set), change_set);
     // The second copy does not follow the last change set, so it is skipped.
     let log = [(3, change_set.clone()), (4, change_set)];
     follower.apply_entries(&log, &SingleThread).unwrap();
@@ -139,17 +140,25 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
     follower.save(&mut saved, &SingleThread).unwrap();
     let loaded = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
     assert_eq!(&loaded.audit, trail);
+}
+
+#[test]
+fn an_entry_without_bookings_gives_the_trail_of_its_stored_snapshot() {
+    let change_set = stored_entry("change_set_with_audit");
+    let replica = replayed([stored("promotions"), vec![change_set; 2]].concat());
+    assert_eq!(replica.audit.last_seq(), 3);
+
     let mut head = Vec::new();
-    follower.head(16).write(&mut head).unwrap();
-    let stored = golden(RECORDS, "snapshot_head_with_audit", &head);
-    assert_eq!(stored, head);
-    let stored = Head::read(&mut stored.as_slice()).unwrap();
-    assert_eq!(entries(&stored.audit), entries(trail));
+    replica.head(16).write(&mut head).unwrap();
+    let stored_head = golden(RECORDS, "snapshot_head_with_audit", &head);
+    assert_eq!(stored_head, head);
+    let stored_head = Head::read(&mut stored_head.as_slice()).unwrap();
+    assert_eq!(entries(&stored_head.audit), entries(&replica.audit));
 }
 
 #[test]
 fn a_change_that_is_never_committed_leaves_no_entry() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let driver = &mut leader.driver;
     let pending_and_audited =
         |driver: &Driver| (driver.sequencer.pending(), driver.replica().audit.last_seq());
@@ -162,20 +171,18 @@ fn a_change_that_is_never_committed_leaves_no_entry() {
 }
 
 #[test]
-fn a_name_changes_no_record_and_is_not_written_before_its_protocol() {
+fn a_name_changes_no_record() {
     let plain: Vec<Command> = commands().iter().map(Command::inner).cloned().collect();
-    let decide = |protocol, commands: &[Command]| {
-        Leader::with_promotions(protocol).decide(commands).unwrap()
+    let records_of = |commands: &[Command]| {
+        let entry = Leader::with_promotions().decide(commands).unwrap();
+        ChangeSet::decode(&entry).unwrap().encode()
     };
-    let old = decide(BEFORE_DETAILS, &commands());
-    assert_eq!(old, decide(BEFORE_DETAILS, &plain));
-    let new = decide(protocol::FAIR_SALES, &commands());
-    assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);
+    assert_eq!(records_of(&commands()), records_of(&plain));
 }
 
 #[test]
 fn a_change_set_that_is_cut_keeps_the_entries_of_its_events() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     leader.decide(&["x", "y", "z"].map(|order| grab_of(order, &[("D", 1), ("A", 1)])));
     let before = leader.driver.replica().clone();
     let whole = leader.decide(&["x", "y", "z"].map(|order| refund(order).audited(BY)));
@@ -192,7 +199,7 @@ fn a_change_set_that_is_cut_keeps_the_entries_of_its_events() {
 
 #[test]
 fn a_call_off_has_one_entry_for_all_orders_of_a_log_entry() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     leader.decide(&[
         grab_of("held", &[("A", 2)]),
         grab_of("cart", &[("D", 1), ("A", 3)]),
@@ -222,7 +229,7 @@ fn typical_entries_are_small_enough_for_the_documented_counts() {
         promotion_cents,
         currency: "CNY".to_owned(),
     };
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let now = leader.context.now;
     let terms = Terms {
         title: name.clone(),

@@ -11,41 +11,33 @@ use qiang_engine::change::{
 };
 use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
+use qiang_engine::executor::SingleThread;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::{Price, Terms};
 use qiang_engine::routing::SHARDS;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{
     ChangeSet, ChangeSetId, Command, FlowRecord, OrderId, PromotionId, Replica, ShardIndex, UnixMs,
-    protocol,
 };
-use qiang_testkit::golden;
 
 use crate::driver::{Driver, Schedule};
-use crate::support::{RECORDS, grab, order_id, pin, promotion_id, shard_index_of};
+use crate::old_logs::{decode_list, replayed, stored, stored_entry};
+use crate::sale_script::SaleScript;
+use crate::support::{grab, order_id, pin, promotion_id, shard_index_of};
 
 /// The promotions are on four shards. The first two share one. The last has no price.
 const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
 
-/// The last protocol without order details.
-pub const BEFORE_DETAILS: u16 = 13;
-
 pub struct Leader {
     pub driver: Driver,
     pub context: DecisionContext,
-    /// The entry that has created the promotions.
-    pub creation: Bytes,
 }
 
 impl Leader {
-    pub fn with_promotions(protocol: u16) -> Self {
+    pub fn with_promotions() -> Self {
         let mut leader = Leader {
             driver: Driver::new(Replica::new(SHARDS.into(), 1), Schedule::Serial),
-            context: DecisionContext {
-                protocol_version: protocol,
-                ..DecisionContext::at(UnixMs(1_750_000_000_000))
-            },
-            creation: Bytes::new(),
+            context: DecisionContext::at(UnixMs(1_750_000_000_000)),
         };
         // Golden files hold this write session.
         leader.driver.append_blank(Some(7));
@@ -62,7 +54,7 @@ impl Leader {
             }),
         };
         let creations: Vec<Command> = (101..).zip(PROMOTIONS).map(create).collect();
-        leader.creation = leader.decide(&creations).unwrap();
+        leader.decide(&creations);
         leader
     }
 
@@ -159,72 +151,103 @@ fn remaining_after(events: &[ChangeEvent], id: &PromotionId) -> i64 {
     100 - events.iter().map(taken).sum::<i64>()
 }
 
+/// Asserts that a batch has the same events as the entries that each hold one of its commands.
+fn assert_same_events(batch: &[u8], singles: &[Bytes]) {
+    let mut expected: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
+    for change_set in singles {
+        let events: Vec<OrderEvent> = order_events(change_set).collect();
+        assert_eq!(events.len(), 1);
+        expected.entry(events[0].order_id.clone()).or_default().extend(events);
+    }
+
+    let mut found: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
+    for event in order_events(batch) {
+        found.entry(event.order_id.clone()).or_default().push(event);
+    }
+    assert_eq!(found, expected);
+}
+
+/// Asserts that a change set that is cut after an event gives the state after that event's request.
+fn assert_cuts(before: &Replica, change_set: &Bytes, after: &Replica) {
+    let events = events_in(change_set).unwrap();
+    let starts = request_starts(change_set).unwrap();
+    let mut previous_bytes = 0;
+    for (position, count) in (0..).zip(1..=events.len()) {
+        let mut replica = before.clone();
+        let cut = change_set_until(change_set, position).unwrap();
+        replica.apply_change_set(3, &cut).unwrap();
+
+        // Each request adds records. The states need not differ: an order can be handed back.
+        assert_eq!(cut.encode().len() > previous_bytes, starts[count - 1] == count - 1);
+        previous_bytes = cut.encode().len();
+
+        let kept = events.iter().zip(&starts).filter(|(_, start)| **start < count);
+        let kept: Vec<ChangeEvent> = kept.map(|(event, _)| event.clone()).collect();
+        for id in PROMOTIONS.map(promotion_id) {
+            let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
+            let remaining = i64::try_from(promotion.counters.remaining).unwrap();
+            assert_eq!(remaining, remaining_after(&kept, &id));
+        }
+        assert!(replica.shards().eq(after.shards()) || count < events.len());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn one_entry_has_the_same_events_as_one_entry_for_each_command(
-        commands in commands(),
-        protocol in BEFORE_DETAILS..=protocol::NEWEST,
-    ) {
-        let mut expected: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
-        let mut serial = Leader::with_promotions(protocol);
-        for change_set in commands.chunks(1).filter_map(|command| serial.decide(command)) {
-            let events: Vec<OrderEvent> = order_events(&change_set).collect();
-            prop_assert_eq!(events.len(), 1);
-            expected.entry(events[0].order_id.clone()).or_default().extend(events);
+    fn one_entry_has_the_same_events_as_one_entry_for_each_command(commands in commands()) {
+        let mut serial = Leader::with_promotions();
+        let singles: Vec<Bytes> =
+            commands.chunks(1).filter_map(|command| serial.decide(command)).collect();
+        match Leader::with_promotions().decide(&commands) {
+            Some(batch) => assert_same_events(&batch, &singles),
+            None => prop_assert!(singles.is_empty()),
         }
-        let mut found: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
-        let change_set = Leader::with_promotions(protocol).decide(&commands);
-        for event in change_set.iter().flat_map(|change_set| order_events(change_set)) {
-            found.entry(event.order_id.clone()).or_default().push(event);
-        }
-        prop_assert_eq!(found, expected);
     }
 
     #[test]
-    fn a_change_set_cut_after_an_event_gives_the_state_after_its_request(
-        commands in commands(),
-        protocol in BEFORE_DETAILS..=protocol::NEWEST,
-    ) {
-        let mut leader = Leader::with_promotions(protocol);
+    fn a_change_set_cut_after_an_event_gives_the_state_after_its_request(commands in commands()) {
+        let mut leader = Leader::with_promotions();
         let before = leader.driver.replica().clone();
-        let Some(change_set) = leader.decide(&commands) else { return Ok(()) };
-        let events = events_in(&change_set).unwrap();
-        let starts = request_starts(&change_set).unwrap();
-        let mut previous_bytes = 0;
-        for (position, count) in (0..).zip(1..=events.len()) {
-            let (mut replica, cut) = (before.clone(), change_set_until(&change_set, position).unwrap());
-            replica.apply_change_set(3, &cut).unwrap();
-            // Each request adds records. The states need not differ: an order can be handed back.
-            prop_assert_eq!(cut.encode().len() > previous_bytes, starts[count - 1] == count - 1);
-            let kept = events.iter().zip(&starts).filter(|(_, start)| **start < count);
-            let kept: Vec<ChangeEvent> = kept.map(|(event, _)| event.clone()).collect();
-            previous_bytes = cut.encode().len();
-            for id in PROMOTIONS.map(promotion_id) {
-                let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
-                let remaining = i64::try_from(promotion.counters.remaining).unwrap();
-                prop_assert_eq!(remaining, remaining_after(&kept, &id));
-            }
-            let is_whole = replica.shards().eq(leader.driver.replica().shards());
-            prop_assert!(is_whole || count < events.len());
+        if let Some(change_set) = leader.decide(&commands) {
+            assert_cuts(&before, &change_set, leader.driver.replica());
         }
+    }
+}
+
+/// Each stored case has a batch of random commands, and then one entry for each command.
+#[test]
+fn batches_without_details_have_the_events_of_their_commands_and_can_be_cut() {
+    let before = replayed(stored("promotions"));
+    for case in stored("random_batches") {
+        let entries = decode_list(&case);
+        let (batch, singles) = entries.split_first().unwrap();
+        assert_same_events(batch, singles);
+
+        let mut after = before.clone();
+        after.apply_entries(&[(3, batch.clone())], &SingleThread).unwrap();
+        assert_cuts(&before, batch, &after);
     }
 }
 
 #[test]
 fn no_cut_puts_units_on_sale_that_were_not_restocked() {
-    for protocol in [BEFORE_DETAILS, protocol::NEWEST] {
-        let mut leader = Leader::with_promotions(protocol);
-        let items = [("A", 5), ("B", 5), ("C", 5), ("D", 5)];
-        leader.decide(&[grab_of("x", &items), grab_of("y", &items), confirm("x")]);
-        let before = leader.driver.replica().clone();
-        let entry = leader.decide(&[
-            change("x", &[("A", 1), ("B", 2), ("D", 0)], false, None),
-            confirm("y"),
-            change("y", &items.map(|(id, _)| (id, 0)), false, None),
-        ]);
-        let entry = entry.unwrap();
+    let mut leader = Leader::with_promotions();
+    let items = [("A", 5), ("B", 5), ("C", 5), ("D", 5)];
+    leader.decide(&[grab_of("x", &items), grab_of("y", &items), confirm("x")]);
+    let before = leader.driver.replica().clone();
+    let entry = leader.decide(&[
+        change("x", &[("A", 1), ("B", 2), ("D", 0)], false, None),
+        confirm("y"),
+        change("y", &items.map(|(id, _)| (id, 0)), false, None),
+    ]);
+
+    // The same commands, in entries without details.
+    let mut old_log = [stored("promotions"), stored("not_restocked")].concat();
+    let old_entry = old_log.pop().unwrap();
+
+    for (before, entry) in [(before, entry.unwrap()), (replayed(old_log), old_entry)] {
         let starts = request_starts(&entry).unwrap();
         assert_eq!(starts.len(), 3 + 3 + 4);
         for position in 0..10 {
@@ -240,12 +263,9 @@ fn no_cut_puts_units_on_sale_that_were_not_restocked() {
 
 #[test]
 fn every_call_off_that_has_an_effect_has_one_event() {
-    let mut leader = Leader::with_promotions(protocol::CALL_OFFS - 1);
+    let mut leader = Leader::with_promotions();
     leader.decide(&[grab_of("x", &[("A", 1)]), confirm("x")]);
     let call_off = |refund| Command::CallOff { promotion_id: promotion_id("A"), refund };
-    assert_eq!(call_off(true).min_protocol_version(), protocol::CALL_OFFS);
-    assert_eq!(leader.decide(&[call_off(false)]), None);
-    leader.context.protocol_version = protocol::CALL_OFFS;
     let mut shard = leader.driver.replica().shard(shard_index_of(&promotion_id("A"))).clone();
     let open = shard.digest();
 
@@ -267,7 +287,7 @@ fn every_call_off_that_has_an_effect_has_one_event() {
 }
 
 /// One entry with every kind of decision about orders.
-pub fn mixed_change_set(protocol: u16) -> Bytes {
+fn mixed_change_set() -> Bytes {
     let commands = [
         grab_of("cart", &[("D", 2), ("A", 2), ("E", 1), ("B", 1)]),
         grab_of("one", &[("C", 1)]),
@@ -276,7 +296,7 @@ pub fn mixed_change_set(protocol: u16) -> Bytes {
         refund("one"),
         change("cart", &[("D", 0), ("A", 0), ("E", 0)], false, None),
     ];
-    Leader::with_promotions(protocol).decide(&commands).unwrap()
+    Leader::with_promotions().decide(&commands).unwrap()
 }
 
 /// Each event as its type, order and pin, and the quantity, released units and price of each item.
@@ -302,9 +322,8 @@ fn summary(change_set: &[u8]) -> Vec<String> {
 /// Cursors number the events, so their order must never change.
 #[test]
 fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
-    let change_set = mixed_change_set(protocol::FAIR_SALES);
-    let bytes = golden(RECORDS, "change_set_with_details", &change_set);
-    assert_eq!((bytes[0], &bytes[..]), (3, &change_set[..]));
+    let bytes = stored_entry("change_set_with_details");
+    assert_eq!(bytes[0], 3);
     let expected = [
         "order.granted cart alice D:2-0@104 A:2-0@101 E:1-0@? B:1-0@102",
         "order.confirmed cart alice D:2-0@104 A:2-0@101 E:1-0@? B:1-0@102",
@@ -317,11 +336,13 @@ fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
         "promotion.changed",
     ];
     assert_eq!(summary(&bytes), expected);
+    assert_eq!(summary(&mixed_change_set()), expected);
 }
 
 #[test]
-fn details_are_not_written_before_their_protocol_and_change_no_record() {
-    let (old, new) = (mixed_change_set(BEFORE_DETAILS), mixed_change_set(protocol::FAIR_SALES));
+fn a_change_set_without_details_has_the_same_records_and_events_with_unknown_fields() {
+    let old = stored("without_details").remove(0);
+    let new = stored_entry("change_set_with_details");
     assert_eq!(old[0], 2);
     assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);
     let expected = [
@@ -331,6 +352,25 @@ fn details_are_not_written_before_their_protocol_and_change_no_record() {
         "order.returned cart ? A:1-1@? D:2-2@? E:1-1@?",
     ];
     assert_eq!(summary(&old)[..4], expected);
+}
+
+#[test]
+fn a_swap_is_read_as_an_exchange_even_if_it_was_booked_as_a_refund() {
+    let mut sale = SaleScript::new();
+    sale.accepts("create L quantity=1 price=70; create M quantity=1 price=30");
+    sale.accepts("grab o ann 10.0.0.1 M:1; confirm o");
+    let entry = sale.accepts("patch o keep=M:0 take=L:1 refund keep-price");
+
+    for entry in [entry, stored("swap_as_refund").remove(0)] {
+        let events = events_in(&entry).unwrap();
+        let [ChangeEvent::Order(swap)] = &events[..] else { panic!("{events:?}") };
+        let mut moved: Vec<i128> = swap.amounts.iter().map(|amount| amount.moved).collect();
+        moved.sort_unstable();
+        assert_eq!(moved, [-30, 30]);
+        for amount in &swap.amounts {
+            assert_eq!((amount.total.paid.0, amount.total.refunded.0), (0, 0));
+        }
+    }
 }
 
 #[test]

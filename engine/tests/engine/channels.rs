@@ -1,10 +1,10 @@
-//! Declared channels: their checks, their stored form and their protocol version.
+//! Declared channels: their checks and their stored form.
 
-use qiang_engine::command::{Code, Grab, PromotionChange};
+use qiang_engine::command::{Code, Grab};
 use qiang_engine::executor::SingleThread;
+use qiang_engine::money::Revenue;
 use qiang_engine::promotion::{Channel, Channels, Terms};
-use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Command, FlowRecord, Replica, UnixMs, codec, protocol};
+use qiang_engine::{Command, FlowRecord, Replica, codec};
 use qiang_testkit::golden;
 
 use crate::support::{DrivenShard, RECORDS, grab, order_id, promotion_id};
@@ -30,11 +30,6 @@ fn grab_on(name: &str) -> Command {
         channel: channel(name),
         ..grab(name, "alice", "203.0.113.9", &[("A", 1)])
     })
-}
-
-/// The context of the protocol that added declared channels.
-fn with_fair_sales(now: u64) -> DecisionContext {
-    DecisionContext { protocol_version: protocol::FAIR_SALES, ..DecisionContext::at(UnixMs(now)) }
 }
 
 #[test]
@@ -71,34 +66,20 @@ fn records_with_declared_channels_are_stored_as_they_were_written() {
     let mut driven = DrivenShard::new(1);
     let channels = Channels::by_default(&["kiosk", "box-office"].map(channel));
     for (now, command) in [(1, create(channels)), (2, grab_on("box-office"))] {
-        driven.execute(&command, &with_fair_sales(now)).unwrap();
+        driven.at(now, &command).unwrap();
     }
+
+    // The stored promotion is older than the count of revenue.
+    let FlowRecord::PromotionCreated { promotion } = &mut driven.records[0] else {
+        panic!("not a creation");
+    };
+    promotion.revenue = Revenue::default();
+
     let names = ["promotion_created_with_channels", "granted_on_channel"];
     for (name, record) in names.into_iter().zip(&driven.records) {
         let bytes = golden(RECORDS, name, &codec::encode(record));
         assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), *record);
         assert_eq!(codec::encode(record), bytes);
-    }
-}
-
-#[test]
-fn only_declared_channels_need_the_new_protocol() {
-    for (name, needed) in [("web", protocol::OLDEST), ("kiosk", protocol::FAIR_SALES)] {
-        let change = Command::ChangePromotion {
-            promotion_id: promotion_id("A"),
-            change: Box::new(PromotionChange {
-                channels: Some(set_of(&[name, "app"])),
-                ..PromotionChange::default()
-            }),
-        };
-        let mut driven = DrivenShard::new(1);
-        for command in [create(set_of(&[name])), change, grab_on(name)] {
-            assert_eq!(command.min_protocol_version(), needed, "{command:?}");
-            driven.execute(&command, &with_fair_sales(1)).unwrap();
-        }
-        for record in &driven.records[..2] {
-            assert_eq!(record.min_protocol_version(), needed, "{record:?}");
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
 use qiang_engine::command::{Code, CommandResult};
-use qiang_engine::{Answer, ChangeSet, Command, Refusal, codec, protocol};
+use qiang_engine::{Answer, Command, codec, protocol};
 use qiang_testkit::golden;
 
 use crate::fair_sale_records::check_entry;
@@ -170,32 +170,13 @@ fn a_full_cart_can_be_swapped_for_another_and_a_small_one_can_change_for_ever() 
 }
 
 #[test]
-fn the_options_are_sent_and_written_only_with_their_protocol() {
-    let mut sale = SaleScript::new();
-    sale.protocol_version = protocol::CHECKOUT - 1;
-    sale.accepts("create A quantity=9 ends=+100; create B quantity=9 pools=A");
-    sale.accepts("grab o ann 10.0.0.1 A:2; patch o keep=A:1");
-    for line in ["o ann ::1 A:2", "new ann ::1 A:1", "new ann ::1 B:1"] {
-        assert_eq!(sale.result(&format!("grab {line} revision=1")), Err(Refusal::Unavailable));
-    }
-    let replay = sale.result("grab o ann 10.0.0.1 A:2");
-    assert!(matches!(replay, Ok(Answer::Granted(granted)) if granted.current.0.is_none()));
-    sale.pass(200);
-    let entry = ChangeSet::decode(&sale.accepts("call-off A recorded")).unwrap();
-    assert!(entry.records().all(|(_, record)| record.min_protocol_version() < protocol::CHECKOUT));
-    for command in commands("grab o ann ::1 revision=1; confirm o paid=A:1") {
-        assert_eq!(command.min_protocol_version(), protocol::CHECKOUT);
-    }
-}
-
-#[test]
 fn records_and_messages_are_encoded_as_they_were_written() {
     let batch = "create A quantity=9 price=10 unpaid_per_pin=9 counts_cancels=true; \
         create B quantity=9 pools=A; create C quantity=9 price=20; \
         grab o1 ann ::1 A:1 revision=1 totals=10; grab o2 ann ::1 B:1 revision=1; \
         grab o3 ann ::1 A:1 C:1 revision=1; grab o3 ann ::1 revision=2; cancel o3 user; \
         grab o1 ann ::1 revision=2; grab o1 ann ::1 C:2 revision=3; confirm o1 paid=C:1";
-    check_entry("change_set_of_checkouts", batch, protocol::CHECKOUT);
+    check_entry("change_set_of_checkouts", batch);
     let sent = commands(
         "grab o ann ::1 A:1 revision=2 totals=10; grab o ann ::1 A:2 revision=2; \
         confirm o paid=A:2; confirm o paid=A:1 totals=11",

@@ -4,7 +4,7 @@ use qiang_engine::change::{change_set_until, events_in};
 use qiang_engine::codec::{self, Since};
 use qiang_engine::command::{Code, PromotionChange, Revision};
 use qiang_engine::promotion::PromotionState;
-use qiang_engine::{Answer, Command, Refusal, protocol};
+use qiang_engine::{Answer, Command, Refusal};
 use qiang_testkit::golden;
 
 use crate::changes::{Leader, grab_of};
@@ -81,7 +81,7 @@ fn a_pool_is_discarded_only_after_its_members() {
 
 #[test]
 fn a_restore_to_any_cursor_keeps_a_discard_whole() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let before = leader.driver.replica().clone();
     let commands = [discard("A"), create("A", 7), grab_of("x", &[("A", 1)])];
     let entry = leader.decide(&commands).unwrap();
@@ -97,7 +97,7 @@ fn a_restore_to_any_cursor_keeps_a_discard_whole() {
 }
 
 #[test]
-fn the_planning_commands_need_protocol_16_and_keep_their_bytes() {
+fn the_planning_commands_keep_their_bytes() {
     let cap = change(PromotionChange {
         revision: Since(Some(Revision {
             quantity: Some(25),
@@ -107,7 +107,6 @@ fn the_planning_commands_need_protocol_16_and_keep_their_bytes() {
         ..PromotionChange::default()
     });
     for (name, command) in [("command_discard", discard("A")), ("command_cap", cap)] {
-        assert_eq!(command.min_protocol_version(), 16);
         assert!(!command.is_idempotent());
         let stored = golden(RECORDS, name, &codec::encode(&command));
         assert_eq!(codec::decode::<Command>(&stored).unwrap(), command);

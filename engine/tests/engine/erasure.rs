@@ -13,12 +13,11 @@ use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{
     Answer, ChangeSet, Command, FlowRecord, Pin, Replica, Shard, ShardIndex, UnixMs, codec,
-    protocol,
 };
-use qiang_testkit::golden;
 
 use crate::changes::{Leader, change, commands, confirm, refund};
-use crate::support::{DrivenShard, RECORDS, create, grab, ip, order_id, pin, promotion_id};
+use crate::old_logs::stored_entry;
+use crate::support::{DrivenShard, create, grab, ip, order_id, pin, promotion_id};
 
 /// The address of all grabs in `commands`.
 const IP: [u8; 4] = [1, 2, 3, 4];
@@ -36,8 +35,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(protocol: u16) -> Self {
-        let leader = Leader::with_promotions(protocol);
+    fn new() -> Self {
+        let leader = Leader::with_promotions();
         let base = leader.driver.replica().clone();
         let log = Vec::new();
         Cluster { leader, base, log }
@@ -118,7 +117,7 @@ proptest! {
 
     #[test]
     fn nothing_shows_an_erased_account(commands in commands(), batch in 1..20_usize) {
-        let mut cluster = Cluster::new(protocol::NEWEST);
+        let mut cluster = Cluster::new();
         for commands in commands.chunks(batch) {
             cluster.decide(commands);
         }
@@ -172,7 +171,7 @@ proptest! {
 
 #[test]
 fn an_account_with_many_carts_is_erased_in_bounded_steps() {
-    let mut cluster = Cluster::new(protocol::NEWEST);
+    let mut cluster = Cluster::new();
     let names = ["P", "Q", "R"];
     cluster.decide(&names.map(|name| create(name, 10_000)));
     let ids: BTreeSet<String> = (0..900).map(|number| format!("o-{number}")).collect();
@@ -191,7 +190,7 @@ fn an_account_with_many_carts_is_erased_in_bounded_steps() {
 
 #[test]
 fn an_account_that_buys_again_is_shown_from_then_on() {
-    let mut cluster = Cluster::new(protocol::NEWEST);
+    let mut cluster = Cluster::new();
     let buy = |id, from| Command::Grab(grab(id, "alice", from, &[("A", 1)]));
     cluster.decide(&[buy("old", "1.2.3.4"), refund("old")]);
     cluster.decide(&[erase("alice")]);
@@ -202,7 +201,7 @@ fn an_account_that_buys_again_is_shown_from_then_on() {
 
 #[test]
 fn a_former_owner_is_redacted_although_no_order_names_it() {
-    let mut cluster = Cluster::new(protocol::NEWEST);
+    let mut cluster = Cluster::new();
     cluster.decide(&[
         Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1), ("D", 1)])),
         change("o", &[], true, Some("bob")),
@@ -216,7 +215,7 @@ fn a_former_owner_is_redacted_although_no_order_names_it() {
 
 #[test]
 fn a_hand_over_in_the_batch_of_the_first_step_is_redacted() {
-    let mut cluster = Cluster::new(protocol::NEWEST);
+    let mut cluster = Cluster::new();
     cluster.decide(&[
         Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1)])),
         change("o", &[], true, Some("bob")),
@@ -228,13 +227,6 @@ fn a_hand_over_in_the_batch_of_the_first_step_is_redacted() {
     cluster.decide(&[erase("bob")]);
     let shown = cluster.events();
     assert!(!shown.contains("bob") && shown.contains("carol"), "{shown}");
-}
-
-#[test]
-fn nothing_is_erased_before_the_cluster_has_switched_its_protocol() {
-    let mut cluster = Cluster::new(13);
-    cluster.decide(&[erase("alice")]);
-    assert!(cluster.log.is_empty());
 }
 
 #[test]
@@ -283,19 +275,18 @@ fn a_snapshot_with_an_erased_buyer_loads_as_it_was_written() {
     let mut driven = DrivenShard::new(1);
     let buy = Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1)]));
     for command in [create("A", 1), buy, confirm("o"), erase("alice"), erase("alice")] {
-        let context = DecisionContext {
-            log_index: 7,
-            protocol_version: protocol::FAIR_SALES,
-            ..DecisionContext::at(UnixMs(1_000))
-        };
+        let context = DecisionContext { log_index: 7, ..DecisionContext::at(UnixMs(1_000)) };
         driven.execute(&command, &context).unwrap();
     }
+
+    // The stored promotion is older than the count of revenue, so only the orders are the same.
+    let stored = stored_entry("snapshot_with_erasure");
+    let mut loaded = Replica::load(&mut &stored[..], 2, &SingleThread).unwrap();
+    assert!(loaded.shard(ShardIndex(0)).orders().eq(driven.shard.orders()));
     let mut saved = Vec::new();
-    let mut replica = Replica::from_shards([driven.shard]);
-    replica.save(&mut saved, &SingleThread).unwrap();
-    let stored = golden(RECORDS, "snapshot_with_erasure", &saved);
-    let loaded = Replica::load(&mut stored.as_slice(), 2, &SingleThread).unwrap();
-    assert!(loaded.shards().eq(replica.shards()));
+    loaded.save(&mut saved, &SingleThread).unwrap();
+    assert_eq!(saved, stored);
+
     let hash = PinHash::of("alice");
     assert_eq!(loaded.shard(ShardIndex(0)).erased_pins().through(hash), Some(7));
     // The output of `printf qiang-erased:alice | sha256sum`.

@@ -4,15 +4,16 @@ use qiang_engine::change::events_in;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{ChangeSet, Command, Replica, codec, protocol};
+use qiang_engine::{ChangeSet, Command, Replica, codec};
 use qiang_testkit::golden;
 
+use crate::old_logs::{replayed, stored, stored_entry};
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
 use crate::support::RECORDS;
 
 /// One batch with every term, record and order field that these features add.
-pub const BATCH: &str = "\
+const BATCH: &str = "\
     create hall quantity=3 per_card=2 period_ms=500 unpaid_per_pin=2 counts_cancels=true; \
     create A quantity=2 pools=hall list=9 price=10 rate_per_pin=7; \
     create B quantity=5 pools=hall price=20; \
@@ -27,7 +28,7 @@ pub const BATCH: &str = "\
     patch o1 keep=B:0 no-restock";
 
 /// One batch with every option of protocol 15.
-pub const BATCH_WITH_OPTIONS: &str = "\
+const BATCH_WITH_OPTIONS: &str = "\
     create hall quantity=3 per_pin=2 count_waiting=false; \
     create A quantity=1 pools=hall list=9 strict offer_ms=500 price=10; \
     create B quantity=5 price=20; \
@@ -39,12 +40,27 @@ pub const BATCH_WITH_OPTIONS: &str = "\
 
 #[test]
 fn a_log_entry_of_a_fair_sale_is_encoded_and_replayed_as_it_was_written() {
-    check_entry("change_set_of_a_fair_sale", BATCH, protocol::FAIR_SALES);
+    check_entry("change_set_of_a_booked_fair_sale", BATCH);
 }
 
 #[test]
 fn a_log_entry_with_list_options_is_encoded_and_replayed_as_it_was_written() {
-    check_entry("change_set_with_list_options", BATCH_WITH_OPTIONS, protocol::LIST_OPTIONS);
+    check_entry("change_set_with_list_options_and_counts", BATCH_WITH_OPTIONS);
+}
+
+#[test]
+fn the_entries_of_earlier_protocols_replay_to_the_states_of_their_leaders() {
+    for (entry, state) in [
+        ("change_set_of_a_fair_sale", "state_of_a_fair_sale"),
+        ("change_set_with_list_options", "state_with_list_options"),
+    ] {
+        let entry = stored_entry(entry);
+        assert!(!events_in(&entry).unwrap().is_empty());
+
+        let snapshot = stored(state).remove(0);
+        let loaded = Replica::load(&mut &snapshot[..], 2, &SingleThread).unwrap();
+        assert!(replayed([entry]).shards().eq(loaded.shards()), "{state}");
+    }
 }
 
 #[test]
@@ -61,9 +77,8 @@ fn every_tag_is_encoded_as_it_was_written() {
     assert_eq!(codec::encode(&terms), stored);
 }
 
-pub fn check_entry(name: &str, batch: &str, protocol_version: u16) {
+pub fn check_entry(name: &str, batch: &str) {
     let mut sale = SaleScript::new();
-    sale.protocol_version = protocol_version;
     let commands = batch.split(';').map(|line| ScriptLine::of(line).command());
     let (results, entry) = sale.batch(commands.collect());
     assert!(results.iter().all(Result::is_ok), "{results:?}");

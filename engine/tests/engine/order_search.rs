@@ -94,7 +94,6 @@ fn an_order_is_found_although_a_new_one_lifts_its_run_between_two_steps() {
         wanted: 1,
     };
     let search = Command::FindOrders(Box::new(search));
-    assert_eq!(search.min_protocol_version(), 18);
     let found = driven.at(2_000_000, &search).unwrap();
     assert!(matches!(found, Answer::FoundOrders { orders, .. } if orders.len() == 1));
 }

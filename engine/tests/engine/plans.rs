@@ -10,7 +10,7 @@ use qiang_engine::limits::PROMOTIONS_SCAN_BUDGET;
 use qiang_engine::plan::{Statement, StatementChanged};
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
-use qiang_engine::{Answer, Command, FlowRecord, Replica, Shard, ShardIndex, UnixMs, protocol};
+use qiang_engine::{Answer, Command, FlowRecord, Replica, Shard, ShardIndex, UnixMs};
 use qiang_testkit::golden;
 
 use crate::changes::Leader;
@@ -71,7 +71,7 @@ fn a_stale_write_or_a_refused_command_changes_nothing() {
 
 #[test]
 fn a_restore_to_any_cursor_has_a_promotion_and_its_statement_or_neither() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions();
     let before = leader.driver.replica().clone();
     let prune = write(Some(1), None, Some(discard()));
     let entry = leader.decide(&[planned_create(), prune, planned_create()]).unwrap();
@@ -84,12 +84,6 @@ fn a_restore_to_any_cursor_has_a_promotion_and_its_statement_or_neither() {
         assert_eq!(shard.promotion(&id).is_some(), exists);
         assert_eq!(stated_version(shard).is_some(), exists);
     }
-}
-
-#[test]
-fn nothing_of_a_plan_is_written_before_its_protocol() {
-    let mut leader = Leader::with_promotions(protocol::PLANS - 1);
-    assert_eq!(leader.decide(&[planned_create()]), None);
 }
 
 #[test]

@@ -435,7 +435,6 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         refund: None,
         at: AT,
     }));
-    assert_eq!(exchange.min_protocol_version(), 16);
     let bytes = golden(RECORDS, "booked_exchange", &codec::encode(&exchange));
     assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), exchange);
     assert_eq!(codec::encode(&exchange), bytes);
@@ -462,7 +461,6 @@ fn missing_items_and_the_owners_of_keys_decode_from_their_golden_files() {
         from: ReturnedFrom::Held,
         at: AT,
     };
-    assert_eq!(returned.min_protocol_version(), 16);
     let bytes = golden(RECORDS, "returned_missing", &codec::encode(&returned));
     assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), returned);
     assert_eq!(codec::encode(&returned), bytes);

@@ -169,17 +169,6 @@ proptest! {
 }
 
 #[test]
-fn no_promotion_is_purged_before_all_nodes_support_the_record() {
-    let mut host = Host::leader();
-    host.context.protocol_version = 12;
-    host.batch([Some(create("A", 1)), Some(delete("A")), None]);
-    assert_eq!(host.shard().promotion_count(), 1);
-    host.context.protocol_version = 13;
-    host.batch([None]);
-    assert_eq!(host.shard().promotion_count(), 0);
-}
-
-#[test]
 fn purging_a_cancelled_order_during_a_sale_keeps_counters_and_limits() {
     let by_alice = |order: &str, units: u32| {
         Command::Grab(grab(order, "alice", "203.0.113.9", &[("A", units)]))

@@ -27,7 +27,7 @@ fn promotion(leader: &Leader) -> Promotion {
 
 #[test]
 fn a_correction_keeps_manual_changes_and_sales_and_a_retry_adds_nothing() {
-    let mut leader = Leader::with_promotions(15);
+    let mut leader = Leader::with_promotions();
     let by_hand = command(PromotionChange { add_quantity: Some(20), ..PromotionChange::default() });
     let [first, retry] = [150, 150].map(|quantity| command(importing(quantity)));
     leader.decide(&[grab_of("o-1", &[("A", 5)]), first, by_hand, retry]);
@@ -40,20 +40,13 @@ fn a_correction_keeps_manual_changes_and_sales_and_a_retry_adds_nothing() {
 
 #[test]
 fn a_correction_cannot_remove_units_that_are_sold() {
-    let mut leader = Leader::with_promotions(15);
+    let mut leader = Leader::with_promotions();
     leader.decide(&[grab_of("o-1", &[("A", 5)])]);
     let predicted = promotion(&leader).predict_change(&importing(4), UnixMs(0));
     assert_eq!(predicted, Err(Code::InsufficientRemaining { remaining: 95 }));
     assert_eq!(leader.decide(&[command(importing(4))]), None);
     leader.decide(&[command(importing(5))]);
     assert_eq!(promotion(&leader).counters.remaining, 0);
-}
-
-#[test]
-fn a_correction_waits_for_protocol_15() {
-    let correction = command(importing(150));
-    assert_eq!(correction.min_protocol_version(), 15);
-    assert_eq!(Leader::with_promotions(14).decide(&[correction]), None);
 }
 
 fn with_current_stock(quantity: u64) -> Command {
@@ -69,7 +62,7 @@ fn with_current_stock(quantity: u64) -> Command {
 
 #[test]
 fn a_lower_current_stock_caps_what_remains_and_a_higher_one_adds_the_difference() {
-    let mut leader = Leader::with_promotions(16);
+    let mut leader = Leader::with_promotions();
     leader.decide(&[grab_of("o-1", &[("A", 20)])]);
     for (stock, remaining) in [(90, 80), (80, 80), (30, 30), (45, 45), (0, 0)] {
         leader.decide(&[with_current_stock(stock)]);

@@ -1,5 +1,5 @@
-//! Settles, and the keys that a cart or a payment states: examples, the protocol gates, the stored
-//! forms, and a comparison with the client libraries' loop. `fair_sales` has the model.
+//! Settles, and the keys that a cart or a payment states: examples, the stored forms, and a
+//! comparison with the client libraries' loop. `fair_sales` has the model.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use qiang_engine::command::{
     Basis, Code, CommandResult, Settle, SettledLine, Settlement, UnsoldReason,
 };
 use qiang_engine::money::Currency;
-use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, codec, protocol};
+use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, codec};
 use qiang_testkit::golden;
 
 use crate::checkout::{commands, expired};
@@ -290,19 +290,6 @@ fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
 }
 
 #[test]
-fn reasons_are_sent_only_with_their_protocol() {
-    let answer = |protocol_version, payment| {
-        let mut sale = two_cards();
-        sale.protocol_version = protocol_version;
-        codec::encode(&sale.result(&format!("settle o {payment}")))
-    };
-    let (older, newer) = (protocol::UNSOLD_REASONS - 1, protocol::UNSOLD_REASONS);
-    assert_eq!(u16::from(answer(newer, "paid=A:3")[0]), newer);
-    assert!(u16::from(answer(older, "paid=A:3")[0]) <= older);
-    assert_eq!(answer(newer, "paid=A:2"), answer(older, "paid=A:2"));
-}
-
-#[test]
 fn reasons_are_encoded_as_they_were_written() {
     let result = expired("").result("settle o paid=A:3,B:1 totals=19");
     assert_eq!(reasons_in(result.clone()), "A:payment_too_low B:not_held");
@@ -313,27 +300,18 @@ fn reasons_are_encoded_as_they_were_written() {
 }
 
 #[test]
-fn keys_change_only_with_their_protocol() {
-    let settle = "settle o paid=A:2 card=z";
-    assert_eq!(commands(settle)[0].min_protocol_version(), protocol::SETTLE);
-    let mut sale = two_cards();
-    sale.protocol_version = protocol::KEY_CHANGES - 1;
-    assert_eq!(sale.result(settle), Err(Refusal::Unavailable));
-    sale.accepts("grab o ann ::1 A:2 revision=3 card=y");
-    sale.refuses("grab next cy ::3 A:1 card=x", Code::KeyLimit);
-    sale.protocol_version = protocol::KEY_CHANGES;
-    assert_eq!(sale.settle("paid=A:2 card=y"), "returned [] [A:2]");
-}
-
-#[test]
 fn records_and_messages_are_encoded_as_they_were_written() {
     let batch = "create A quantity=9 price=10 per_card=2; grab o ann ::1 A:2 revision=1 card=x; \
         grab o ann ::1 A:2 revision=2 card=y; settle o paid=A:2 card=z";
-    check_entry("change_set_of_key_changes", batch, protocol::KEY_CHANGES);
+    check_entry("change_set_of_key_changes", batch);
     let sent = commands("settle o paid=A:3,B:1 totals=35 card=d");
     let mut sale = expired("per_card=2");
-    sale.protocol_version = protocol::SETTLE;
-    let messages = (sent.clone(), sale.batch(sent).0);
+    let (mut results, _) = sale.batch(sent.clone());
+    // The reasons have a golden file of their own.
+    if let Ok(Answer::Settled(settlement)) = &mut results[0] {
+        settlement.unsold_reasons = Since(None);
+    }
+    let messages = (sent, results);
     let stored = golden(RECORDS, "settle_messages", &codec::encode(&messages));
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));

@@ -10,12 +10,8 @@ use tokio::time::Instant;
 /// setting is. Only the status follows the setting.
 pub const GRAB_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The reason of a node whose disk is stalled. Before their protocol has a field for it, reports
-/// give it as the reason for catching up, which older nodes understand.
+/// The reason of a node whose disk is stalled.
 pub const DISK_FAILS: &str = "its disk is stalled";
-
-/// The same for a disk that is blocked, but not stalled.
-pub const DISK_WAITS: &str = "a sync on its disk has waited for seconds";
 
 /// Why a survivor does not sell until a recovery has restarted its groups. Other nodes compare a
 /// report with this text, so it is part of the peer protocol.

@@ -41,7 +41,7 @@ pub enum MetaRequest {
     Number(String),
     /// Wraps another request, so that its change is recorded in the audit trail. Since protocol 14.
     Audited(Requester, Box<MetaRequest>),
-    /// Switch to the newest protocol now. Sent only once every node supports protocol 15.
+    /// Switch to the newest protocol now.
     FinalizeUpgrade,
     /// Record a generation, its beginning, or verdicts. Since protocol 16.
     Lineage(LineageRecord),
@@ -79,8 +79,8 @@ pub enum ShardRequest {
     /// The first committed entries in a range of a group's log. The response is an optional
     /// [`crate::operation::across_nodes::backfill::EntryPage`].
     Entries { group: u16, range: Range<u64> },
-    /// The states of all promotions in this replica's read view.
-    States,
+    /// No node sends it. It keeps the later variants at their positions.
+    Unused,
     /// The time of another node's last heartbeat. The response is a
     /// [`crate::replication::lease::liveness::LivenessReport`].
     Liveness { node: u64 },
@@ -101,8 +101,8 @@ pub enum ShardRequest {
     /// Like [`ShardRequest::Flows`], up to the scan limit. The response has the flows, and the
     /// cursor from which to continue if that limit has ended them. Since protocol 15.
     PartialFlows { query: FlowQuery },
-    /// One page of [`ShardRequest::States`]. The response has the states, and the `after` of the
-    /// next page, if there is one. Since protocol 15.
+    /// One page of the promotion states in this replica's read view. The response has the states,
+    /// and the `after` of the next page, if there is one. Since protocol 15.
     StatesPage { after: Option<qiang_engine::PromotionId> },
     /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
     /// leader provides. Since protocol 16.

@@ -88,7 +88,7 @@ impl Buyers {
                     shared: Arc::clone(&shared),
                     orders: 0,
                     sales: Vec::new(),
-                    unsettled: Vec::new(),
+                    unsettled: None,
                     failed: Vec::new(),
                 };
                 std::thread::spawn(move || buyer.buy(pause))
@@ -169,23 +169,16 @@ struct Buyer {
     /// The number of order ids used.
     orders: u64,
     sales: Vec<Sale>,
-    /// The shop's job queue: payments, each with its index in `sales`. It grows only while the
-    /// cluster is too old to settle.
-    unsettled: Vec<(usize, Payment)>,
+    /// The payment to settle next, with its index in `sales`.
+    unsettled: Option<(usize, Payment)>,
     failed: Vec<String>,
 }
-
-/// The cluster runs a release that lacks the request.
-struct TooOld;
 
 impl Buyer {
     /// Sends one request after each pause, so a fault also falls between a reserve and its settle.
     fn buy(mut self, pause: Duration) -> Self {
-        let mut has_ordered = false;
         while !self.shared.stop.load(Ordering::Relaxed) {
-            let has_settled = has_ordered && self.settle_next();
-            has_ordered = !has_settled;
-            if has_ordered {
+            if !self.settle_next() {
                 self.order();
             }
             // These sleeps only limit the request rate.
@@ -197,7 +190,9 @@ impl Buyer {
                 }
             }
         }
-        while self.failed.is_empty() && self.settle_next() {}
+        if self.failed.is_empty() {
+            self.settle_next();
+        }
         self
     }
 
@@ -211,10 +206,7 @@ impl Buyer {
                 items.push(json!({"promotion_id": second, "quantity": 1}));
             }
         }
-        if let Err(TooOld) = self.grab(body) {
-            let plain = self.new_grab();
-            assert!(self.grab(plain).is_ok(), "every release has the plain grab");
-        }
+        self.grab(body);
     }
 
     fn new_grab(&mut self) -> Value {
@@ -226,29 +218,24 @@ impl Buyer {
         })
     }
 
-    fn grab(&mut self, body: Value) -> Result<(), TooOld> {
+    fn grab(&mut self, body: Value) {
         // A business rejection, such as sold out or a limit, is definite too.
-        let response = self.send("/v1/grabs", &body, &[200, 409, 422])?;
+        let response = self.send("/v1/grabs", &body, &[200, 409, 422]);
         if let Some(grant) = response.filter(|response| response.status == 200) {
             let at = Instant::now();
             let payment = Payment::after(&body, &grant.json(), &mut self.random);
-            self.unsettled.extend(payment.map(|payment| (self.sales.len(), payment)));
+            self.unsettled = payment.map(|payment| (self.sales.len(), payment));
             self.sales.push(Sale { body, at, settlement: None });
             self.shared.count.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(())
     }
 
-    /// Settles the newest payment. Returns false if there is none, or if it must wait for an
-    /// upgrade.
+    /// Settles the last payment. Returns false if there is none.
     fn settle_next(&mut self) -> bool {
-        let Some((index, payment)) = self.unsettled.pop() else {
+        let Some((index, payment)) = self.unsettled.take() else {
             return false;
         };
-        let Ok(response) = self.send(&payment.path(), &payment.body(), &[200, 404, 409]) else {
-            self.unsettled.push((index, payment));
-            return false;
-        };
+        let response = self.send(&payment.path(), &payment.body(), &[200, 404, 409]);
         match response.map(|response| payment.settled_by(&response)) {
             Some(Ok(settlement)) => {
                 self.sales[index].settlement = Some(settlement);
@@ -262,26 +249,20 @@ impl Buyer {
 
     /// Retries a request until its status is `definite`. If that takes too long, records the
     /// failure and returns `None`.
-    fn send(
-        &mut self,
-        path: &str,
-        body: &Value,
-        definite: &[u16],
-    ) -> Result<Option<Response>, TooOld> {
+    fn send(&mut self, path: &str, body: &Value, definite: &[u16]) -> Option<Response> {
         let until = Instant::now() + ORDER_TIMEOUT;
         loop {
             let address = self.addresses[self.next % self.addresses.len()].clone();
             let client = self.client.get_or_insert_with(|| Client::new(&address).batched());
             let why = match client.try_post(path, body) {
-                Ok(response) if is_too_old(&response) => return Err(TooOld),
-                Ok(response) if definite.contains(&response.status) => return Ok(Some(response)),
+                Ok(response) if definite.contains(&response.status) => return Some(response),
                 Ok(response) => response.to_string(),
                 Err(error) => error.to_string(),
             };
 
             if Instant::now() >= until {
                 self.failed.push(format!("{path} {body}: {why}"));
-                return Ok(None);
+                return None;
             }
 
             self.next += 1;
@@ -290,16 +271,4 @@ impl Buyer {
             std::thread::sleep(Duration::from_millis(2));
         }
     }
-}
-
-/// Whether the node, or the protocol that its cluster still uses, is too old for a reserve or a
-/// settle. Only the upgrade test may see that.
-fn is_too_old(response: &Response) -> bool {
-    if response.status < 400 || std::env::var_os("OLD_QIANG").is_none() {
-        return false;
-    }
-    let problem = response.json();
-    problem.get("required_protocol").is_some()
-        || problem["code"] == "not_found"
-        || matches!(problem["field"].as_str(), Some("replace" | "revision"))
 }

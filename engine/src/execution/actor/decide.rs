@@ -22,7 +22,6 @@ use crate::limits::SHARDS;
 use crate::log::details::NewDetails;
 use crate::log::record::FlowRecord;
 use crate::model::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
-use crate::protocol;
 use crate::shard::{
     ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, RefusedLines, ShardMask,
     ShardSet, ShardStock,
@@ -221,8 +220,7 @@ impl DecideJob {
 
         // Add what readers of the log need besides the records: the order's details and audit
         // marks.
-        if context.protocol_version >= protocol::ORDER_DETAILS
-            && let Some(details) = NewDetails::of(first, &answer, Some(command))
+        if let Some(details) = NewDetails::of(first, &answer, Some(command))
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
         {
             owner.describe(records, &details);
@@ -232,9 +230,7 @@ impl DecideJob {
             }
         }
 
-        if let Command::Audited(audited) = self.submitted(task)
-            && context.protocol_version >= protocol::AUDIT
-        {
+        if let Command::Audited(audited) = self.submitted(task) {
             mark_records(actors, audited, records, &answer);
         }
 
@@ -242,9 +238,7 @@ impl DecideJob {
             (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
                 self.shard_set(actors, task).answer_to_replace(*order, false)
             }
-            (Answer::Order(order), Command::Settle(settle)) => {
-                refused.answer(settle, order, context)
-            }
+            (Answer::Order(order), Command::Settle(settle)) => refused.answer(settle, order),
             (answer, _) => answer,
         }))
     }

@@ -10,7 +10,6 @@ use crate::log::change_set::ChangeSet;
 use crate::log::details::NewDetails;
 use crate::log::record::FlowRecord;
 use crate::model::command::{ChangeSetSize, Refusal};
-use crate::protocol;
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {
@@ -111,11 +110,8 @@ impl<R> Sequencer<R> {
             .back()
             .map_or(self.replica.last_change_set, |pending| pending.change_set_id);
 
-        // An older leader would reset the count, so counting starts when there is none.
-        let is_counted = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
         let client_changes = std::mem::take(&mut self.batch.client_changes);
-        let change_set_id =
-            previous.next(write_session, if is_counted { client_changes } else { 0 });
+        let change_set_id = previous.next(write_session, client_changes);
 
         let actors = &mut self.replica.actors;
         let sections = actors.iter().map(|actor| (actor.index, &actor.records));
@@ -172,7 +168,7 @@ impl<R> Sequencer<R> {
         let closes_order =
             matches!(first, FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. });
 
-        if closes_order && context.protocol_version >= protocol::ORDER_DETAILS {
+        if closes_order {
             let answer = self.shard_set().answer_to(records, context);
             if let Some(details) = NewDetails::of(first, &answer, None) {
                 self.replica.actors[shard.index()].describe(records, &details);

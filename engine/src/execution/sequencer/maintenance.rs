@@ -15,7 +15,6 @@ use crate::limits::{
 };
 use crate::log::record::FlowRecord;
 use crate::model::order::SubOrder;
-use crate::protocol;
 use crate::shard::{Records, Retention, ScheduleRules, ShardSet, ShardStock, statement_purge};
 
 /// A batch with fewer records than this counts as idle, and gets the larger expiry budget.
@@ -126,14 +125,9 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Counts the revenue of promotions that were created before the cluster wrote bookings. Does
-    /// nothing until the protocol version supports bookings. Returns false if the count is
-    /// unfinished and the next batch must continue it.
+    /// Counts the revenue of promotions that were created before the cluster wrote bookings.
+    /// Returns false if the count is unfinished and the next batch must continue it.
     fn count_earlier_revenue(&mut self) -> Result<bool, Fatal> {
-        if self.batch.context.protocol_version < protocol::EXACT_MONEY {
-            return Ok(true);
-        }
-
         let now = self.batch.context.now;
         let mut budget = REVENUE_SCAN_BUDGET;
         // Visit the shards in a fixed order, so that only one at a time has a count in memory.

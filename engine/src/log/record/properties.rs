@@ -12,51 +12,18 @@ impl FlowRecord {
     /// The protocol version that a cluster must use before this record may be written.
     pub fn min_protocol_version(&self) -> u16 {
         match self {
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted)
-                if granted.revision.is_some() =>
-            {
-                protocol::CHECKOUT
-            }
-            FlowRecord::Placed(placed) if placed.grant.revision.is_some() => protocol::CHECKOUT,
-            FlowRecord::OrderReplaced(replaced) if replaced.changes_keys() => protocol::KEY_CHANGES,
-            FlowRecord::OrderReplaced(replaced) if replaced.after.extras().checkout.is_some() => {
-                protocol::CHECKOUT
-            }
-            FlowRecord::PromotionCalledOff(call_off) if call_off.after_end.is_some() => {
-                protocol::CHECKOUT
-            }
-            FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => protocol::ERASURE,
-            FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
-            FlowRecord::PromotionPlanned(_) => protocol::PLANS,
-            FlowRecord::Booked(booking) if booking.moves_revenue() => protocol::MOVED_REVENUE,
-            FlowRecord::Booked(_) | FlowRecord::RevenueCounted(_) => protocol::EXACT_MONEY,
-            FlowRecord::PromotionCreated { promotion } if promotion.revenue.is_counted() => {
-                protocol::EXACT_MONEY.max(promotion.terms.min_protocol_version())
-            }
             FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
                 changed.terms_after.as_deref().map_or(protocol::OLDEST, Terms::min_protocol_version)
             }
-            FlowRecord::Returned { missing, .. } if !missing.is_empty() => protocol::ORDER_OPTIONS,
-            FlowRecord::OrderReplaced(replaced)
-                if replaced.after.extras().key_owners().next().is_some() =>
-            {
-                protocol::KEY_OWNERS
-            }
-            FlowRecord::OrderReplaced(replaced)
-                if replaced.after.extras().served_units().is_some() =>
-            {
-                protocol::STOCK_DETAILS
-            }
-            FlowRecord::OrderReplaced(replaced) if replaced.changes_waiting_order() => {
-                protocol::LIST_OPTIONS
-            }
-            // Other records can also hold values of a newer protocol. But those values come from
-            // the terms or from the records above, so the cluster already uses that protocol.
-            FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => protocol::FAIR_SALES,
             FlowRecord::PromotionClosed { .. }
+            | FlowRecord::PromotionCalledOff(_)
+            | FlowRecord::PromotionPlanned(_)
+            | FlowRecord::PromotionForgotten { .. }
             | FlowRecord::Granted(_)
+            | FlowRecord::GrantedTogether(_)
+            | FlowRecord::Placed(_)
             | FlowRecord::Sealed { .. }
             | FlowRecord::Confirmed { .. }
             | FlowRecord::Returned { .. }
@@ -64,9 +31,12 @@ impl FlowRecord {
             | FlowRecord::Told { .. }
             | FlowRecord::Forgotten { .. }
             | FlowRecord::Checkpoint { .. }
-            | FlowRecord::GrantedTogether(_)
-            | FlowRecord::OrderChanged(_) => protocol::OLDEST,
-            FlowRecord::PromotionForgotten { .. } => 13,
+            | FlowRecord::OrderChanged(_)
+            | FlowRecord::OrderReplaced(_)
+            | FlowRecord::OrdersErased(_)
+            | FlowRecord::PinErased(_)
+            | FlowRecord::Booked(_)
+            | FlowRecord::RevenueCounted(_) => protocol::OLDEST,
         }
     }
 

@@ -180,35 +180,12 @@ impl Command {
 
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
-        let has_extras = match self.inner() {
-            Command::Settle(_) => return protocol::SETTLE,
-            Command::Grab(grab) if grab.skus().is_some() => return protocol::ITEM_SKUS,
-            command if command.states_items() => return protocol::CHECKOUT,
-            Command::Grab(Grab { flags: Since(Some(_)), .. })
-            | Command::Cancel { scope: Since(Some(_)), .. } => return protocol::ORDER_OPTIONS,
-            Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
-            Command::ChangeOrder(change) => return change.min_protocol_version(),
-            Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
-            Command::CallOff { .. } => return protocol::CALL_OFFS,
-            Command::DiscardPromotion { .. } => return protocol::DISCARDS,
-            Command::Plan(_) => return protocol::PLANS,
-            Command::ListPromotions { search: Since(Some(_)), .. } => {
-                return protocol::PROMOTION_SEARCH;
-            }
-            Command::ErasePin { .. } => return protocol::ERASURE,
-            Command::ChangePromotion { change, .. } => return change.min_protocol_version(),
-            Command::FindOrders(search)
-                if matches!(search.from, Some(Position::Waiting { .. })) =>
-            {
-                return protocol::LIST_OPTIONS;
-            }
-            Command::FindOrders(search) if matches!(search.from, Some(Position::Newest(_))) => {
-                return protocol::NEWEST_ORDERS;
-            }
-            Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),
-            _ => false,
-        };
-        if has_extras { protocol::FAIR_SALES } else { protocol::OLDEST }
+        match self.inner() {
+            Command::Grab(grab) if grab.skus().is_some() => protocol::ITEM_SKUS,
+            Command::CreatePromotion { terms, .. } => terms.min_protocol_version(),
+            Command::ChangePromotion { change, .. } => change.min_protocol_version(),
+            _ => protocol::OLDEST,
+        }
     }
 
     /// Whether this is a grab with `replace`, a confirm with items, or a settle.

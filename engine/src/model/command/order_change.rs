@@ -64,15 +64,6 @@ impl OrderChange {
     pub fn options(&self) -> ChangeOptions {
         self.options.0.unwrap_or_default()
     }
-
-    /// The protocol version that a cluster must use before this change may be sent.
-    pub fn min_protocol_version(&self) -> u16 {
-        match (&self.options.0, &self.exchange.0) {
-            (Some(_), _) => protocol::LIST_OPTIONS,
-            (None, Some(_)) => protocol::FAIR_SALES,
-            (None, None) => protocol::OLDEST,
-        }
-    }
 }
 
 /// The part of an [`OrderChange`] that may add units.

@@ -53,15 +53,6 @@ pub struct Revision {
     pub caps_remaining: Since<{ protocol::CURRENT_STOCK }, ()>,
 }
 
-impl Revision {
-    fn min_protocol_version(&self) -> u16 {
-        match self.caps_remaining.0 {
-            Some(()) => protocol::CURRENT_STOCK,
-            None => protocol::REVISIONS,
-        }
-    }
-}
-
 /// A change of the terms that need [`protocol::FAIR_SALES`]. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ExtraTermsChange {
@@ -78,14 +69,10 @@ pub struct ExtraTermsChange {
 impl PromotionChange {
     /// The protocol version that a cluster must use before this change may be sent.
     pub(super) fn min_protocol_version(&self) -> u16 {
-        let extras = self.extras.0.as_ref();
-        let list = extras.and_then(|extras| extras.waiting_list?);
+        let list = self.extras.0.as_ref().and_then(|extras| extras.waiting_list?);
         let needed = [
             self.limits.as_ref().map(Limits::min_protocol_version),
-            self.channels.as_ref().map(Channels::min_protocol_version),
-            extras.map(|_| protocol::FAIR_SALES),
             list.as_ref().map(WaitingList::min_protocol_version),
-            self.revision.0.as_ref().map(Revision::min_protocol_version),
         ];
         needed.into_iter().flatten().fold(protocol::OLDEST, u16::max)
     }

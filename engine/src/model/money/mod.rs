@@ -9,8 +9,7 @@
 //! *moves* to the promotions of the new units, and only the difference is paid or refunded.
 //!
 //! Invariant: only records introduced by [`crate::protocol::EXACT_MONEY`] change an amount. Every
-//! replica therefore has the same amounts. There are no amounts until the cluster has switched to
-//! that protocol.
+//! replica therefore has the same amounts. The entries of earlier protocols have no amounts.
 //!
 //! The order of the fields is the stored format (see [`crate::codec`]).
 

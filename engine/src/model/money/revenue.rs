@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cents, Currency, SHOWN_CENTS_MAX};
 use crate::ids::{PromotionId, UnixMs};
-use crate::protocol;
 
 /// The payments and refunds of all buyers of a promotion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,15 +51,6 @@ pub struct RevenueCounted {
 }
 
 impl Revenue {
-    /// The revenue of a promotion that is created while the cluster uses this protocol.
-    pub fn of_new_promotion(protocol_version: u16) -> Self {
-        if protocol_version >= protocol::EXACT_MONEY {
-            Revenue::of([], Coverage::Complete)
-        } else {
-            Revenue::default()
-        }
-    }
-
     /// The sum of these totals.
     pub fn of(totals: impl IntoIterator<Item = Total>, coverage: Coverage) -> Self {
         let mut revenue = Revenue { totals: Vec::new(), coverage };

@@ -21,7 +21,7 @@ pub enum Channel {
     Wechat,
     Qq,
     Web,
-    /// A channel from the cluster's configuration. It needs protocol 14.
+    /// A channel from the cluster's configuration.
     Declared(DeclaredName),
 }
 
@@ -187,7 +187,7 @@ impl Channels {
         }
     }
 
-    /// Whether the set has a declared channel. Such a set needs protocol 14.
+    /// Whether the set has a declared channel.
     pub fn has_declared(&self) -> bool {
         self.declared.is_some()
     }

@@ -10,7 +10,6 @@ use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
 use crate::model::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::model::order::{OrderState, SubOrderLink};
-use crate::protocol;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::numbers::OrderSlot;
@@ -26,7 +25,7 @@ impl ShardSet<'_> {
                 let (found, next) = self.find_newest(search, from, context.now);
                 (found, next.map(Position::Newest))
             }
-            _ => self.scan(search, context),
+            _ => self.scan(search),
         };
 
         let response = |found| self.order_response(self.first_sub_order(found).unwrap_or(found));
@@ -38,20 +37,12 @@ impl ShardSet<'_> {
         }
     }
 
-    fn scan(
-        &self,
-        search: &OrderSearch,
-        context: &DecisionContext,
-    ) -> (Vec<SubOrderRef>, Option<Position>) {
+    fn scan(&self, search: &OrderSearch) -> (Vec<SubOrderRef>, Option<Position>) {
         let mut orders = Vec::new();
         let shard_index = self.first_shard_index(&search.filter);
 
         let start = || match search.filter.state {
-            _ if context.protocol_version >= protocol::LIST_OPTIONS
-                && self.is_one_list(&search.filter) =>
-            {
-                Position::Waiting { rank: [0; 2] }
-            }
+            _ if self.is_one_list(&search.filter) => Position::Waiting { rank: [0; 2] },
             Some(OrderStage::Confirmed | OrderStage::Returned | OrderStage::Waiting)
                 if search.filter.pay_before.is_none() =>
             {

@@ -26,7 +26,6 @@ use crate::model::command::{Code, Grab};
 use crate::model::keys::{KeyHash, RequestKey};
 use crate::model::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
 use crate::model::waiting_list::Kept;
-use crate::protocol;
 use crate::shard::state::attempts::Attempts;
 use crate::shard::state::caller_rate::{CallerAttempts, Callers};
 use crate::shard::state::caller_windows::Allowance;
@@ -349,11 +348,7 @@ impl Shard {
         number: PromotionNumber,
         context: &DecisionContext,
     ) -> PromotionView {
-        let kept = if context.protocol_version >= protocol::STOCK_DETAILS {
-            self.promotions.newest_kept(number).cloned()
-        } else {
-            None
-        };
+        let kept = self.promotions.newest_kept(number).cloned();
         PromotionView { kept: Since(kept), ..self.view_at(number, context) }
     }
 

@@ -13,7 +13,6 @@ use crate::log::record::FlowRecord;
 use crate::model::money::{Amount, Booking, Refund, offset_refunds};
 use crate::model::order::pool::units_in;
 use crate::model::order::{Order, OrderLines, OrderState, amounts_between, list_of};
-use crate::protocol;
 use crate::shard::DecisionContext;
 use crate::shard::state::orders::Orders;
 
@@ -60,24 +59,15 @@ impl ShardSet<'_> {
             Some(_) => amounts_between(Some(order), Some(&changed(order, records))),
         };
 
-        // If any revenue is marked as counted, the cluster already uses `EXACT_MONEY`, even if this
-        // node has not switched yet. In that case, add the booking anyway. The command is then
-        // refused and retried until the node has switched, so no payment is missed.
         let is_counted = |amount: &Amount| {
             let id = &amount.promotion_id;
             let promotion = self.shard_of(id).promotion(id);
             promotion.is_some_and(|promotion| promotion.revenue.is_counted())
         };
-        if context.protocol_version < protocol::EXACT_MONEY && !amounts.iter().any(is_counted) {
-            return;
-        }
 
         // A first payment has no refund to offset.
         // A revenue that is not counted yet may lack the payment that would move away from it.
-        if paid_at.is_some()
-            && context.protocol_version >= protocol::MOVED_REVENUE
-            && amounts.iter().all(is_counted)
-        {
+        if paid_at.is_some() && amounts.iter().all(is_counted) {
             offset_refunds(&mut amounts);
         }
 

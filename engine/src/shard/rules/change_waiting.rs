@@ -13,7 +13,6 @@ use crate::ids::UnixMs;
 use crate::model::command::{Code, OrderChange, Rejection};
 use crate::model::order::{OrderLine, OrderState};
 use crate::model::waiting_list::Ticket;
-use crate::protocol;
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {
@@ -25,8 +24,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let to_front = change.options().to_front;
         let now = context.now;
-        let may_shrink = context.protocol_version >= protocol::LIST_OPTIONS;
-        let is_for_list = to_front || may_shrink && !change.items.is_empty();
+        let is_for_list = to_front || !change.items.is_empty();
         let needs_units =
             change.exchange.0.is_some() || change.pay_by.is_some() || change.pin.is_some();
         if !is_for_list || needs_units {

@@ -5,7 +5,6 @@ use crate::model::command::{Basis, Code, Rejection};
 use crate::model::money::LineTotal;
 use crate::model::order::Item;
 use crate::model::promotion::Channel;
-use crate::protocol;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard};
@@ -17,17 +16,13 @@ pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Resul
 /// Rejects the request if the memory or the disks are full. Call it for requests that store more
 /// data.
 pub(crate) fn check_room(context: &DecisionContext) -> Result<(), Rejection> {
-    let (code, since) = if context.is_memory_full {
-        (Code::MemoryFull, protocol::MEMORY_FULL)
+    if context.is_memory_full {
+        reject(Code::MemoryFull, None)
     } else if context.is_disk_full {
-        (Code::DiskFull, protocol::DISK_FULL)
+        reject(Code::DiskFull, None)
     } else {
-        return Ok(());
-    };
-
-    // The rejection may be forwarded to an older node, which cannot decode a newer code.
-    let is_known = context.protocol_version >= since;
-    reject(if is_known { code } else { Code::ShardFull }, None)
+        Ok(())
+    }
 }
 
 /// Checks that each item with a stated total costs exactly that.

@@ -19,7 +19,6 @@ use crate::model::order::{
     line_of,
 };
 use crate::model::promotion::Promotion;
-use crate::protocol;
 use crate::shard::DecisionContext;
 use crate::shard::state::numbers::PromotionNumber;
 
@@ -167,7 +166,7 @@ impl ShardSet<'_> {
 
         let Draft { mut order, lines, mut extras, .. } = draft;
         let known_keys = original.extras().keys.len();
-        note_key_owner(&order, &mut extras.keys, known_keys, context);
+        note_key_owner(&order, &mut extras.keys, known_keys);
         order.extras = extras.boxed();
         order.set_lines(lines);
 
@@ -340,16 +339,11 @@ impl ShardSet<'_> {
 
 /// Makes sure that an erasure of the order's owner will find the keys after `known_keys`. If that
 /// owner was erased already, no erasure could, so they are not stored.
-fn note_key_owner(
-    order: &Order,
-    keys: &mut Vec<OrderKey>,
-    known_keys: usize,
-    context: &DecisionContext,
-) {
+fn note_key_owner(order: &Order, keys: &mut Vec<OrderKey>, known_keys: usize) {
     let owner = &order.buyer.as_ref().expect("a live order has a buyer").pin;
     if owner.is_erased() {
         keys.truncate(known_keys);
-    } else if order.granted_pin.is_some() && context.protocol_version >= protocol::KEY_OWNERS {
+    } else if order.granted_pin.is_some() {
         for key in &mut keys[known_keys..] {
             key.added_by = Some(Box::new(owner.clone()));
         }

@@ -28,7 +28,6 @@ use crate::model::command::{Answer, CallerLimits, Code, CurrentOrder, Grab, Reje
 use crate::model::keys::OrderKey;
 use crate::model::order::pool::with_pools;
 use crate::model::order::{Item, copy_of, items_of};
-use crate::protocol;
 use crate::shard::read::order::OrderView;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, Shard};
@@ -51,7 +50,7 @@ impl ShardSet<'_> {
         }
 
         if let Some(first) = self.check_order_id(grab)? {
-            return Ok(Decision::Answer(self.answer_retry(first, context)));
+            return Ok(Decision::Answer(self.answer_retry(first)));
         }
 
         self.decide_new_order(first_shard, grab, Vec::new(), context)
@@ -78,7 +77,7 @@ impl ShardSet<'_> {
 
             let number = check_on_sale(&shard.promotions, id, &grab.channel, grab.waits(), now)?;
             check_rate_limit(&shard.promotions, number, grab, context)
-                .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
+                .map_err(|rejection| self.noting_sell_out(rejection, grab))?;
             LimitRules::of(shard).check_limits(number, &purchase, &mut placement.keys)?;
 
             placement.allow_waiting(grab, &shard.promotions, number);
@@ -192,12 +191,11 @@ impl ShardSet<'_> {
 
     /// The original response. If the order has changed since, the response also has the order.
     #[inline(never)]
-    fn answer_retry(&self, first: SubOrderRef, context: &DecisionContext) -> Answer {
+    fn answer_retry(&self, first: SubOrderRef) -> Answer {
         let view = self.order_at(first);
         let mut answer = self.complete(view.granted_answer(true));
         if let Answer::Granted(granted) = &mut answer
             && view.original_grant().is_some()
-            && context.protocol_version >= protocol::CHECKOUT
         {
             let order = self.order_response(first);
             let is_changed =

@@ -15,10 +15,9 @@ use crate::log::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
 use crate::model::command::{
     Answer, Code, Command, ExtraTermsChange, PromotionChange, PromotionSearch, Rejection, Revision,
 };
-use crate::model::money::Revenue;
+use crate::model::money::{Coverage, Revenue};
 use crate::model::order::OrderState;
 use crate::model::promotion::{CloseReason, Counters, Limits, Promotion, PromotionState, Terms};
-use crate::protocol;
 use crate::shard::state::buyers::Buyers;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::orders::Orders;
@@ -154,7 +153,7 @@ impl<'a> PromotionRules<'a> {
                 closed: None,
                 version: 1,
                 created_at: context.now,
-                revenue: Revenue::of_new_promotion(context.protocol_version),
+                revenue: Revenue::of([], Coverage::Complete),
                 called_off_at: None,
             };
             return Ok(PromotionDecision::Record(FlowRecord::PromotionCreated {
@@ -294,9 +293,7 @@ impl<'a> PromotionRules<'a> {
         let ends = promotion.closed.is_none();
         let counters = &promotion.counters;
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
-        let stops_late_payments = counters.granted > 0
-            && promotion.has_only_run_out(context.now)
-            && context.protocol_version >= protocol::CHECKOUT;
+        let stops_late_payments = counters.granted > 0 && promotion.has_only_run_out(context.now);
 
         let previous = promotion.called_off_at;
         Ok(if ends || has_units || stops_late_payments {
@@ -371,7 +368,7 @@ pub(crate) fn list_promotions(
     // Only a scan that may skip promotions needs a limit. Only open ones may be in another state.
     let may_skip = |stage: &&PromotionStage| {
         let by_state = state.is_some() && **stage == PromotionStage::Open;
-        search.is_some() || by_state && context.protocol_version >= protocol::SCAN_LIMITS
+        search.is_some() || by_state
     };
     let last_of = |stage: &_| shard.promotions.after(*stage, after).nth(PROMOTIONS_SCAN_BUDGET - 1);
     let last = stages.iter().filter(may_skip).filter_map(last_of).map(id_of).min();

@@ -50,18 +50,13 @@ pub(super) fn check_open(
 
 impl ShardSet<'_> {
     /// If the rejection is for a rate limit, adds whether the promotion is also sold out.
-    pub(super) fn noting_sell_out(
-        &self,
-        mut rejection: Rejection,
-        grab: &Grab,
-        context: &DecisionContext,
-    ) -> Rejection {
+    pub(super) fn noting_sell_out(&self, mut rejection: Rejection, grab: &Grab) -> Rejection {
         if let (Code::RateLimited { .. }, Some(id)) = (rejection.code, &rejection.promotion_id)
             && let Some(promotion) = self.shard_of(id).promotion(id)
         {
             let pools = PoolRules::of(self).pool_remaining(promotion).unwrap_or(u64::MAX);
             let available = promotion.counters.remaining.min(pools);
-            rejection.note_sell_out(grab, &promotion.terms, available, context.protocol_version);
+            rejection.note_sell_out(grab, &promotion.terms, available);
         }
         rejection
     }

@@ -22,7 +22,6 @@ use crate::model::order::{
     Buyer, Checkout, GrantedItems, Item, Items, Order, OrderExtras, OrderLine, OrderLines,
     OrderState, Prices, ReturnReason, Reuse, line_of,
 };
-use crate::protocol;
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {
@@ -160,7 +159,7 @@ impl ShardSet<'_> {
             if item.quantity > before.quantity_of(id) {
                 grab.check_channel()?;
                 check_open(&self.shard_of(id).promotions, item, grab, context)
-                    .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
+                    .map_err(|rejection| self.noting_sell_out(rejection, grab))?;
             }
         }
 
@@ -169,13 +168,7 @@ impl ShardSet<'_> {
             buyer.channel = grab.channel;
         }
 
-        // Older versions grant a cart with other keys, so an upgrade must not begin to refuse it.
-        let changed_keys = if context.protocol_version >= protocol::KEY_CHANGES {
-            self.changed_keys(&before, grab.keys())
-        } else {
-            Vec::new()
-        };
-
+        let changed_keys = self.changed_keys(&before, grab.keys());
         let items = &grab.items;
         let keys = grab.keys();
         let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;

@@ -15,7 +15,6 @@ use crate::model::command::{
     Answer, Code, Payment, Rejection, Settle, SettledLine, UnsoldReason, UnsoldReasons,
 };
 use crate::model::order::{Items, Order, OrderState, ReturnReason, Reuse, copy_of};
-use crate::protocol;
 use crate::shard::DecisionContext;
 
 const CANCEL_UNSOLD: Cancel<'static> =
@@ -28,14 +27,9 @@ pub(crate) struct RefusedLines(UnsoldReasons);
 
 impl RefusedLines {
     /// The response to a settle that found its order unpaid. `order` is the final order.
-    pub(crate) fn answer(
-        &self,
-        settle: &Settle,
-        order: Box<Order>,
-        context: &DecisionContext,
-    ) -> Answer {
+    pub(crate) fn answer(&self, settle: &Settle, order: Box<Order>) -> Answer {
         let mut settlement = settle.settlement(order);
-        if !settlement.unsold.is_empty() && context.protocol_version >= protocol::UNSOLD_REASONS {
+        if !settlement.unsold.is_empty() {
             settlement.unsold_reasons = Since(self.reasons_of(&settlement.unsold));
         }
         Answer::Settled(settlement)
@@ -73,7 +67,7 @@ impl ShardSet<'_> {
 
         Ok(match self.pay_or_cancel(first, settle, refused, context)? {
             Decision::Answer(Answer::Order(order)) => {
-                Decision::Answer(refused.answer(settle, order, context))
+                Decision::Answer(refused.answer(settle, order))
             }
             change => change,
         })

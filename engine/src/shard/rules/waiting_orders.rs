@@ -13,7 +13,6 @@ use crate::model::command::{Basis, Code, Grab, Rejection};
 use crate::model::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
 use crate::model::promotion::Promotion;
 use crate::model::waiting_list::Ticket;
-use crate::protocol;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, Shard};
 
@@ -102,8 +101,7 @@ impl ShardSet<'_> {
                 listing.served = true;
                 listing.is_offer = offer_ms.is_some();
                 listing.is_shrunk = is_shrunk;
-                let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
-                listing.served_units = (is_shrunk && may_store).then_some(units);
+                listing.served_units = is_shrunk.then_some(units);
             }
 
             let replaced = OrderReplaced {

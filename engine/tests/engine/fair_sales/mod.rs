@@ -187,9 +187,9 @@ impl Scenario<'_> {
             return;
         };
         let view = committed.view(id, &self.context);
-        let (terms, protocol) = (&view.promotion.terms, self.context.protocol_version);
+        let terms = &view.promotion.terms;
         if !terms.pools.is_empty() {
-            (refused.rejection).note_sell_out(grab, terms, view.available(), protocol);
+            refused.rejection.note_sell_out(grab, terms, view.available());
         }
         self.coverage.note_refusal("early_", &refused.rejection);
         let mut model = committed.clone();

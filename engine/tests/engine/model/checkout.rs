@@ -13,7 +13,7 @@ use qiang_engine::order::{
 };
 use qiang_engine::promotion::CloseReason;
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, OrderId, PromotionId, Rejection, UnixMs, protocol};
+use qiang_engine::{Answer, OrderId, PromotionId, Rejection, UnixMs};
 
 use super::limits::{Demand, has_expired};
 use super::pools::{Units, difference};
@@ -161,8 +161,7 @@ impl Model {
             let stored = self.orders.get_mut(&order.order_id).unwrap();
             stored.buyer.as_mut().unwrap().channel = grab.channel;
             let (take, keys) = (grab.items.clone(), grab.keys().to_vec());
-            let stated = if self.protocol >= protocol::KEY_CHANGES { grab.keys() } else { &[] };
-            self.exchange_all(order, Exchange { take, keys }, stated, context.now)
+            self.exchange_all(order, Exchange { take, keys }, grab.keys(), context.now)
         };
         let exchanged = exchange();
 

@@ -5,7 +5,7 @@ use qiang_engine::command::{Basis, CallerLimits, Code, CurrentOrder, Grab, Grant
 use qiang_engine::order::{Buyer, GrantedItem, Item, OrderState, Prices, SubOrder, UnitPrice};
 use qiang_engine::promotion::{Channel, PromotionState};
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, PromotionId, Rejection, UnixMs, protocol};
+use qiang_engine::{Answer, PromotionId, Rejection, UnixMs};
 
 use super::limits::Demand;
 use super::{Model, Outcome, refuse, requested, waits};
@@ -215,7 +215,6 @@ impl Model {
         let is_changed = *pin != buyer.pin || requested(&first) != requested(order);
         if let Answer::Granted(granted) = &mut answer
             && is_changed
-            && self.protocol >= protocol::CHECKOUT
         {
             let order = self.shown(order);
             granted.current.0 = Some(Box::new(CurrentOrder { order, is_changed }));

@@ -93,8 +93,6 @@ pub struct OrderUpdate {
 
 #[derive(Debug, Clone, Default)]
 pub struct Model {
-    /// The protocol of the last command.
-    protocol: u16,
     sales: BTreeMap<PromotionId, Sale>,
     pub orders: BTreeMap<OrderId, SubOrder>,
     notes: BTreeMap<OrderId, Notes>,
@@ -150,7 +148,6 @@ impl Model {
         let now = context.now;
         self.other_refusals.clear();
         self.other_answers.clear();
-        self.protocol = context.protocol_version;
 
         match command {
             Command::Grab(grab) => self.grab(grab, context),

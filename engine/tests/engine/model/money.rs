@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use qiang_engine::PromotionId;
 use qiang_engine::money::{Cents, Currency, RefundedAmount, Total};
 use qiang_engine::order::{OrderState, SubOrder, UnitPrice};
-use qiang_engine::{PromotionId, protocol};
 
 use super::Model;
 
@@ -39,9 +39,7 @@ impl Model {
         let mut open = BTreeMap::<Currency, u128>::new();
         for ((id, currency), cents) in due {
             self.add_revenue(&id, currency, cents, 0);
-            if self.protocol >= protocol::MOVED_REVENUE {
-                *open.entry(currency).or_default() += cents;
-            }
+            *open.entry(currency).or_default() += cents;
         }
 
         for ((id, currency), cents) in owed {

@@ -2,7 +2,7 @@
 
 use qiang_engine::command::{Payment, Settle};
 use qiang_engine::order::{OrderState, ReturnReason};
-use qiang_engine::{Answer, UnixMs, protocol};
+use qiang_engine::{Answer, UnixMs};
 
 use super::{Model, Outcome};
 use crate::settle_loop::{Wanted, settlement};
@@ -19,7 +19,7 @@ impl Model {
         }
         let order = Box::new(self.shown(&self.orders[id]));
         let answer = |settled| Answer::Settled(Box::new(settled));
-        if ends.is_empty() || self.protocol < protocol::UNSOLD_REASONS {
+        if ends.is_empty() {
             return Ok(answer(settlement(&settle.payment, order)));
         }
         let results = ends.iter().map(|end| end.settlement(&settle.payment, order.clone()));

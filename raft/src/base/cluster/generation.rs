@@ -188,12 +188,6 @@ impl Side {
     pub fn id(&self) -> &GenerationId {
         &self.generation.id
     }
-
-    /// Whether the node's binary knows no generations. Its history, its orders and its HTTP address
-    /// are then unknown.
-    pub fn runs_older_binary(&self) -> bool {
-        self.history.is_empty()
-    }
 }
 
 /// Which of two generations may sell.

@@ -1,5 +1,5 @@
 //! Reads committed entries from the local log, and from other nodes where the local log has a gap.
-//! It uses the backfill request, which older versions support too.
+//! It uses the backfill request.
 
 use std::ops::Range;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::{Flow, ShardId, protocol};
+use qiang_engine::{Flow, ShardId};
 use serde::de::DeserializeOwned;
 
 use crate::base::peer::rpc::MessageKind;
@@ -182,8 +182,7 @@ impl FlowReads {
     ) -> Result<Page, FlowError> {
         let timeout = query.wait + REQUEST_TIMEOUT;
 
-        if scan_limit == ScanLimit::Stop && self.groups.protocol_version() >= protocol::SCAN_LIMITS
-        {
+        if scan_limit == ScanLimit::Stop {
             let request = ShardRequest::PartialFlows { query };
             let (flows, scanned_to) = self.call_candidates(&request, timeout).await?;
             return Ok(Page::remote(flows, scanned_to));

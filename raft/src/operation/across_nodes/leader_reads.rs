@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qiang_engine::{PromotionId, protocol};
+use qiang_engine::PromotionId;
 use tokio::time::{Instant, sleep};
 
 use crate::base::peer::rpc::MessageKind;
@@ -91,17 +91,13 @@ impl LeaderReads {
         serves.then_some(sales.committed_index.max(sales.applied_index))
     }
 
-    /// Looks up SKUs in the leader's index. `None` if no leader responds, or if the cluster's
-    /// protocol has no such request yet.
+    /// Looks up SKUs in the leader's index. `None` if no leader responds.
     pub async fn find_by_sku(&self, lookup: SkuLookup) -> Option<SkuMatches> {
         let leader = self.groups.shards.leader()?;
         if leader == self.groups.node_id {
             return self.find_as_leader(&lookup).await;
         }
 
-        if self.groups.protocol_version() < protocol::SKU_LOOKUPS {
-            return None;
-        }
         let request = ShardRequest::SkuLookup(lookup);
         self.groups
             .peers

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
+use qiang_engine::PromotionId;
 use qiang_engine::promotion::{Promotion, PromotionState};
-use qiang_engine::{PromotionId, protocol};
-use serde::de::DeserializeOwned;
 
 use super::stale_reads::ReplicaReads;
 use crate::base::peer::rpc::MessageKind;
@@ -56,33 +55,19 @@ impl ReplicaReads {
         }
     }
 
-    /// One page of [`ReplicaReads::remote_states`]. Older protocols have all states on the first
-    /// page.
+    /// One page of [`ReplicaReads::remote_states`]. `None` if the node does not respond, or has no
+    /// replica.
     pub async fn remote_states_page(&self, node: u64, after: Option<PromotionId>) -> Option<Page> {
-        if self.groups.protocol_version() < protocol::SCAN_LIMITS {
-            let states = self.call_for_states(node, ShardRequest::States).await?;
-            return Some((states, None));
-        }
-
         let request = ShardRequest::StatesPage { after };
-        self.call_for_states(node, request).await
-    }
-
-    /// `None` if the node does not respond, or has no replica.
-    async fn call_for_states<T: DeserializeOwned>(
-        &self,
-        node: u64,
-        request: ShardRequest,
-    ) -> Option<T> {
         self.groups.peers.request(node, MessageKind::Shard, &request, REQUEST_TIMEOUT).await.ok()?
     }
 
     /// The promotion states from the local replica. `None` if there is no local replica.
-    pub(crate) async fn local_states(&self) -> Option<States> {
+    async fn local_states(&self) -> Option<States> {
         Some(self.read_states(None, usize::MAX).await?.0)
     }
 
-    /// One page of [`ReplicaReads::local_states`].
+    /// One page of the local replica's promotion states.
     pub(crate) async fn local_states_page(&self, after: Option<PromotionId>) -> Option<Page> {
         self.read_states(after, PAGE_PROMOTIONS).await
     }

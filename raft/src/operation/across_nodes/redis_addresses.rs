@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_engine::protocol;
 
 use crate::base::peer::rpc::MessageKind;
 use crate::operation::messages::ShardRequest;
@@ -39,10 +38,6 @@ impl RedisAddresses {
     /// in time and serves Redis clients.
     pub async fn query(&self) -> Vec<(u64, Option<String>)> {
         let ask = |node| async move {
-            if self.groups.protocol_version() < protocol::REDIS_ADDRESSES {
-                return (node, None);
-            }
-
             let request = &ShardRequest::RedisAddress;
             let response =
                 self.groups.peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;

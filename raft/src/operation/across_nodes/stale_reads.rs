@@ -108,12 +108,7 @@ impl ReplicaReads {
         Some(StaleRead {
             waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
             pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
-            kept: Since(match view.as_ref().and_then(|view| view.kept.0.clone()) {
-                Some(kept) if self.groups.protocol_version() >= protocol::STOCK_DETAILS => {
-                    Some(kept)
-                }
-                _ => None,
-            }),
+            kept: Since(view.as_ref().and_then(|view| view.kept.0.clone())),
             promotion: view.map(|view| view.promotion),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use qiang_engine::protocol;
 
 use crate::base::peer::rpc::MessageKind;
 use crate::base::runtime::blocking;
@@ -104,10 +103,6 @@ impl Timelines {
     pub async fn query(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
         let request = &ShardRequest::Timeline { request };
         let ask = |node| async move {
-            if self.groups.protocol_version() < protocol::TIMELINE {
-                return (node, None);
-            }
-
             let response =
                 self.groups.peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
             (node, response.unwrap_or(None))

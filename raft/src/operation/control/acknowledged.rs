@@ -15,7 +15,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use openraft::RaftMetrics;
-use qiang_engine::protocol;
 use tokio::time::Instant;
 
 use crate::base::runtime::{blocking, sleep_to_tick};
@@ -104,8 +103,7 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
         committed_before = committed;
 
         let is_due = !lagging.is_subset(&saved_lagging) || saved_at.elapsed() >= WRITE_INTERVAL;
-        let is_allowed = groups.protocol_version() >= protocol::LOG_COMPARISON;
-        if lagging.is_empty() || current == saved || !is_due || !is_allowed {
+        if lagging.is_empty() || current == saved || !is_due {
             continue;
         }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
-use qiang_engine::protocol;
 use tokio::time::{Instant, sleep};
 
 use crate::base::cluster::audit::Requester;
@@ -92,7 +91,7 @@ impl Admin {
     /// Returns that protocol. Repeating the call changes nothing.
     pub async fn finalize_upgrade(&self) -> Result<u16, MetaResponse> {
         if self.groups.protocol_version() < self.upgrade.newest_protocol() {
-            // An older leader would not understand the request.
+            // An older leader would switch to its own newest protocol, and report success.
             self.upgrade.survey().await.map_err(MetaResponse::Refused)?;
             let response = self.meta.call(MetaRequest::FinalizeUpgrade).await;
             if !matches!(response, MetaResponse::Done(_)) {
@@ -138,32 +137,17 @@ impl Admin {
             return Err(why.to_owned());
         };
 
-        if let Some(why) = status.older_source() {
-            return Err(why);
-        }
-
         let mut verdicts = self.lineage.read(LineageState::reversals);
         if !self.groups.shards.permit.is_refused() {
             verdicts.clear();
         }
 
         let replacement = status.replacement.is_some().then_some(status);
-        let needed_protocol = match (verdicts.is_empty(), &replacement) {
-            (false, _) => protocol::GENERATIONS,
-            (true, Some(_)) => protocol::EARLY_TAKE_OVER,
-            (true, None) => {
-                let why = "no other generation keeps this one from selling, and it replaces none, so nothing is reversed";
-                return Err(why.to_owned());
-            }
-        };
-
-        let active = self.groups.protocol_version();
-        if active < needed_protocol {
-            let why = "the cluster cannot record a take-over before its upgrade is complete: run `qiang raft finalize-upgrade` first";
+        if verdicts.is_empty() && replacement.is_none() {
+            let why = "no other generation keeps this one from selling, and it replaces none, so nothing is reversed";
             return Err(why.to_owned());
         }
 
-        let replacement = if active >= protocol::EARLY_TAKE_OVER { replacement } else { None };
         Ok(LineageRecord {
             taken_over: Since(replacement.map(|status| status.own.generation.id)),
             ..verdicts.into()

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_engine::protocol;
 use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, timeout};
 
@@ -99,11 +98,6 @@ impl CommitSurvey {
     }
 
     async fn ask_voters(&mut self) {
-        // Older nodes do not know the request.
-        if self.groups.protocol_version() < protocol::LOG_COMPARISON {
-            return;
-        }
-
         let members = self.other_members();
         let requests = members.iter().map(|node| timeout(RESPONSE_TIMEOUT, self.commit_of(*node)));
         let responses = join_all(requests).await;

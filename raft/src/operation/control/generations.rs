@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
-use qiang_engine::{ChangeSetId, protocol};
+use qiang_engine::ChangeSetId;
 use qiang_storage::FIRST_INCARNATION;
 use tokio::time::{Instant, timeout};
 
@@ -21,7 +21,7 @@ use crate::operation::control::meta_leader::MetaLeader;
 use crate::operation::control::meta_log::meta_redirect;
 use crate::operation::control::recover::abandoned::abandoned_addresses;
 use crate::operation::discovery::MemberDiscovery;
-use crate::operation::lineage::card::{Card, CardReply};
+use crate::operation::lineage::card::Card;
 use crate::operation::lineage::{Lineage, LineageState, Observation};
 use crate::operation::messages::MetaRequest;
 use crate::operation::status::Reporter;
@@ -103,7 +103,6 @@ impl Generations {
 
         Observation {
             identity: groups.store.identity(),
-            protocol: groups.protocol_version(),
             now: self.clock.now(),
             quorum_at: self.quorum_at(),
             leads,
@@ -169,32 +168,16 @@ impl Generations {
         let lineage = &self.lineage;
         let own_card = lineage.read(LineageState::card)?.fit_for_request();
 
-        let transport = &self.discovery.transport;
-        let (mut peer, mut reply) = transport.meet(address, own_card.clone()).await?;
-        if matches!(reply, CardReply::NotUnderstood) && own_card.stake.0.is_some() {
-            (peer, reply) = transport.meet(address, own_card.without_stake()).await?;
-        }
-
-        if let CardReply::Card(card) = &reply {
-            let card = &self.prepare_for(card).await;
+        let (peer, card) = self.discovery.transport.meet(address, own_card).await?;
+        if let Some(card) = &card {
+            self.prepare_for(card).await;
             lineage.update(|state| state.receive(card));
-        } else if matches!(reply, CardReply::NotUnderstood)
-            && lineage.read(|state| state.may_stem_from(&peer.cluster_id))
-            && let Some(older) = transport.ask_older(address).await
-            && older.identity == peer
-        {
-            lineage.update(|state| state.receive_older(&older));
         }
         Some(peer)
     }
 
-    /// Brings this node's counts up to date for a comparison with `card`. Returns the part of the
-    /// card that the cluster's protocol may store.
-    async fn prepare_for(&self, card: &Card) -> Card {
-        if self.groups.protocol_version() < protocol::REPLACEMENTS {
-            return card.clone().without_stake();
-        }
-
+    /// Brings this node's counts up to date for a comparison with `card`.
+    async fn prepare_for(&self, card: &Card) {
         if let Some(index) = self.lineage.read(|state| state.uncounted_index(card))
             && let Some(changes) = self.client_changes_at(index).await
         {
@@ -202,7 +185,6 @@ impl Generations {
         }
 
         self.observe();
-        card.clone()
     }
 
     /// The count of client changes at a log index. After a failure, the next card causes a retry.
@@ -236,7 +218,7 @@ impl Generations {
     /// Responds to another node's card. A node of another lineage gets none.
     pub(crate) async fn respond_to_card(&self, card: &Card) -> Option<Card> {
         let lineage = &self.lineage;
-        let card = &self.prepare_for(card).await;
+        self.prepare_for(card).await;
         let (own_card, has_news) = lineage.update(|state| {
             let is_same_lineage = state.receive(card);
             let own_card = if is_same_lineage { state.card() } else { None };
@@ -248,11 +230,7 @@ impl Generations {
             let _ = timeout(EXCHANGE_TIMEOUT / 2, self.save_lineage()).await;
         }
 
-        // A node that has sent no stake may be unable to decode one.
-        match card.stake.0 {
-            Some(_) => own_card,
-            None => own_card.map(Card::without_stake),
-        }
+        own_card
     }
 
     /// Writes the files in a task, so that a caller that gives up leaves no write unfinished.
@@ -293,10 +271,6 @@ impl Surveyor<'_> {
 
     async fn survey(&mut self) {
         let groups = &self.generations.groups;
-        if groups.protocol_version() < protocol::DISCOVERY {
-            return;
-        }
-
         let is_alive = |id: u64| id == groups.node_id || groups.liveness.is_alive(id);
         self.informed.retain(|_, id| is_alive(*id));
         let mut addresses = self.known_addresses().await;

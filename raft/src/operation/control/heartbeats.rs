@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
-use qiang_engine::{UnixMs, codec, protocol};
+use qiang_engine::{UnixMs, codec};
 use tokio::time::Instant;
 
 use crate::base::health_state::PeerHealth;
@@ -14,7 +14,6 @@ use crate::base::peer::rpc::{self, MessageKind};
 use crate::base::runtime::{sleep_to_tick, spawn};
 use crate::operation::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
 use crate::operation::control::witness::{Leaderless, campaign_if_leaderless};
-use crate::operation::status::Reporter;
 use crate::replication::clock::agreed_time::AgreedTime;
 use crate::replication::clock::uptime::Uptime;
 use crate::replication::group::groups::Groups;
@@ -29,7 +28,6 @@ pub struct Heartbeats {
     pub(super) groups: Arc<Groups>,
     pub(super) clock: AgreedTime,
     pub(super) uptime: Uptime,
-    pub(super) status: Arc<Reporter>,
 }
 
 impl Heartbeats {
@@ -53,7 +51,6 @@ impl Heartbeats {
             campaign_if_leaderless(groups, &mut leaderless);
             pause_heartbeats_without_quorum(groups, &mut quorum_times);
             groups.check_for_full_nodes();
-            self.follow_older_leader();
 
             for other in groups.other_nodes().into_iter().filter(|other| *other > groups.node_id) {
                 let requested_at = Instant::now();
@@ -75,22 +72,17 @@ impl Heartbeats {
 
     /// The heartbeat that this node sends.
     pub(crate) fn own_heartbeat(&self) -> NodeHeartbeat {
-        let reports_full =
-            self.groups.protocol_version() >= protocol::MEMORY_FULL && self.groups.is_memory_full();
-        let reports_full_disk = self.groups.protocol_version() >= protocol::DISK_FULL
-            && self.groups.shards.disk.is_full();
-        let reports_uptime = self.groups.protocol_version() >= protocol::EXPIRY_HOLD;
+        let is_memory_full = self.groups.is_memory_full();
+        let is_disk_full = self.groups.shards.disk.is_full();
         let health = self.groups.health_of(self.groups.node_id);
-        let reports_health = self.groups.protocol_version() >= protocol::NODE_HEALTH
-            && health != PeerHealth::default();
-        let uptime = self.uptime.record();
+        let reports_health = health != PeerHealth::default();
 
         NodeHeartbeat {
             lease_ms: self.groups.timing.election_ms_min,
-            is_memory_full: Since(reports_full.then_some(true)),
+            is_memory_full: Since(is_memory_full.then_some(true)),
             source_member: Since(None),
-            uptime: Since(if reports_uptime { uptime } else { None }),
-            is_disk_full: Since(reports_full_disk.then_some(true)),
+            uptime: Since(self.uptime.record()),
+            is_disk_full: Since(is_disk_full.then_some(true)),
             health: Since(reports_health.then_some(health)),
         }
     }
@@ -103,28 +95,11 @@ impl Heartbeats {
         }
     }
 
-    /// Before its protocol, heartbeats have no uptime record. A follower then relies on its own
-    /// contact with the leader, so that a failover during a rolling upgrade does not look like an
-    /// outage.
-    fn follow_older_leader(&self) {
-        if self.groups.protocol_version() >= protocol::EXPIRY_HOLD {
-            return;
-        }
-
-        let sales = &self.status.readiness_statuses()[0];
-        if sales.has_quorum && !sales.leads {
-            self.uptime.record_following(self.clock.now());
-        }
-    }
-
     /// Requests the clock of one other node, in rotation. Also requests every clock that has no
     /// reading yet. Unlike heartbeats, these requests test each link in both directions.
     fn compare_clocks(&self, heartbeat: usize) {
         let clock = &self.clock;
         clock.compare();
-        if self.groups.protocol_version() < protocol::CLOCK_READINGS {
-            return;
-        }
 
         let others = self.groups.other_nodes();
         for (place, &other) in others.iter().enumerate() {

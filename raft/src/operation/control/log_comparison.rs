@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use futures::future::try_join;
-use qiang_engine::protocol;
 use qiang_storage::GroupId;
 
 use crate::base::peer::CallError;
@@ -24,7 +23,7 @@ pub(crate) fn last_committed(groups: &Groups, group: GroupId, index_max: u64) ->
     LastCommitted { log_id: groups.last_committed(group, index_max), history: groups.history() }
 }
 
-/// Sends [`ShardRequest::LastCommitted`] to `node`. It needs protocol 14.
+/// Sends [`ShardRequest::LastCommitted`] to `node`.
 pub(super) async fn fetch_last_committed(
     groups: &Groups,
     node: u64,
@@ -37,8 +36,7 @@ pub(super) async fn fetch_last_committed(
 }
 
 /// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
-/// entry contradicts the entries committed on this node. Older nodes do not support the
-/// request, so before protocol 14 the result is always `None`.
+/// entry contradicts the entries committed on this node.
 pub(super) async fn find_contradiction(
     groups: &Groups,
     node: u64,
@@ -46,9 +44,6 @@ pub(super) async fn find_contradiction(
     index_max: u64,
     timeout: Duration,
 ) -> Result<Option<LastCommitted>, RpcError> {
-    if groups.protocol_version() < protocol::LOG_COMPARISON {
-        return Ok(None);
-    }
     let Some(own_last) = groups.last_committed(group, u64::MAX) else {
         return Ok(None);
     };

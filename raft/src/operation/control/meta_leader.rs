@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use qiang_engine::protocol;
 use tokio::time::{Instant, sleep};
 
 use crate::base::cluster::audit::{AuditedMetaCommand, Requester, is_audited};
@@ -195,8 +194,6 @@ impl MetaLeader {
 
             MetaRequest::FinalizeUpgrade => {
                 let newest = self.upgrade.newest_protocol();
-                // The switch is proposed only if every node supports the newest protocol.
-                let requester = if newest >= protocol::AUDITED_SWITCHES { requester } else { None };
                 let switch = MetaCommand::SetProtocol { protocol: newest };
                 let switch = self.audited(switch, requester, None);
                 self.upgrade.handle_finalize(&switch).await
@@ -280,20 +277,16 @@ impl MetaLeader {
         }
     }
 
-    /// Adds this handle's requester, if any, to a request. Does nothing until all nodes support the
-    /// audit trail.
-    pub(super) fn with_requester(&self, request: MetaRequest) -> MetaRequest {
+    /// Adds this handle's requester, if any, to a request.
+    fn with_requester(&self, request: MetaRequest) -> MetaRequest {
         match &self.requester {
-            Some(requester) if self.groups.protocol_version() >= protocol::AUDIT => {
-                MetaRequest::Audited(requester.clone(), Box::new(request))
-            }
-            _ => request,
+            Some(requester) => MetaRequest::Audited(requester.clone(), Box::new(request)),
+            None => request,
         }
     }
 
-    /// On the meta leader: adds the requester, if any, to a command. Does nothing until all nodes
-    /// support the audit trail. `request` is the change of the desired state that led to the
-    /// command.
+    /// On the meta leader: adds the requester, if any, to a command. `request` is the change of the
+    /// desired state that led to the command.
     pub(super) fn audited(
         &self,
         command: MetaCommand,
@@ -301,15 +294,13 @@ impl MetaLeader {
         request: Option<&ClusterChange>,
     ) -> MetaCommand {
         match requester {
-            Some(requester) if self.groups.protocol_version() >= protocol::AUDIT => {
-                MetaCommand::Audited(Box::new(AuditedMetaCommand {
-                    requester: requester.clone(),
-                    at: self.clock.now(),
-                    request: request.cloned(),
-                    command,
-                }))
-            }
-            _ => command,
+            Some(requester) => MetaCommand::Audited(Box::new(AuditedMetaCommand {
+                requester: requester.clone(),
+                at: self.clock.now(),
+                request: request.cloned(),
+                command,
+            })),
+            None => command,
         }
     }
 }

@@ -23,8 +23,6 @@ mod new_history;
 mod node_numbers;
 mod node_replacement;
 mod primary;
-#[cfg(test)]
-mod protocol_gate_tests;
 mod quorum_loss;
 mod reconcile;
 pub mod recover;
@@ -161,10 +159,10 @@ impl ControlPlane {
             survivor: Survivor {
                 groups: groups.clone(),
                 lineage: lineage.clone(),
-                status: status.clone(),
+                status,
                 generations: generations.clone(),
             },
-            heartbeats: Heartbeats { groups, clock, uptime, status },
+            heartbeats: Heartbeats { groups, clock, uptime },
             confirmation,
             discovery,
             generations,

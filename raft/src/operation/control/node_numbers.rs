@@ -5,7 +5,6 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
-use qiang_engine::protocol;
 use tokio::time::timeout;
 
 use crate::operation::control::meta_leader::MetaLeader;
@@ -34,11 +33,9 @@ impl MetaLeader {
             );
         }
 
-        if self.groups.protocol_version() >= protocol::NODE_NUMBERS {
-            let response = self.call(MetaRequest::Number(address.clone()));
-            if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
-                return Ok(number);
-            }
+        let response = self.call(MetaRequest::Number(address.clone()));
+        if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
+            return Ok(number);
         }
 
         Ok(self.assign_number_locally(&address))

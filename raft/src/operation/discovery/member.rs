@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_engine::protocol;
 use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::sleep;
 
@@ -99,8 +98,7 @@ impl MemberDiscovery {
                 continue;
             }
 
-            let greets = self.groups.protocol_version() >= protocol::DISCOVERY;
-            let survey = Survey::take(&self.transport, &self.listed_peers, greets).await;
+            let survey = Survey::take(&self.transport, &self.listed_peers).await;
             for (address, contact) in survey.contacts {
                 let Some(identity) =
                     contact.identity.filter(|identity| identity.cluster_id == cluster_id)

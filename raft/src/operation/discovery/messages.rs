@@ -32,7 +32,7 @@ pub enum DiscoveryRequest {
     },
     /// Add this node to the cluster. Sent to the meta leader. The response is an [`Admission`].
     Admit(NodeCandidate),
-    /// Exchange cards. The response is an `Option<Card>`, or an error from an older binary.
+    /// Exchange cards. The response is an `Option<Card>`.
     Meet(Box<Card>),
 }
 

@@ -53,9 +53,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Contacts `peers` and the nodes that they know. If `greets` is false, the survey performs
-    /// only handshakes, which nodes of every version support.
-    pub async fn take(transport: &DiscoveryTransport, peers: &[String], greets: bool) -> Self {
+    /// Contacts `peers` and the nodes that they know.
+    pub async fn take(transport: &DiscoveryTransport, peers: &[String]) -> Self {
         let mut survey = Survey::default();
         let resolve = |entry: &String| within(CALL_TIMEOUT, transport.dial.resolve(entry));
         for (entry, resolved) in peers.iter().zip(join_all(peers.iter().map(resolve)).await) {
@@ -65,24 +64,19 @@ impl Survey {
             }));
         }
 
-        survey.contact(transport, survey.listed.concat(), greets).await;
+        survey.contact(transport, survey.listed.concat()).await;
 
         let further_addresses = survey
             .greetings()
             .flat_map(|greeting| greeting.addresses.clone())
             .chain(transport.callers())
             .collect();
-        survey.contact(transport, further_addresses, greets).await;
+        survey.contact(transport, further_addresses).await;
         survey
     }
 
     /// Contacts each of `addresses`, unless it belongs to a known contact.
-    async fn contact(
-        &mut self,
-        transport: &DiscoveryTransport,
-        addresses: Vec<String>,
-        greets: bool,
-    ) {
+    async fn contact(&mut self, transport: &DiscoveryTransport, addresses: Vec<String>) {
         let is_new = |address: &String| {
             let is_advertised = self.greetings().any(|greeting| greeting.address == *address);
             !is_advertised && !self.contacts.contains_key(address)
@@ -93,11 +87,7 @@ impl Survey {
             let contact = match transport.connect(&address).await {
                 Ok(probe) => Contact {
                     identity: Some(probe.identity.clone()),
-                    greeting: if greets {
-                        transport.greet(probe).await
-                    } else {
-                        Err("it was not greeted".to_owned())
-                    },
+                    greeting: transport.greet(probe).await,
                 },
                 Err(error) => unreachable(&error),
             };

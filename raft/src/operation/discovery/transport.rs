@@ -16,13 +16,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::messages::{DiscoveryRequest, Greeting, Standing};
+use super::messages::{DiscoveryRequest, Greeting};
 use crate::base::cluster::desired_state::NODES_MAX;
 use crate::base::options::NodeOptions;
 use crate::base::peer::rpc::{MessageKind, decode_response, encode_response};
 use crate::base::peer::{Credentials, Dial, PeerIdentity, ProbeConnection, TrafficClass, within};
 use crate::base::runtime::random_u64;
-use crate::operation::lineage::card::{Card, CardReply, OlderNode};
+use crate::operation::lineage::card::Card;
 
 /// Timeout of connecting, and of a request that needs at most one write to disk.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,9 +38,6 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// from sending a signed request back as a response.
 const REQUEST: u8 = 0;
 const RESPONSE: u8 = 1;
-
-/// How every version starts its error for a request that it does not know.
-const UNDECODABLE: &str = "cannot decode a discovery message";
 
 /// A request or response with its authentication.
 #[derive(Serialize, Deserialize)]
@@ -95,36 +92,15 @@ impl DiscoveryTransport {
         self.send(probe, &DiscoveryRequest::Hello { from }, CALL_TIMEOUT).await
     }
 
-    /// Sends `card` to whichever node has this address. Returns that node's identity, and its
-    /// reply.
-    pub async fn meet(&self, address: &str, card: Card) -> Option<(PeerIdentity, CardReply)> {
+    /// Sends `card` to whichever node has this address. Returns that node's identity, and its card.
+    /// There is none if it has another lineage or another secret, or if the call has failed.
+    pub async fn meet(&self, address: &str, card: Card) -> Option<(PeerIdentity, Option<Card>)> {
         let probe = self.connect(address).await.ok()?;
         let peer = probe.identity.clone();
 
         let request = DiscoveryRequest::Meet(Box::new(card));
-        let reply = match self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT).await {
-            Ok(Some(card)) => CardReply::Card(Box::new(card)),
-            Err(why) if why.contains(UNDECODABLE) => CardReply::NotUnderstood,
-            Ok(None) | Err(_) => CardReply::Nothing,
-        };
-        Some((peer, reply))
-    }
-
-    /// Asks a member of another cluster what every version with discovery can tell. `None` unless
-    /// it has the same secret.
-    pub async fn ask_older(&self, address: &str) -> Option<OlderNode> {
-        let probe = self.connect(address).await.ok()?;
-        let identity = probe.identity.clone();
-        // The receiver passes the sender's address on to joining nodes, which must not come here.
-        let from = address.to_owned();
-
-        let request = DiscoveryRequest::Hello { from };
-        let greeting: Greeting = self.send(probe, &request, CALL_TIMEOUT).await.ok()?;
-
-        let Standing::Member { leads } = greeting.standing else {
-            return None;
-        };
-        Some(OlderNode { identity, address: greeting.address, leads, peers: greeting.addresses })
+        let reply = self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT).await;
+        Some((peer, reply.ok().flatten()))
     }
 
     /// Sends a request to a node's advertised address. With TLS, the node's certificate must be
@@ -236,5 +212,5 @@ fn signed_bytes(direction: u8, nonce: u64, body: &[u8]) -> Vec<u8> {
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     codec::decode_within::<MESSAGE_BYTES_MAX, T>(bytes)
-        .map_err(|error| format!("{UNDECODABLE}: {error}"))
+        .map_err(|error| format!("cannot decode a discovery message: {error}"))
 }

@@ -114,7 +114,7 @@ impl WaitingNode {
     pub async fn wait(&self) -> Identity {
         let mut deferred = 0;
         let identity = loop {
-            let survey = Survey::take(&self.0.transport, &self.0.peers, true).await;
+            let survey = Survey::take(&self.0.transport, &self.0.peers).await;
             match self.advance(&survey, &mut deferred).await {
                 Ok(identity) => break identity,
                 Err(why) => self.set_status(why),

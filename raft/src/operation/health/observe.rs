@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use qiang_engine::protocol;
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
 use super::verdict::{HealthVerdict, Member, NotReady, Observations, RestartObstacles};
 use crate::base::cluster::member::Duty;
-use crate::base::health_state::{
-    DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NodeHealth, NotSelling,
-};
+use crate::base::health_state::{DiskHealth, IN_RECOVERY, NodeHealth, NotSelling};
 use crate::operation::messages::{NodeReport, SiteStatus};
 use crate::operation::status::Reporter;
 use crate::replication::log::group_id::SALES_GROUP;
@@ -91,7 +88,6 @@ impl Reporter {
             is_relayed: probed_at.is_some_and(|at| at.elapsed() < PROBE_VALID_FOR),
             commit_block: leader.and_then(|id| groups.health_of(id).commit_block),
             members: members.collect(),
-            knows_peer_health: groups.protocol_version() >= protocol::NODE_HEALTH,
             is_memory_full: shards.memory.is_any_node_full(),
             are_disks_full: shards.disk.refuses_grabs(),
             groups: &self.readiness_statuses(),
@@ -102,15 +98,9 @@ impl Reporter {
 }
 
 impl NodeReport {
-    /// The health of the node's disk, as far as the report has it.
+    /// The health of the node's disk.
     pub(crate) fn disk_health(&self) -> DiskHealth {
-        let reason = self.catching_up.0.as_deref();
-        let inferred = DiskHealth {
-            is_blocked: reason == Some(DISK_WAITS),
-            is_stalled: reason == Some(DISK_FAILS),
-            ..DiskHealth::default()
-        };
-        self.health.0.as_ref().map_or(inferred, |health| health.disk)
+        self.health.0.as_ref().map(|health| health.disk).unwrap_or_default()
     }
 
     fn stop(&self) -> Option<&NotSelling> {
@@ -136,7 +126,6 @@ impl NodeReport {
             awaits_other_dc: sites.is_some_and(SiteStatus::awaits_other_dc),
             is_draining: self.draining,
             disk: self.disk_health(),
-            is_disk_inferred: health.is_none(),
             silent_nodes: health.map_or(Vec::new(), |health| health.silent_nodes.clone()),
             is_relayed: reported_stop.is_none(),
             reported_stop,

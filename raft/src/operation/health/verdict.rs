@@ -8,7 +8,7 @@
 use qiang_storage::node_number;
 
 use crate::base::health_state::{
-    Cause, CommitBlock, DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NotSelling, PeerHealth,
+    Cause, CommitBlock, DISK_FAILS, DiskHealth, IN_RECOVERY, NotSelling, PeerHealth,
 };
 use crate::replication::group::divergence_state::divergence_in;
 use crate::replication::group::status::GroupStatus;
@@ -75,8 +75,6 @@ pub struct Observations<'a> {
     /// Whether the node has the data for product pages.
     pub has_data: bool,
     pub disk: DiskHealth,
-    /// Whether `disk` comes from a report of an older protocol, which has only a part of it.
-    pub is_disk_inferred: bool,
     pub silent_nodes: Vec<u64>,
     /// Whether the leader has just answered a read, possibly through another node.
     pub is_relayed: bool,
@@ -85,8 +83,6 @@ pub struct Observations<'a> {
     /// Every member, including this node. A report has `reported_stop` instead.
     pub members: Vec<Member>,
     pub reported_stop: Option<&'a NotSelling>,
-    /// Whether the heartbeats of the members carry their health.
-    pub knows_peer_health: bool,
     pub is_memory_full: bool,
     pub are_disks_full: bool,
 }
@@ -257,7 +253,7 @@ impl Observations<'_> {
         if is_last_copy && stop.is_some_and(|stop| stop.cause == Cause::DiskStalled) {
             return draining;
         }
-        if self.disk.is_stalled && has_stand_in && self.knows_peer_health {
+        if self.disk.is_stalled && has_stand_in {
             return Some(DISK_FAILS.to_owned().into());
         }
 
@@ -295,19 +291,16 @@ impl Observations<'_> {
 
     fn restart_obstacles(&self, not_ready: Option<&NotReady>) -> RestartObstacles {
         let disk = self.disk;
-        let is_known = !self.is_disk_inferred;
         let problem = if disk.is_stalled {
             Some(DISK_FAILS)
-        } else if disk.is_blocked && !is_known {
-            Some(DISK_WAITS)
         } else {
             not_ready.map(|not_ready| not_ready.detail.as_str())
         };
 
         RestartObstacles {
             problem: problem.map(str::to_owned),
-            has_stalled_disk: (is_known || disk.is_stalled).then_some(disk.is_stalled),
-            has_slow_disk: is_known.then_some(disk.is_too_slow()),
+            has_stalled_disk: Some(disk.is_stalled),
+            has_slow_disk: Some(disk.is_too_slow()),
             silent_nodes: self.silent_nodes.clone(),
         }
     }

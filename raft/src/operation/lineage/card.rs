@@ -3,13 +3,12 @@
 //! Invariant: a card fits into the 4 KiB that a non-member may send.
 
 use qiang_engine::codec::Since;
-use qiang_engine::{UnixMs, codec, protocol};
+use qiang_engine::{codec, protocol};
 use serde::{Deserialize, Serialize};
 
 use super::quorum_times::QuorumTimes;
 use super::stake::Stake;
-use crate::base::cluster::generation::{Generation, GenerationId, Side, Verdict, lineage_of};
-use crate::base::peer::PeerIdentity;
+use crate::base::cluster::generation::{GenerationId, Side, Verdict};
 
 /// Maximum encoded bytes of a card. The rest of a request is its signature and its frame.
 const CARD_BYTES_MAX: usize = 3_900;
@@ -37,13 +36,6 @@ pub struct Card {
 }
 
 impl Card {
-    /// The card as it is exchanged with a cluster of protocol 16.
-    #[must_use]
-    pub fn without_stake(mut self) -> Self {
-        self.stake = Since(None);
-        self
-    }
-
     /// Leaves out the oldest verdicts until the card fits into a request. The receiver gets them
     /// when it calls back, because a response has no such limit.
     #[must_use]
@@ -52,56 +44,5 @@ impl Card {
             self.verdicts.remove(0);
         }
         self
-    }
-}
-
-/// What a node gets in return for its card.
-pub enum CardReply {
-    Card(Box<Card>),
-    /// The other node runs an older binary.
-    NotUnderstood,
-    /// It has no card, another lineage or another secret, or the call has failed.
-    Nothing,
-}
-
-/// A node whose binary cannot exchange cards, as it has described itself in a greeting.
-pub struct OlderNode {
-    pub identity: PeerIdentity,
-    /// Its advertised peer address.
-    pub address: String,
-    /// Whether it is the meta leader, and a quorum has just confirmed that.
-    pub leads: bool,
-    /// The addresses of the other nodes that it knows.
-    pub peers: Vec<String>,
-}
-
-impl OlderNode {
-    /// The card that stands in for its own. It causes no verdict, which that node would not obey.
-    /// Its cluster cannot stop itself, so with a quorum it counts as always having had one.
-    pub fn card(&self) -> Card {
-        let identity = &self.identity;
-        let mut quorum_times = QuorumTimes::default();
-        if self.leads {
-            quorum_times.add(UnixMs(0), UnixMs(u64::MAX));
-        }
-
-        Card {
-            lineages: vec![lineage_of(&identity.cluster_id).to_owned()],
-            side: Side {
-                generation: Generation::implicit(&identity.cluster_id, identity.incarnation),
-                history: String::new(),
-                orders: 0,
-                node_id: identity.node_id,
-                peer_address: self.address.clone(),
-                http_address: String::new(),
-            },
-            quorum_times,
-            has_quorum: self.leads,
-            leads: false,
-            leader_address: None,
-            superseded_by: Vec::new(),
-            verdicts: Vec::new(),
-            stake: Since(None),
-        }
     }
 }

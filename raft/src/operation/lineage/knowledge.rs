@@ -53,8 +53,7 @@ struct Rival {
 #[derive(Debug, Default)]
 struct Contact {
     quorum_times: QuorumTimes,
-    /// The peer addresses of its leaders, and of the generations that have defeated it. An older
-    /// binary does not name its leader, so all its peers are listed.
+    /// The peer addresses of its leaders, and of the generations that have defeated it.
     addresses: BTreeSet<String>,
     seen_at: Option<Instant>,
     quorum_seen_at: Option<Instant>,
@@ -162,15 +161,13 @@ impl Knowledge {
         self.record.taken_over.0.is_some()
     }
 
-    /// Whether this generation's take-over applies to `other`. A binary without generations would
-    /// obey no verdict.
+    /// Whether this generation's take-over applies to `other`.
     pub fn overrules(&self, other: &Side) -> bool {
         let is_older =
             |own_generation: &Generation| own_generation.is_newer_than(&other.generation);
         self.has_taken_over()
             && self.generation().is_some_and(is_older)
             && self.replaced().is_some_and(|replaced| replaced.includes(other))
-            && !other.runs_older_binary()
     }
 
     /// The verdicts that follow from this generation's take-over, and are not stored yet. They are
@@ -299,13 +296,6 @@ impl Knowledge {
         known_place.is_none()
     }
 
-    /// Records further addresses at which the rival `id` may have nodes.
-    pub fn add_addresses(&mut self, id: &GenerationId, addresses: &[String]) {
-        if let Some(rival) = self.rivals.iter_mut().find(|rival| rival.side.id() == id) {
-            rival.contact.addresses.extend(addresses.iter().cloned());
-        }
-    }
-
     /// Forgets the rivals that have gone away and that no longer matter. A newer generation matters
     /// to a node without a quorum, because an operator might recover that node or let it take over.
     pub fn forget_departed(&mut self, own_contender: Contender<'_>) {
@@ -332,7 +322,7 @@ impl Knowledge {
             return Standing::Lost;
         }
 
-        // Before its upgrade is complete, a cluster has no times that the rule could compare. A
+        // Until a migrated cluster has recorded its generation, the rule cannot compare it. A
         // restored one then gives way to any other, and the incarnations settle a recovery.
         if other.generation.is_implicit() && own_contender.generation.is_implicit() {
             let is_other_cluster =

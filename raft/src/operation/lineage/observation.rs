@@ -2,18 +2,16 @@
 //!
 //! Invariant: a node never takes the generation of another incarnation for its own.
 
-use qiang_engine::{UnixMs, protocol};
+use qiang_engine::UnixMs;
 use qiang_storage::{FIRST_INCARNATION, Identity, Store};
 use tokio::time::Instant;
 
 use crate::base::cluster::generation::{Generation, lineage_of};
 use crate::base::cluster::state::MetaState;
-use crate::base::peer::protocol_of;
 
 pub struct Observation {
     pub identity: Identity,
     pub meta: MetaState,
-    pub protocol: u16,
     /// The agreed time.
     pub now: UnixMs,
     /// The latest instant at which the sales group is known to have had a quorum.
@@ -34,7 +32,6 @@ impl Observation {
     pub fn on_disk(store: &Store, meta: MetaState, now: UnixMs) -> Self {
         Observation {
             identity: store.identity(),
-            protocol: meta.protocol.max(protocol_of(store)),
             meta,
             now,
             quorum_at: None,
@@ -60,9 +57,7 @@ impl Observation {
 
         let incarnation = self.identity.incarnation;
         let knows_cluster = is_founder || self.meta.cluster.revision > 0;
-        let needs_no_record =
-            incarnation == FIRST_INCARNATION || self.protocol < protocol::GENERATIONS;
-        (knows_cluster && needs_no_record)
+        (knows_cluster && incarnation == FIRST_INCARNATION)
             .then(|| Generation::implicit(&self.identity.cluster_id, incarnation))
     }
 

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use qiang_engine::UnixMs;
 use qiang_engine::codec::Since;
-use qiang_engine::{UnixMs, protocol};
 use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::Instant;
 
-use super::card::{Card, OlderNode};
+use super::card::Card;
 use super::knowledge::{Knowledge, OtherGeneration, Standing};
 use super::observation::Observation;
 use super::quorum_times::QuorumTimes;
@@ -18,7 +18,7 @@ use super::rule::Contender;
 use super::stake::Stake;
 use super::status::Replacement;
 use crate::base::cluster::generation::{
-    Generation, GenerationId, LineageRecord, Replaced, Side, Verdict, lineage_of,
+    Generation, GenerationId, LineageRecord, Replaced, Side, Verdict,
 };
 use crate::base::cluster::member::NodeInfo;
 use crate::base::options::Timing;
@@ -39,8 +39,7 @@ pub struct LineageState {
     timing: Timing,
     started_at: Instant,
     seen: Observation,
-    /// `None` while the cluster's protocol counts no changes.
-    stake: Option<Stake>,
+    stake: Stake,
     /// When the cluster last had a quorum, on both clocks.
     last_quorum: Option<(Instant, UnixMs)>,
     /// Incremented whenever the peers must be asked before the next sale.
@@ -66,7 +65,7 @@ impl LineageState {
         }
 
         LineageState {
-            stake: stake_of(&knowledge, &on_disk),
+            stake: knowledge.stake(on_disk.client_changes),
             knowledge,
             quorum_times,
             info,
@@ -104,7 +103,7 @@ impl LineageState {
         }
 
         self.knowledge.adopt_replaced(&self.seen.meta.lineage);
-        self.stake = stake_of(&self.knowledge, &self.seen);
+        self.stake = self.knowledge.stake(self.seen.client_changes);
         self.learn(&verdicts, was_stopped);
 
         if let Some(generation) = self.generation().cloned() {
@@ -115,7 +114,7 @@ impl LineageState {
                 has_quorum,
                 is_restored: self.seen.is_restored(),
                 history: self.seen.identity.history(),
-                stake: self.stake.as_ref(),
+                stake: Some(&self.stake),
             });
         }
     }
@@ -189,7 +188,7 @@ impl LineageState {
             has_quorum: self.has_quorum(),
             is_restored: self.seen.is_restored(),
             history: self.seen.identity.history(),
-            stake: self.stake.as_ref(),
+            stake: Some(&self.stake),
         })
     }
 
@@ -223,16 +222,15 @@ impl LineageState {
             leader_address: self.seen.leader_address.clone(),
             superseded_by: winners.iter().map(|winner| winner.side.id().clone()).collect(),
             verdicts: self.knowledge.verdicts().to_vec(),
-            stake: Since(self.stake.clone()),
+            stake: Since(Some(self.stake.clone())),
         })
     }
 
     /// The log index whose count of client changes the rule needs for `card`, if that is unknown.
     pub fn uncounted_index(&self, card: &Card) -> Option<u64> {
-        let own_stake = self.stake.as_ref()?;
         let other_stake = card.stake.0.as_ref()?;
         let index = other_stake.rebuilt_at(self.seen.identity.history())?;
-        (!own_stake.changes_at.contains_key(&index)).then_some(index)
+        (!self.stake.changes_at.contains_key(&index)).then_some(index)
     }
 
     /// Takes in another node's card. Returns whether that node belongs to this lineage.
@@ -274,21 +272,6 @@ impl LineageState {
 
         self.learn(&card.verdicts, was_stopped);
         true
-    }
-
-    /// Whether this cluster may have been restored or rebuilt from the cluster `cluster_id`.
-    pub fn may_stem_from(&self, cluster_id: &str) -> bool {
-        let lineage = lineage_of(cluster_id);
-        self.seen.is_restored()
-            && cluster_id != self.seen.identity.cluster_id
-            && self.seen.lineages().iter().any(|own_lineage| own_lineage == lineage)
-    }
-
-    /// Takes in what a node without a card has said. Its leader is among its peers.
-    pub fn receive_older(&mut self, older: &OlderNode) {
-        let card = older.card();
-        self.receive(&card);
-        self.knowledge.add_addresses(card.side.id(), &older.peers);
     }
 
     fn is_stopped(&self) -> bool {
@@ -370,7 +353,7 @@ impl LineageState {
     /// What this node must commit next, if it leads the meta group.
     pub fn due_record(&self) -> Option<LineageRecord> {
         let seen = &self.seen;
-        if !seen.leads || seen.protocol < protocol::GENERATIONS {
+        if !seen.leads {
             return None;
         }
 
@@ -396,11 +379,7 @@ impl LineageState {
 
     fn next_record(&self) -> LineageRecord {
         let replaced = self.seen.meta.lineage.replaced_by_child();
-        let has_replacements = self.seen.protocol >= protocol::REPLACEMENTS;
-        LineageRecord {
-            replaced: Since(if has_replacements { replaced } else { None }),
-            ..self.next_generation().into()
-        }
+        LineageRecord { replaced: Since(replaced), ..self.next_generation().into() }
     }
 
     fn next_generation(&self) -> Generation {
@@ -428,7 +407,7 @@ impl LineageState {
 
     /// `None` unless this generation is a replacement. The one that a node awaits will be one.
     pub fn replacement(&self) -> Option<Replacement> {
-        let is_awaited = self.awaits_generation() && self.seen.protocol >= protocol::REPLACEMENTS;
+        let is_awaited = self.awaits_generation();
         if !is_awaited {
             self.generation().and(self.knowledge.replaced())?;
         }
@@ -460,8 +439,4 @@ impl LineageState {
             .max()
             .unwrap_or(0)
     }
-}
-
-fn stake_of(knowledge: &Knowledge, seen: &Observation) -> Option<Stake> {
-    (seen.protocol >= protocol::REPLACEMENTS).then(|| knowledge.stake(seen.client_changes))
 }

@@ -54,24 +54,8 @@ impl LineageStatus {
         self.superseded_by().or(newer)
     }
 
-    /// If a cluster that would obey no verdict stops this one: a message that names it.
-    pub fn older_source(&self) -> Option<String> {
-        let other = self
-            .others
-            .iter()
-            .find(|other| other.standing == Standing::Contests && other.side.runs_older_binary())?;
-        Some(format!(
-            "{} has the same stock and a quorum, and runs a version before 0.3.0, which cannot give way. To sell here, stop all its nodes. For a staging cluster, restore with --copy",
-            other.describe()
-        ))
-    }
-
     /// Why this generation does not sell, and what an operator can do. `dir` is the data directory.
     pub fn refusal(&self, dir: &Path) -> Option<String> {
-        if let Some(why) = self.older_source() {
-            return Some(why);
-        }
-
         let other = self.superseded_by()?;
         let what = match other.standing {
             Standing::Won => "may sell, and this one has lost to it",

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::protocol;
 use qiang_storage::node_number;
 
 use super::Node;
@@ -23,13 +22,9 @@ impl Node {
     }
 
     /// Whether each node's memory is full, by node number. Another node is omitted if it has sent
-    /// no recent heartbeat, or if the active protocol is too old for memory reports.
+    /// no recent heartbeat.
     pub fn memory_full_by_node(&self) -> BTreeMap<u64, bool> {
-        let mut reports = self.groups().liveness.memory_reports();
-        if self.protocol_version() < protocol::MEMORY_FULL {
-            reports.clear();
-        }
-
+        let reports = self.groups().liveness.memory_reports();
         let own_report = (self.node_id(), self.groups().is_memory_full());
         reports
             .into_iter()

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
-use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
 use super::Reporter;
-use crate::base::health_state::{DISK_FAILS, DISK_WAITS};
 use crate::operation::messages::{Introduction, NodeReport};
 use crate::replication::group::raft::GroupRaft;
 use crate::replication::group::status::{GroupStatus, raft_status};
@@ -86,23 +84,11 @@ impl Reporter {
 
     /// This node's status report.
     pub fn report(&self) -> NodeReport {
-        let store = &self.groups.store;
-        let identity = store.identity();
         let catching_up = self.catching_up();
         // A transfer may have been abandoned, so it counts only while the node is behind.
-        let snapshot_progress = self.groups.snapshot_progress.bytes(store);
+        let snapshot_progress = self.groups.snapshot_progress.bytes(&self.groups.store);
 
         NodeReport {
-            node_id: self.groups.node_id,
-            info: self.groups.info.clone(),
-            cluster_id: identity.cluster_id,
-            incarnation: identity.incarnation,
-            version: self.version.clone(),
-            started_at: self.started_at.0,
-            draining: self.is_draining(),
-            fault: store.fault(),
-            fenced: self.superseded().or_else(|| self.excluded()),
-            groups: self.group_statuses(),
             snapshot_progress: Since(if catching_up.is_some() { snapshot_progress } else { None }),
             catching_up: Since(catching_up),
             certificate: Since(
@@ -117,53 +103,39 @@ impl Reporter {
             self_check: Since(Some(self.self_check())),
             health: Since(Some(self.health())),
             settings: Since(self.settings.get().cloned()),
+            ..self.base_report()
         }
     }
 
-    /// This node's status report, without the fields that `protocol` lacks.
-    pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
-        let mut report = self.report();
+    /// The report without its optional fields. A recovery needs no more.
+    pub(crate) fn base_report(&self) -> NodeReport {
+        let store = &self.groups.store;
+        let identity = store.identity();
 
-        if protocol < protocol::NODE_HEALTH {
-            // Older nodes cannot read `health`, so report a failing disk as a reason for catching
-            // up.
-            if report.disk_health().is_stalled {
-                report.catching_up = Since(Some(DISK_FAILS.to_owned()));
-            } else if report.disk_health().is_blocked {
-                report.catching_up = Since(Some(DISK_WAITS.to_owned()));
-            }
-            report.health = Since(None);
+        NodeReport {
+            node_id: self.groups.node_id,
+            info: self.groups.info.clone(),
+            cluster_id: identity.cluster_id,
+            incarnation: identity.incarnation,
+            version: self.version.clone(),
+            started_at: self.started_at.0,
+            draining: self.is_draining(),
+            fault: store.fault(),
+            fenced: self.superseded().or_else(|| self.excluded()),
+            groups: self.group_statuses(),
+            snapshot_progress: Since(None),
+            catching_up: Since(None),
+            certificate: Since(None),
+            sinks: Since(None),
+            archivers: Since(None),
+            memory: Since(None),
+            disk: Since(None),
+            sites: Since(None),
+            sink_lags_ms: Since(None),
+            self_check: Since(None),
+            health: Since(None),
+            settings: Since(None),
         }
-
-        if protocol < protocol::CATCHING_UP {
-            report.catching_up = Since(None);
-        }
-        if protocol < protocol::SNAPSHOT_PROGRESS {
-            report.snapshot_progress = Since(None);
-        }
-        if protocol < protocol::CERTIFICATE_EXPIRY {
-            report.certificate = Since(None);
-            report.sinks = Since(None);
-        }
-        if protocol < protocol::READINESS_CHECKS {
-            report.archivers = Since(None);
-            report.memory = Since(None);
-            report.sink_lags_ms = Since(None);
-        }
-        if protocol < protocol::SELF_CHECKS {
-            report.self_check = Since(None);
-        }
-        if protocol < protocol::SHARED_SETTINGS {
-            report.settings = Since(None);
-        }
-        if protocol < protocol::DISK_FULL {
-            report.disk = Since(None);
-        }
-        if protocol < protocol::PRIMARY_DC {
-            report.sites = Since(None);
-        }
-
-        report
     }
 
     /// Why this node cannot yet replace another voter in a quorum. `None` if it can.

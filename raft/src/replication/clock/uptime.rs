@@ -127,12 +127,6 @@ impl Uptime {
         }
     }
 
-    /// Records that another node serves as the leader, but sends no record of its own.
-    pub fn record_following(&self, now: UnixMs) {
-        let mut state = self.lock();
-        state.record = Some(UptimeRecord { served_at: now, held_until: state.held_until() });
-    }
-
     /// The hold that is in effect. If there are two, the one that ends later.
     pub fn hold(&self, policy: ExpiryPolicy, now: UnixMs) -> Option<ExpiryHold> {
         let latest = now.plus_ms(policy.outage_hold_ms_max);

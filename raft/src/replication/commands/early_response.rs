@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use qiang_engine::command::{Code, CommandResult, Grab};
 use qiang_engine::shard::{DecisionContext, PublishedPromotion};
 use qiang_engine::{
-    Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal, protocol,
+    Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal,
 };
 
 use crate::base::options::PolicyCell;
@@ -163,12 +163,7 @@ impl EarlyResponder {
 
         let context = self.decision_context(group);
         let view = self.read_view.with_promotion(promotion_id, |published| {
-            let mut view = published.view(published.attempts().at(published.terms(), &context));
-            // The response may be forwarded to a node that cannot decode this field.
-            if context.protocol_version < protocol::STOCK_DETAILS {
-                view.kept.0 = None;
-            }
-            view
+            published.view(published.attempts().at(published.terms(), &context))
         });
         let view = view.map(|view| self.read_view.with_pools(view));
 
@@ -239,7 +234,7 @@ impl EarlyResponder {
             && let Some(view) = self.read_view.view(&item.promotion_id)
         {
             let terms = &view.promotion.terms;
-            rejection.note_sell_out(grab, terms, view.available(), context.protocol_version);
+            rejection.note_sell_out(grab, terms, view.available());
         }
 
         group.buyer_contact.record();

@@ -1,14 +1,11 @@
 //! Sends commands to another node once, and waits for their results. The router decides about
 //! retries.
 
-use std::iter::zip;
-use std::slice::from_ref;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use qiang_engine::command::Code;
-use qiang_engine::{Command, Refusal, codec, protocol};
+use qiang_engine::{Command, codec, protocol};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::peer::rpc::{self, MessageKind};
@@ -16,7 +13,6 @@ use crate::base::peer::{Call, CallError, TrafficClass};
 use crate::replication::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
 use crate::replication::commands::retry::AttemptResult;
 use crate::replication::commands::router::{Router, Target};
-use crate::replication::mailbox::command_list::{CommandResult, only_result, own_shard};
 
 /// The maximum number of commands in one forwarded request. All their results must fit in one
 /// frame, and one rejection may include an order of about 15 KB. A longer list is forwarded in
@@ -36,44 +32,11 @@ impl Router {
         commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
-        let mut result = if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
+        if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
             self.forward_chunk(target, kind, commands, deadline).await
         } else {
             self.forward_chunks(target, kind, commands, deadline).await
-        };
-
-        if let (None, AttemptResult::Completed(outcomes)) = (kind.shard_index(), &mut result)
-            && self.groups.shards.protocol_version() < protocol::READS_ON_ANY_SHARD
-        {
-            self.repeat_missed_reads(target, commands, outcomes, deadline).await;
         }
-        result
-    }
-
-    /// Retries the reads that found no promotion, and addresses each read to its own shard. This is
-    /// needed for a leader of an older version, which runs unaddressed reads only on shard 0.
-    async fn repeat_missed_reads(
-        &self,
-        target: Target,
-        commands: &[Command],
-        outcomes: &mut [CommandResult],
-        deadline: Instant,
-    ) {
-        let missed_reads = zip(commands, outcomes).filter(|(command, outcome)| {
-            let Err(Refusal::Rejected(rejection)) = outcome else {
-                return false;
-            };
-            command.is_read() && rejection.code == Code::PromotionNotFound
-        });
-
-        let retries = missed_reads.map(|(read, outcome)| async move {
-            let kind = ListKind::Shard(own_shard(read));
-            *outcome = match self.forward_chunk(target, kind, from_ref(read), deadline).await {
-                AttemptResult::Completed(outcomes) => only_result(outcomes),
-                _ => Err(Refusal::Unavailable),
-            };
-        });
-        join_all(retries).await;
     }
 
     async fn forward_chunks(
@@ -110,8 +73,7 @@ impl Router {
             return AttemptResult::NotLeader { leader: None };
         }
 
-        let payload =
-            encode_request(kind.encode(active_protocol) | flag, commands, active_protocol);
+        let payload = codec::encode(&Forwarded { shard: kind.encode() | flag, commands });
         let call = self.groups.peers.call(
             node,
             TrafficClass::Forward,
@@ -168,33 +130,6 @@ impl Router {
                 return Err(CallError::TimedOut);
             }
             was_replaced = is_replaced;
-        }
-    }
-}
-
-/// Encodes the request for a cluster that uses `active_protocol`.
-fn encode_request(shard: u16, commands: &[Command], active_protocol: u16) -> Vec<u8> {
-    if active_protocol >= protocol::AUDIT {
-        return codec::encode(&Forwarded { shard, commands });
-    }
-    // Remove the audit wrapper with the token's name, which an older node cannot decode.
-    let commands: Vec<&Command> = commands.iter().map(Command::inner).collect();
-    codec::encode(&Forwarded { shard, commands })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_token_is_forwarded_only_after_the_switch_to_protocol_14() {
-        let promotion_id = "A".parse().unwrap();
-        let plain = Command::DeletePromotion { promotion_id };
-        let audited = plain.clone().audited(Some("admin"));
-        for (active, expected) in [(13, &plain), (14, &audited)] {
-            let request = encode_request(0, from_ref(&audited), active);
-            let sent: Forwarded<Vec<Command>> = codec::decode(&request).unwrap();
-            assert_eq!(sent.commands, from_ref(expected), "protocol {active}");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The messages that forward commands to the leader and return its results.
 
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{ShardId, ShardIndex, protocol};
+use qiang_engine::{ShardId, ShardIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::replication::mailbox::command_list::{CommandResult, PerCommand};
 
 /// A sender that cannot reach the leader adds this flag to the shard number. It asks the receiver
-/// to relay the commands. An older node sees an unknown shard number and responds with `NotLeader`.
+/// to relay the commands.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
 /// A special shard number: the leader routes each command in the request to its own shard.
@@ -37,12 +37,12 @@ impl ListKind {
         }
     }
 
-    /// The value of `Forwarded::shard` in a cluster that uses the protocol `active`.
-    pub fn encode(self, active: u16) -> u16 {
+    /// The value of `Forwarded::shard`.
+    pub fn encode(self) -> u16 {
         match self {
             ListKind::Shard(shard) => shard.0,
-            ListKind::Batch if active >= protocol::FORWARDED_BATCHES => BATCH,
-            ListKind::Transaction | ListKind::Batch => ANY_SHARD,
+            ListKind::Batch => BATCH,
+            ListKind::Transaction => ANY_SHARD,
         }
     }
 
@@ -80,13 +80,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_forwarded_as_a_transaction_until_the_switch_to_protocol_16() {
-        let received = |kind: ListKind, active| ListKind::decode(kind.encode(active));
-        for kind in [ListKind::Shard(ShardId(15)), ListKind::Transaction] {
-            assert_eq!([15, 16].map(|active| received(kind, active)), [Some(kind); 2]);
+    fn each_kind_is_decoded_as_it_was_sent() {
+        for kind in [ListKind::Shard(ShardId(15)), ListKind::Transaction, ListKind::Batch] {
+            assert_eq!(ListKind::decode(kind.encode()), Some(kind));
         }
-        assert_eq!(received(ListKind::Batch, 15), Some(ListKind::Transaction));
-        assert_eq!(received(ListKind::Batch, 16), Some(ListKind::Batch));
         assert_eq!(ListKind::decode(SHARDS), None);
     }
 }

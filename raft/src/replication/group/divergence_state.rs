@@ -20,8 +20,8 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
 /// How long a contradiction counts as current. A leader retries a snapshot every second.
 const CURRENT_FOR: Duration = Duration::from_secs(3);
 
-/// The prefix that marks a divergence in the `stopped` field of a group's status. That field exists
-/// in every protocol, so even nodes of older versions forward the reason.
+/// The prefix that marks a divergence in the `stopped` field of a group's status. It is part of
+/// the peer protocol.
 const PREFIX: &str = "diverged: ";
 
 /// The description of a divergence, if that is the reason why a replica has stopped.

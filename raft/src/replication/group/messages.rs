@@ -118,36 +118,29 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 pub struct RequestVote {
     vote: VoteOf<TypeConfig>,
     last_log_id: Option<LogId>,
-    /// Whether a leader has transferred its leadership to the candidate.
+    /// Whether a leader has transferred its leadership to the candidate. No receiver reads it, but
+    /// it is part of the message.
     is_transfer: bool,
     /// That leader's vote. A voter disregards the lease of only this leader.
     transfer_source: Since<{ protocol::TRANSFER_SOURCE }, VoteOf<TypeConfig>>,
 }
 
 impl RequestVote {
-    /// Converts openraft's request to a message of the given protocol.
-    pub fn of(request: &VoteRequest<TypeConfig>, protocol_version: u16) -> Self {
+    pub fn of(request: &VoteRequest<TypeConfig>) -> Self {
         let source = request.leadership_transfer_from;
-        let may_name_source = protocol_version >= protocol::TRANSFER_SOURCE;
         RequestVote {
             vote: request.vote,
             last_log_id: request.last_log_id,
             is_transfer: source.is_some(),
-            transfer_source: Since(if may_name_source { source } else { None }),
+            transfer_source: Since(source),
         }
     }
 
-    /// Converts the message to openraft's request. `own_vote` is the receiver's current vote.
-    ///
-    /// Older protocols do not name the source of a transfer. But the source led the term before the
-    /// candidate's. So the receiver's leader counts as the source only if it leads that term.
-    pub fn into_request(self, own_vote: VoteOf<TypeConfig>) -> VoteRequest<TypeConfig> {
-        let is_next_term = self.vote.leader_id.term.checked_sub(1) == Some(own_vote.leader_id.term);
-        let inferred = (self.is_transfer && is_next_term).then_some(own_vote);
+    pub fn into_request(self) -> VoteRequest<TypeConfig> {
         VoteRequest {
             vote: self.vote,
             last_log_id: self.last_log_id,
-            leadership_transfer_from: self.transfer_source.0.or(inferred),
+            leadership_transfer_from: self.transfer_source.0,
         }
     }
 }

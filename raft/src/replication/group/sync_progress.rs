@@ -1,6 +1,6 @@
 //! Detects that a follower's disk hangs. openraft acknowledges heartbeats without waiting for the
 //! disk, so a leader could keep its quorum although nothing commits. It would then keep accepting
-//! grabs, and an older leader would not hold expiry after the outage.
+//! grabs.
 //!
 //! Invariant: a log counts as stalled only while it has an entry that is not synced.
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
-use qiang_engine::protocol;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
@@ -62,10 +61,8 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
 }
 
 /// A slow follower stays in the quorum, because an election would only wait for the same disk.
-/// But an older leader notices an outage only by the loss of its quorum.
 fn sync_timeout(groups: &Groups) -> Duration {
-    let lease = groups.timing.lease();
-    if groups.protocol_version() >= protocol::NODE_HEALTH { lease.max(GRAB_TIMEOUT) } else { lease }
+    groups.timing.lease().max(GRAB_TIMEOUT)
 }
 
 pub(super) async fn vote(
@@ -75,7 +72,7 @@ pub(super) async fn vote(
 ) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<RequestVote>>(payload)?;
     let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
-    let request = what.into_request(raft.with_metrics(|metrics| metrics.vote));
+    let request = what.into_request();
 
     // A witness uses this time to notice that only it can be elected.
     let candidate_index = request.last_log_id.map(|id| id.index);

@@ -25,7 +25,6 @@ use self::consensus::{append, transfer_leader, vote};
 use self::snapshots::{Installations, Transfers, install, receive_chunk};
 use crate::base::peer::rpc::{MessageKind, encode_response};
 use crate::base::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};
-use crate::base::runtime::blocking;
 use crate::operation::across_nodes::backfill::{local_entries, log_ranges};
 use crate::operation::control::log_comparison::last_committed;
 use crate::operation::discovery::messages::DiscoveryRequest;
@@ -86,7 +85,7 @@ impl Handler for PeerHandler {
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
             MessageKind::Report => {
-                to.respond(&reply(&Ok(node.status().report_in(node.protocol_version()))));
+                to.respond(&reply(&Ok(node.status().report())));
             }
             MessageKind::Introduce => {
                 to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
@@ -259,7 +258,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::StaleRead { promotion_id } => {
             reply(&Ok(node.replica().local_stale_read(&promotion_id)))
         }
-        ShardRequest::States => states(node).await,
+        ShardRequest::Unused => reply::<()>(&Err("this request is not supported".to_owned())),
         ShardRequest::StatesPage { after } => {
             reply(&Ok(node.replica().local_states_page(after).await))
         }
@@ -272,14 +271,6 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::ContinueAlone(by) => reply(&Ok(node.inner.control.confirmation.give(by))),
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
-}
-
-/// For nodes before protocol 15. The response lists all open promotions, so it is encoded on the
-/// blocking pool.
-async fn states(node: &Node) -> Bytes {
-    let states = node.replica().local_states().await;
-    let encoded = blocking(move || reply(&Ok(states))).await;
-    encoded.unwrap_or_else(|error| reply::<()>(&Err(error_text(error))))
 }
 
 async fn recover(node: &Node, payload: &[u8]) -> Bytes {

@@ -45,18 +45,7 @@ impl Node {
             (None, StartMode::Join(addresses)) => {
                 let request = codec::encode(&options.info.peer_address);
                 let joiner = Joiner::new(options, environment);
-                match joiner.call_any(addresses, MessageKind::Number, &request).await {
-                    // An older binary closes the connection on a request that it does not know.
-                    Err(StartError::Join { address, source })
-                        if source.kind() == ErrorKind::UnexpectedEof =>
-                    {
-                        let source = io::Error::other(
-                            "its version may be too old to assign node numbers: give --node-id",
-                        );
-                        Err(StartError::Join { address, source })
-                    }
-                    response => Ok(response?.2),
-                }
+                Ok(joiner.call_any(addresses, MessageKind::Number, &request).await?.2)
             }
 
             (None, StartMode::Bootstrap | StartMode::Existing) => Ok(options.node_id),
@@ -163,9 +152,6 @@ impl<'a> Joiner<'a> {
                         Ok(response) => {
                             let response = rpc::decode_response(Ok(response));
                             return Ok((peer, response.map_err(io::Error::other)?));
-                        }
-                        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                            return Err(error);
                         }
                         Err(error) => error,
                     }

@@ -20,8 +20,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchSender;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
+use qiang_engine::ShardId;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{ShardId, protocol};
 use qiang_storage::Store;
 use tokio::task::JoinHandle;
 
@@ -356,7 +356,8 @@ fn sequencer_context(
         policy,
         lease,
         clock,
-        waits_for_clocks: meta.protocol >= protocol::CLOCK_READINGS,
+        // Only a node that knows its cluster has other clocks to wait for.
+        waits_for_clocks: meta.protocol > 0,
         steady_time: time_updater.time(),
         uptime,
     };

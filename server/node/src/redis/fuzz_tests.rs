@@ -32,7 +32,7 @@ pub fn check_redis(mut input: &[u8]) -> usize {
 fn is_valid_sale(args: &[&[u8]]) -> bool {
     let is_valid = |name| {
         let (declared, identity) = (Vec::<Channel>::new(), ClientIdentity::Local);
-        let parsed = parse_as(&declared, &identity, name, args, Protocol::Resp2, true);
+        let parsed = parse_as(&declared, &identity, name, args, Protocol::Resp2);
         !matches!(parsed, SaleCommand::Single(Err(_), _))
     };
     match name_of(args) {

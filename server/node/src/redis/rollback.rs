@@ -34,13 +34,11 @@ const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 pub(super) struct Rollback {
     pub(super) order_id: OrderId,
     promotion_id: PromotionId,
-    /// Whether the cluster can release a single item of a cart.
-    has_carts: bool,
 }
 
 impl Rollback {
     /// Parses a call. Also returns whether it requests its result as a string.
-    pub(super) fn parse(args: &[&[u8]], has_carts: bool) -> Result<(Self, bool), Problem> {
+    pub(super) fn parse(args: &[&[u8]]) -> Result<(Self, bool), Problem> {
         let (promotion, arguments) = parse_call(args)?;
         let ([order_id] | [order_id, TEXT]) = arguments else {
             let detail = "must be the order id, optionally followed by `text`";
@@ -50,7 +48,6 @@ impl Rollback {
         let rollback = Rollback {
             order_id: parse_id_arg("order_id", order_id)?,
             promotion_id: parse_id_arg("promotion_id", promotion.as_bytes())?,
-            has_carts,
         };
         Ok((rollback, args.last() == Some(&TEXT)))
     }
@@ -62,8 +59,7 @@ impl Rollback {
     }
 
     fn cancel(&self) -> Command {
-        let scope = self.has_carts.then_some(CancelScope::CartItem);
-        cancel_command(&self.order_id, &self.promotion_id, scope)
+        cancel_command(&self.order_id, &self.promotion_id, Some(CancelScope::CartItem))
     }
 
     fn item_in<'a>(&self, order: &'a Order) -> Option<&'a OrderLine> {
@@ -191,7 +187,6 @@ mod tests {
         let rollback = Rollback {
             order_id: OrderId::new("o-1").unwrap(),
             promotion_id: PromotionId::new("A").unwrap(),
-            has_carts: true,
         };
         // The line of an item that was added to a cart has no granted quantity.
         let cart = |quantity| {

@@ -80,8 +80,7 @@ pub(super) fn parse(
     session.with_identity(context, |identity| {
         let service = &context.service;
         let protocol = session.protocol;
-        let has_order_options = service.has_order_options();
-        let mut sale = parse_as(service, identity, name, args, protocol, has_order_options);
+        let mut sale = parse_as(service, identity, name, args, protocol);
 
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
@@ -119,7 +118,6 @@ pub(super) fn parse_as(
     name: SaleName,
     args: &[&[u8]],
     protocol: Protocol,
-    has_order_options: bool,
 ) -> SaleCommand {
     let (route, method) = match name {
         SaleName::Grab | SaleName::GrabScript => (Route::Grabs, Method::POST),
@@ -170,15 +168,13 @@ pub(super) fn parse_as(
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args, declared).map(|mut grab| {
-                if has_order_options {
-                    grab.flags.0.get_or_insert_default().is_cart_item = true;
-                }
+                grab.flags.0.get_or_insert_default().is_cart_item = true;
                 Command::Grab(grab)
             });
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))
         }
 
-        SaleName::RollbackScript => match Rollback::parse(args, has_order_options) {
+        SaleName::RollbackScript => match Rollback::parse(args) {
             Ok((rollback, as_text)) => {
                 SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
             }

@@ -8,7 +8,7 @@ use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, protocol};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
 use qiang_raft::ListKind;
 use tokio::time::{Instant, timeout_at};
 
@@ -43,7 +43,7 @@ impl Service {
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
 
-        let end = first_command(promotion_id.clone(), refund, self.node.protocol_version());
+        let end = Command::CallOff { promotion_id: promotion_id.clone(), refund };
         self.promotion(promotion_id, end.audited(by)).await?;
 
         // The promotion has ended, so a later failure must not be reported as "nothing was done".
@@ -158,14 +158,6 @@ impl Service {
         }
         Ok(orders)
     }
-}
-
-/// The command that starts a call-off. It depends on the cluster's protocol version.
-fn first_command(promotion_id: PromotionId, refund: bool, protocol_version: u16) -> Command {
-    if protocol_version < protocol::CALL_OFFS {
-        return Command::EndPromotion { promotion_id };
-    }
-    Command::CallOff { promotion_id, refund }
 }
 
 /// The command that releases all of an order's units of these promotions.

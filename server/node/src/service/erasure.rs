@@ -5,7 +5,7 @@
 
 use qiang_engine::command::ErasureStep;
 use qiang_engine::erasure::PinHash;
-use qiang_engine::{Answer, Command, Pin, Refusal, ShardId, protocol};
+use qiang_engine::{Answer, Command, Pin, Refusal, ShardId};
 use tokio::time::Instant;
 
 use super::Service;
@@ -24,11 +24,6 @@ impl Service {
     /// request timeout, only the final step may still start. `by` is the token's name for the audit
     /// trail.
     pub async fn erase_pin(&self, pin: &Pin, by: Option<&str>) -> Result<Erasure, Refusal> {
-        // An older leader could not decode the command.
-        if self.node.protocol_version() < protocol::ERASURE {
-            return Err(Refusal::Unavailable);
-        }
-
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;

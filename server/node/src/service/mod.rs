@@ -25,7 +25,6 @@ use qiang_api::request::channels::DeclaredChannels;
 use qiang_engine::codec::Since;
 use qiang_engine::command::PromotionSearch;
 use qiang_engine::promotion::{Channel, PromotionState, PromotionView};
-use qiang_engine::protocol::PROMOTION_SEARCH;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs, protocol};
 use qiang_raft::{
@@ -132,7 +131,7 @@ impl DeclaredChannels for Service {
     }
 
     fn recognises_retries(&self) -> bool {
-        self.has_order_options()
+        true
     }
 }
 
@@ -197,7 +196,6 @@ impl Service {
 
     /// Returns the next promotions after `after`, which may be fewer or more than `wanted`. Unless
     /// they are the last ones, it also returns the id after which to continue.
-    /// The caller must apply `search` too, because the shards of an older protocol do not.
     async fn list_chunk(
         &self,
         state: Option<PromotionState>,
@@ -209,7 +207,6 @@ impl Service {
         // Ask each shard for twice its average share of `wanted`, and a few more. If the promotions
         // are spread very unevenly, the caller needs more chunks.
         let per_shard = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
-        let search = if self.node.protocol_version() >= PROMOTION_SEARCH { search } else { None };
 
         let execute = |shard| {
             let command = Command::ListPromotions {
@@ -400,18 +397,13 @@ impl Service {
         self.execute(shard, command, self.deadline()).await
     }
 
-    /// Whether the cluster supports [`protocol::ORDER_OPTIONS`].
-    pub(crate) fn has_order_options(&self) -> bool {
-        self.node.protocol_version() >= protocol::ORDER_OPTIONS
-    }
-
     /// Checks that the cluster uses protocol `needed` or a newer one.
     ///
     /// # Errors
     /// 503 during a rolling upgrade.
     #[inline]
     pub(crate) fn require_protocol(&self, needed: u16) -> Result<(), Problem> {
-        if needed <= protocol::OLDEST || needed <= self.node.protocol_version() {
+        if needed <= protocol::PREVIOUS || needed <= self.node.protocol_version() {
             return Ok(());
         }
         Err(upgrade_needed(needed))

@@ -187,7 +187,7 @@ impl Service {
     }
 
     /// Searches without the leader's index. Unlike a lookup in the index, the commands of a scan
-    /// wait for an election, can be relayed, and are understood by a leader of an older version.
+    /// wait for an election, and can be relayed.
     async fn scan(
         &self,
         filter: &PromotionFilter,

@@ -3,8 +3,8 @@
 //! Invariant: the order of the variants is part of the file format and the peer protocol. Append
 //! new variants, and never reorder them.
 
+use qiang_engine::Refusal;
 use qiang_engine::command::Code;
-use qiang_engine::{Refusal, protocol};
 use serde::{Deserialize, Serialize};
 
 /// The kind of a count.
@@ -136,16 +136,6 @@ impl RefusalReason {
             Code::PriceChanged => RefusalReason::PriceChanged,
             Code::SkuMismatch => RefusalReason::SkuMismatch,
             _ => RefusalReason::Other,
-        }
-    }
-
-    /// The closest reason that every node can read while the cluster uses this protocol.
-    pub(super) fn in_protocol(self, version: u16) -> Self {
-        let is_full = matches!(self, RefusalReason::MemoryFull | RefusalReason::DiskFull);
-        if is_full && version < protocol::FULL_IN_TIMELINE {
-            RefusalReason::Overloaded
-        } else {
-            self
         }
     }
 

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
 use qiang_engine::promotion::CloseReason;
-use qiang_engine::protocol;
 use qiang_raft::{LogChunk, Node};
 
 use super::Timeline;
@@ -96,9 +95,6 @@ impl Recorder {
 
     fn run(mut self, stopped: &Receiver<()>) {
         loop {
-            let version = self.node.protocol_version();
-            self.timeline.refusals.set_protocol_version(version);
-
             let until = Instant::now() + TICK_INTERVAL;
             while self.read_log() && Instant::now() < until {}
 
@@ -151,7 +147,6 @@ impl Recorder {
                 self.stuck_since = None;
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
-                store.counts_exchanges = self.node.protocol_version() >= protocol::MOVED_REVENUE;
                 let applied = change_sets.iter().try_for_each(|change_set| store.read(change_set));
                 drop(store);
                 applied.unwrap_or_else(|error| skip_to(&error, next));

@@ -4,7 +4,6 @@
 //! Invariant: a buffer contains only ids of existing promotions, whatever ids clients send.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use qiang_engine::{PromotionId, Refusal, UnixMs};
@@ -35,22 +34,15 @@ pub(super) struct RefusalCounts {
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     tallies: Striped<Mutex<RefusalCounts>>,
-    /// The cluster's protocol. Older nodes read these counts, also from the file after a rollback.
-    protocol_version: AtomicU16,
 }
 
 impl Refusals {
-    pub(super) fn set_protocol_version(&self, version: u16) {
-        self.protocol_version.store(version, Ordering::Relaxed);
-    }
-
     /// Counts a refused grab.
     pub(super) fn count(&self, refusal: &Refusal, at: UnixMs) {
         let Some(reason) = RefusalReason::of(refusal) else {
             return;
         };
 
-        let reason = reason.in_protocol(self.protocol_version.load(Ordering::Relaxed));
         let id = match refusal {
             Refusal::Rejected(rejection) if reason != RefusalReason::PromotionNotFound => {
                 rejection.promotion_id.as_ref()

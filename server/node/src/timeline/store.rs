@@ -48,9 +48,6 @@ pub(super) struct TimelineStore {
     /// The buyer activity counted in the current log entry. `end_entry` adds it to `all`.
     #[serde(skip)]
     entry_totals: Vec<Count>,
-    /// Whether all nodes can read [`CountKind::Exchanged`]. Until then it counts as refunded.
-    #[serde(skip)]
-    pub(super) counts_exchanges: bool,
     /// The paid orders that take new units in the current log entry. `None` until it is needed.
     #[serde(skip)]
     entry_exchanges: Option<BTreeSet<OrderId>>,
@@ -63,7 +60,6 @@ impl TimelineStore {
             // One shard's record does not show whether the order takes units on another shard.
             if let ScannedRecord::Record(FlowRecord::OrderReplaced(replaced)) = flow
                 && matches!(replaced.after.state, OrderState::Confirmed { .. })
-                && self.counts_exchanges
             {
                 self.entry_exchanges.get_or_insert_with(|| {
                     totals::paid_exchanges(&events_in(change_set).unwrap_or_default())
@@ -75,7 +71,7 @@ impl TimelineStore {
 
         // Flow records list a unit again for each pool, so take the totals from the events instead.
         if has_pools? {
-            self.entry_totals = totals::of_events(&events_in(change_set)?, self.counts_exchanges);
+            self.entry_totals = totals::of_events(&events_in(change_set)?);
         }
         self.end_entry();
         Ok(())

@@ -123,10 +123,9 @@ fn unknown_promotion_ids_use_no_memory() {
 }
 
 #[test]
-fn a_full_memory_and_full_disks_have_their_own_codes_from_protocol_16() {
-    let counted = |version, code| {
+fn a_full_memory_and_full_disks_have_their_own_codes() {
+    let counted = |code| {
         let refusals = Refusals::default();
-        refusals.set_protocol_version(version);
         refusals.count(&Refusal::Rejected(Rejection::new(code, None)), at(0));
         let tally = refusals.take().remove(0);
         let kind = tally.unnamed.cells().iter().map(|cell| cell.kind).next();
@@ -135,10 +134,9 @@ fn a_full_memory_and_full_disks_have_their_own_codes_from_protocol_16() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(counted(16, Code::MemoryFull), "memory_full");
-    assert_eq!(counted(16, Code::DiskFull), "disk_full");
-    assert_eq!(counted(16, Code::ShardFull), "overloaded");
-    assert_eq!(counted(15, Code::MemoryFull), "overloaded");
+    assert_eq!(counted(Code::MemoryFull), "memory_full");
+    assert_eq!(counted(Code::DiskFull), "disk_full");
+    assert_eq!(counted(Code::ShardFull), "overloaded");
 }
 
 #[test]

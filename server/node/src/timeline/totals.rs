@@ -16,12 +16,11 @@ use super::kind::CountKind;
 pub(super) type Count = (CountKind, u64, UnixMs);
 
 /// Counts the items that buyers requested in these events, without the units of pools.
-pub(super) fn of_events(events: &[ChangeEvent], counts_exchanges: bool) -> Vec<Count> {
+pub(super) fn of_events(events: &[ChangeEvent]) -> Vec<Count> {
     let mut counts = Vec::new();
     for event in events {
         if let ChangeEvent::Order(order) = event {
-            let order_counts =
-                of_order(order, counts_exchanges).into_iter().filter(|(_, count)| *count > 0);
+            let order_counts = of_order(order).into_iter().filter(|(_, count)| *count > 0);
             counts.extend(order_counts.map(|(kind, count)| (kind, count, order.at)));
         }
     }
@@ -44,7 +43,7 @@ fn is_paid_exchange(event: &OrderEvent) -> bool {
         && event.items.iter().any(|item| item.taken > 0)
 }
 
-fn of_order(event: &OrderEvent, counts_exchanges: bool) -> Vec<(CountKind, u64)> {
+fn of_order(event: &OrderEvent) -> Vec<(CountKind, u64)> {
     let sum = |units: fn(&EventItem) -> u32| event.items.iter().map(units).map(u64::from).sum();
     let units = sum(|item| item.quantity.unwrap_or(0));
     let released = sum(|item| item.released);
@@ -59,7 +58,7 @@ fn of_order(event: &OrderEvent, counts_exchanges: bool) -> Vec<(CountKind, u64)>
             let has_expired = release.reason == ReturnReason::Expired;
             vec![(CountKind::of_release(paid, has_expired), released)]
         }
-        OrderEventKind::Changed { .. } if counts_exchanges && is_paid_exchange(event) => vec![
+        OrderEventKind::Changed { .. } if is_paid_exchange(event) => vec![
             (CountKind::Granted, taken),
             (CountKind::Confirmed, taken),
             (CountKind::Exchanged, released),

@@ -2,7 +2,6 @@
 
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
-use qiang_engine::protocol;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 use qiang_raft::AWAITS_TAKE_OVER;
@@ -57,7 +56,7 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
 /// Whether the responding node has yet to learn its generation. The first leader after a restore or
 /// a recovery commits it. Until then, the node cannot tell whether it replaces another cluster.
 pub(super) fn awaits_generation(view: &ClusterView) -> bool {
-    view.generation.is_none() && view.protocol >= Some(protocol::GENERATIONS)
+    view.generation.is_none()
 }
 
 /// What a take-over discards. `None` if there is nothing to take over from.
@@ -94,11 +93,6 @@ fn confirmation_text(view: &ClusterView) -> Option<String> {
 
 fn loss_of(other: &OtherGenerationView) -> String {
     let generation = &other.generation;
-    if generation.history.is_empty() {
-        let name = name_of(other);
-        return format!("This cannot stop {name}, which runs a version before 0.3.0.");
-    }
-
     let changes = match generation.began_at {
         _ if !generation.has_changes => "It had accepted no change of its own".to_owned(),
         Some(at) => format!("It has accepted changes since {}", local_time(at)),

@@ -6,7 +6,6 @@ use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
-use qiang_engine::protocol;
 use qiang_programs::client::Client;
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
@@ -69,15 +68,12 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let lost: Vec<u64> = view.nodes.iter().filter(is_lost).map(|node| node.id).collect();
 
     // Only a forced recovery can abandon nodes that have a quorum of their own.
-    let risk = if !*force {
-        "If one of them returns, it is fenced."
-    } else if view.protocol.is_some_and(|version| version >= protocol::REPLACEMENTS) {
+    let risk = if *force {
         "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, both \
          sides can sell until they meet. Then the side that has accepted more changes keeps selling, and the \
          other side's new orders are lost. They also win if they return before this side's first change."
     } else {
-        "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, they \
-         can win when they return, even if they were idle. This side's new orders are then lost."
+        "If one of them returns, it is fenced."
     };
 
     let outside =

@@ -670,9 +670,6 @@ fn recovery_lists_excluded_nodes_before_and_after() {
 fn a_recovery_ends_only_when_the_node_knows_its_new_generation() {
     let is_over = |cluster: &Value| recovery::recovered_groups(&view(cluster)).is_over();
     let mut cluster = cluster();
-    cluster["protocol"] = json!(15);
-    assert!(is_over(&cluster), "this protocol has no generations");
-    cluster["protocol"] = json!(16);
     assert!(!is_over(&cluster));
     cluster["generation"] = json!({"id": "c-2", "history": "h", "has_changes": false, "orders": 0});
     assert!(is_over(&cluster));

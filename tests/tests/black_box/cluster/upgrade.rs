@@ -5,20 +5,13 @@
 
 use super::primary::wait_for_state;
 use super::{FAILS_OVER_WITHIN, buyers, groups, wait_for_failover};
-use qiang_tests::{
-    Buyers, Cluster, Gap, Node, NodeBuilder, Random, Sale, binary, skip, wait_until,
-};
+use qiang_tests::{Buyers, Cluster, Gap, Node, NodeBuilder, Random, Sale, binary, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
 const PROTOCOL: u64 = 20;
-
-/// The first protocols with a primary, with a reserve and with a settle.
-const PRIMARY_SINCE: u64 = 16;
-const RESERVES_SINCE: u64 = 17;
-const SETTLES_SINCE: u64 = 18;
 
 fn old_binary() -> PathBuf {
     PathBuf::from(std::env::var_os("OLD_QIANG").expect("OLD_QIANG names a binary"))
@@ -185,8 +178,7 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     let (sold_during_crashes, failed) = load.stop();
     assert!(failed.is_empty(), "{failed:?}");
     let (reserved, settled) = checkouts(&sold_during_crashes);
-    assert_eq!(reserved > 0, old_protocol >= RESERVES_SINCE);
-    assert_eq!(settled > 0, old_protocol >= SETTLES_SINCE);
+    assert!(reserved > 0 && settled > 0, "{reserved} reserved, {settled} settled");
 
     // Transfers from new to old, old to old, old to new, and new to new.
     let load = buyers(&cluster, "planned", &promotions, &random);
@@ -257,9 +249,6 @@ fn an_upgrade_and_a_rollback_in_three_zones_lose_no_grab() {
 #[ignore = "needs a second binary; run ./dev upgrade"]
 fn an_upgrade_and_a_rollback_with_a_primary_lose_no_grab() {
     let cluster = Cluster::of_four_with(|node| on_old_binary(node).slow_to_elect());
-    if protocol(cluster.any()) < PRIMARY_SINCE {
-        return skip("the old release has no primary data centre");
-    }
     let primary = json!({"dc": "a", "timeout_ms": 4000});
     cluster.node(1).post("/v1/cluster/primary", &primary).expect(200);
     // The primary continues alone under a leader of each version.

@@ -335,7 +335,7 @@ impl Credentials {
                     return HandshakeResponse::Accepted(local.clone());
                 }
 
-                // Only a node without history has such a protocol, and it must get no history in it.
+                // A node without history must not get its first entries in such a protocol.
                 if request.protocol.max(state.active) < protocol::PREVIOUS {
                     let reason = format!(
                         "node {number} cannot run in protocol {}: upgrade the cluster before you add it",

@@ -17,7 +17,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::RaftMetrics;
 use openraft::impls::leader_id_adv::LeaderId;
-use qiang_engine::protocol;
 use qiang_engine::sites::{SiteMode, SiteSwitch};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -199,7 +198,7 @@ impl SiteSwitcher {
         let groups = &self.groups;
         let is_wanted = groups.meta_state.borrow().cluster.primary.0.is_some();
         let is_in_use = is_wanted || groups.shards.sites.mode() != SiteMode::Quorum;
-        if !is_in_use || groups.protocol_version() < protocol::PRIMARY_DC {
+        if !is_in_use {
             return None;
         }
 

@@ -1,7 +1,5 @@
 //! The operator's commands for a primary data centre.
 
-use qiang_engine::protocol;
-
 use crate::base::cluster::audit::Requester;
 use crate::base::cluster::desired_state::ClusterChange;
 use crate::base::peer::rpc::MessageKind;
@@ -17,7 +15,6 @@ impl Admin {
         dc: Option<String>,
         timeout_ms: Option<u64>,
     ) -> Result<u64, MetaResponse> {
-        self.check_primary_is_supported()?;
         let change = match dc {
             Some(dc) => ClusterChange::SetPrimary { dc, timeout_ms },
             None => ClusterChange::ClearPrimary,
@@ -28,7 +25,6 @@ impl Admin {
     /// Confirms that the other data centre has not been recovered, so that a primary that waits for
     /// it continues alone. The switch follows within a moment.
     pub async fn continue_alone(&self) -> Result<(), MetaResponse> {
-        self.check_primary_is_supported()?;
         if self.groups.shards.permit.is_refused() {
             let why = self
                 .status
@@ -59,16 +55,5 @@ impl Admin {
             return Err(MetaResponse::Refused(why.to_owned()));
         }
         Ok(())
-    }
-
-    fn check_primary_is_supported(&self) -> Result<(), MetaResponse> {
-        if self.groups.protocol_version() >= protocol::PRIMARY_DC {
-            return Ok(());
-        }
-        Err(MetaResponse::Refused(format!(
-            "a primary data centre needs protocol {}, and the cluster uses {}: first finish the upgrade of all nodes",
-            protocol::PRIMARY_DC,
-            self.groups.protocol_version()
-        )))
     }
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
+use qiang_engine::codec;
 use qiang_engine::codec::Since;
-use qiang_engine::{codec, protocol};
 use qiang_storage::GroupId;
 use tokio::sync::oneshot;
 
@@ -64,20 +64,15 @@ impl Survivor {
             .filter(|incarnation| *incarnation > identity.incarnation);
         let outlived = identity.outlived_by.max(newer_incarnation).map(Exclusion::SupersededBy);
 
-        let has_generations = self.groups.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
-            // The request may come from an abandoned node that runs an older binary.
-            report: self.status.report_in(protocol::OLDEST),
+            report: self.status.base_report(),
             history: identity.history().to_owned(),
             cluster,
             ends,
             alive_peers: self.groups.liveness.alive(),
             is_fenced: recovery_fence.is_some(),
             exclusion: outlived.max(self.groups.peers.credentials().exclusion()),
-            successor: Since(match successor_of(&self.lineage) {
-                Some(successor) if has_generations => Some(successor),
-                _ => None,
-            }),
+            successor: Since(successor_of(&self.lineage)),
         })
     }
 
@@ -252,7 +247,8 @@ pub(super) fn successor_of(lineage: &Lineage) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use qiang_engine::protocol;
+
     use crate::operation::messages::MetaResponse;
     use crate::testing::start_node;
 

@@ -48,7 +48,6 @@ fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Observ
         disk: disk(1),
         members: (1..=4).map(member).collect(),
         has_data: true,
-        knows_peer_health: true,
         ..Observations::default()
     }
 }

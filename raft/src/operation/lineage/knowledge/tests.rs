@@ -2,12 +2,10 @@
 
 use qiang_engine::{UnixMs, codec};
 
-use super::super::card::OlderNode;
 use super::super::quorum_times::tests::times;
 use super::*;
 use crate::base::cluster::generation::TablesEnd;
 use crate::base::cluster::generation::tests::{child, side, verdict};
-use crate::base::peer::PeerIdentity;
 
 /// The card of a leader that had a quorum in these periods.
 pub fn card(generation: &Generation, periods: &[(u64, u64)]) -> Card {
@@ -128,29 +126,6 @@ fn a_cluster_that_an_older_protocol_has_restored_gives_way_without_a_verdict() {
     assert_eq!(source.standings(), [Standing::Undecided]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_restore_pauses_without_a_verdict_while_an_older_binary_has_a_quorum() {
-    let older = |leads| OlderNode {
-        identity: PeerIdentity { cluster_id: "first".to_owned(), incarnation: 1, node_id: 1 },
-        address: "first:7500".to_owned(),
-        leads,
-        peers: Vec::new(),
-    };
-    for own in [new(), unused()] {
-        let mut restored = Observer::of(own);
-        restored.knowledge.meet(&older(false).card());
-        assert_eq!(restored.standings(), [Standing::Undecided]);
-        restored.knowledge.meet(&older(true).card());
-        assert_eq!(restored.standings(), [Standing::Contests]);
-        assert_eq!(restored.due_winner(), None);
-        tokio::time::advance(PRESENT_FOR).await;
-        assert_eq!(restored.standings(), [Standing::Undecided]);
-        // The source is upgraded.
-        restored.knowledge.meet(&old());
-        assert_eq!(restored.due_winner().as_deref(), Some("first"));
-    }
-}
-
 #[test]
 fn a_superseded_generation_defeats_no_other() {
     let third = child("third", 500);
@@ -265,14 +240,11 @@ fn a_take_over_beats_a_replaced_generation_until_that_takes_over_too() {
 }
 
 #[test]
-fn a_take_over_issues_no_verdict_against_a_sibling_or_a_binary_that_would_ignore_it() {
+fn a_take_over_issues_no_verdict_against_a_sibling() {
     let mut sibling = card(&child("sibling", 140).begun(UnixMs(190)), &[(140, 400)]);
     sibling.side.generation.id.nonce = 7;
-    let mut deaf = running();
-    deaf.side.history.clear();
-    for other in [sibling, deaf] {
-        let mut replacement = taken_over();
-        replacement.receive(&other);
-        assert_eq!(replacement.standings(), [Standing::Contests]);
-    }
+
+    let mut replacement = taken_over();
+    replacement.receive(&sibling);
+    assert_eq!(replacement.standings(), [Standing::Contests]);
 }

@@ -84,14 +84,9 @@ fn appends_keep_their_encoding() {
 #[test]
 fn vote_requests_keep_their_encoding() {
     let election = VoteRequest::new(candidate(), Some(log_id(9)));
-    for (name, vote, protocol) in [
-        ("vote_request", &election, 16),
-        ("vote_request", &election, 17),
-        ("vote_request_in_transfer", &transfer_election(), 16),
-        ("vote_request_with_source", &transfer_election(), 17),
-    ] {
-        golden_value(name, &request(RequestVote::of(vote, protocol)));
-    }
+    golden_value("vote_request", &request(RequestVote::of(&election)));
+    golden_value("vote_request_with_source", &request(RequestVote::of(&transfer_election())));
+
     let outcomes = [
         VoteResponse::<TypeConfig>::new(candidate(), None, true),
         VoteResponse::new(leader(), Some(log_id(10)), false),
@@ -101,18 +96,9 @@ fn vote_requests_keep_their_encoding() {
 
 #[test]
 fn a_transfer_overrides_only_the_lease_of_its_source() {
-    let overrides = |request: &VoteRequest<TypeConfig>, protocol, own_vote| {
-        let received = RequestVote::of(request, protocol).into_request(own_vote);
-        received.leadership_transfer_from == Some(own_vote)
-    };
-    let (transfer, election) = (transfer_election(), VoteRequest::new(candidate(), None));
-    for protocol in [16, 17] {
-        assert!(overrides(&transfer, protocol, leader()));
-        assert!(!overrides(&election, protocol, leader()));
-        assert!(!overrides(&transfer, protocol, Vote::new_committed(301, 1)));
-    }
-    // One term can have two leaders.
-    assert!(!overrides(&transfer, 17, Vote::new_committed(300, 4)));
+    let source = |request| RequestVote::of(&request).into_request().leadership_transfer_from;
+    assert_eq!(source(transfer_election()), Some(leader()));
+    assert_eq!(source(VoteRequest::new(candidate(), None)), None);
 }
 
 #[test]

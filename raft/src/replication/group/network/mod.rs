@@ -157,7 +157,7 @@ impl RaftConnection {
         response_timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.class = TrafficClass::Control;
-        let message = RequestVote::of(request, self.peers.credentials().active_protocol());
+        let message = RequestVote::of(request);
         self.request(kind, &message, response_timeout).await
     }
 }

@@ -182,17 +182,12 @@ fn a_change_distinguishes_absent_from_null() {
 }
 
 #[test]
-fn a_change_replaces_the_skus_once_the_cluster_has_revisions() {
+fn a_change_replaces_the_skus() {
     for (given, expected) in [(json!(["1", "2"]), vec!["1", "2"]), (json!(null), vec![])] {
         let change = change(&json!({"sku_ids": given})).unwrap();
-        let revision = change.revision.0.clone().unwrap();
+        let revision = change.revision.0.unwrap();
         assert_eq!((revision.quantity, revision.kind), (None, None));
         assert_eq!(revision.sku_ids.unwrap(), expected);
-        let command = qiang_engine::Command::ChangePromotion {
-            promotion_id: PromotionId::new("A").unwrap(),
-            change: Box::new(change),
-        };
-        assert_eq!(command.min_protocol_version(), qiang_engine::protocol::REVISIONS);
     }
 }
 

@@ -12,7 +12,6 @@ use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::json::{BoundedUint, Object, parse, with_plain_integers};
 use qiang_api::request::query::Query;
-use qiang_engine::protocol;
 use serde::Serialize;
 use serde::de::value::StrDeserializer;
 use serde::de::{
@@ -103,15 +102,7 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     if document.expiry_held_until == current.document.expiry_held_until {
         document = document.with_hold_of(&current.document, context.service.now());
     } else if document.expiry_held_until.is_some() {
-        // A leader of an older version would ignore the hold.
-        context.require_protocol(protocol::EXPIRY_HOLD)?;
         document.validate_hold(context.service.now()).map_err(|invalid| invalid_field(&invalid))?;
-    }
-
-    // New promotions would use the declared channels, and nodes of an older version could not
-    // decode such promotions.
-    if !document.channels.is_empty() {
-        context.require_protocol(protocol::FAIR_SALES)?;
     }
 
     let put = context.service.put_config(expected, document, request.by()).await;

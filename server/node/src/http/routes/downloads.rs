@@ -60,7 +60,6 @@ pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> 
 pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
-    context.check_order_filter(&filter)?;
     let table = CsvTable::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
     let position = DownloadPosition::Orders(Box::new(Listing::new(filter)), None);
     download(context, query, table, position).await

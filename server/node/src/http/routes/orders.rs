@@ -8,8 +8,8 @@ use qiang_api::reply::time::parse_time;
 use qiang_api::request::order_body::parse_order_target;
 use qiang_api::request::order_change_body::{is_exchange, parse_order_change};
 use qiang_api::request::query::Query;
+use qiang_engine::Command;
 use qiang_engine::command::{OrderFilter, OrderStage};
-use qiang_engine::{Command, protocol};
 
 use crate::auth::Permission;
 use crate::frontend::{ApiRequest, ServerContext};
@@ -30,9 +30,7 @@ enum Start {
 
 /// Lists orders.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let can_sort_newest = context.service.node().protocol_version() >= protocol::NEWEST_ORDERS;
-    let (filter, start, limit) = parse_list(query, can_sort_newest)?;
-    context.check_order_filter(&filter)?;
+    let (filter, start, limit) = parse_list(query)?;
 
     let (orders, next, may_repeat) = match start {
         Start::HeldFirst(after) => {
@@ -41,7 +39,6 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
             (page.orders, next, page.may_repeat)
         }
         Start::Newest(after) => {
-            context.require_protocol(protocol::NEWEST_ORDERS)?;
             let (orders, next) = context.service.newest_orders(&filter, after, limit).await?;
             (orders, next.map(|next| next.to_string()), false)
         }
@@ -85,11 +82,7 @@ pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem>
 ///
 /// The default is `newest`, because only that list needs no state on the node that serves a page.
 /// Waiting orders keep the order of their list, and overdue ones that of their deadlines.
-fn take_start(
-    query: &mut Query<'_>,
-    filter: &OrderFilter,
-    can_sort_newest: bool,
-) -> Result<Start, Problem> {
+fn take_start(query: &mut Query<'_>, filter: &OrderFilter) -> Result<Start, Problem> {
     let after = query.take("after");
     let newest = || after.as_deref().map(str::parse).transpose().map(Start::Newest);
     let held_first = || after.as_deref().map(str::parse).transpose().map(Start::HeldFirst);
@@ -102,20 +95,17 @@ fn take_start(
             let detail = format!("{other:?} is not known: omit it, or use newest or pay_by");
             return Err(Problem::invalid("sort", &detail));
         }
-        None if has_own_order || !can_sort_newest && after.is_none() => held_first(),
-        // During an upgrade, the first page may have had the other order. Its cursor shows which.
+        None if has_own_order => held_first(),
+        // The first page may have had the other order. Its cursor shows which.
         None => newest().or_else(|()| held_first()),
     };
     start.map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
 }
 
-fn parse_list(
-    query: Option<&str>,
-    can_sort_newest: bool,
-) -> Result<(OrderFilter, Start, usize), Problem> {
+fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Problem> {
     let mut query = Query::parse(query)?;
     let filter = take_filter(&mut query)?;
-    let start = take_start(&mut query, &filter, can_sort_newest)?;
+    let start = take_start(&mut query, &filter)?;
 
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
@@ -149,24 +139,21 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_orders_come_first_unless_the_query_or_the_cluster_needs_another_order() {
-        let is_newest = |query, can_sort_newest| {
-            matches!(parse_list(Some(query), can_sort_newest).unwrap().1, Start::Newest(_))
-        };
+    fn the_newest_orders_come_first_unless_the_query_needs_another_order() {
+        let is_newest = |query| matches!(parse_list(Some(query)).unwrap().1, Start::Newest(_));
         for query in ["", "state=held", "after=n5", "state=waiting&sort=newest"] {
-            assert!(is_newest(query, true), "{query}");
+            assert!(is_newest(query), "{query}");
         }
         for query in ["sort=pay_by", "state=waiting", "pay_before=2030-01-01T00:00:00Z", "after=5"]
         {
-            assert!(!is_newest(query, true), "{query}");
+            assert!(!is_newest(query), "{query}");
         }
-        assert!(!is_newest("", false));
     }
 
     #[test]
     fn invalid_list_parameters_are_named() {
         let all = (OrderFilter::default(), Start::Newest(None), 100);
-        assert_eq!(parse_list(None, true).unwrap(), all);
+        assert_eq!(parse_list(None).unwrap(), all);
         for (field, query) in [
             ("state", "state=paid"),
             ("pay_before", "pay_before=soon"),
@@ -178,7 +165,7 @@ mod tests {
             ("pin", "pin="),
             ("order_id", "order_id=o-1"),
         ] {
-            let problem = parse_list(Some(query), true).unwrap_err();
+            let problem = parse_list(Some(query)).unwrap_err();
             assert_eq!(problem.field(), field, "{query}");
         }
     }

@@ -6,7 +6,7 @@ use qiang_api::reply::order_view::ErasureJson;
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::request::json::check_no_body;
 use qiang_api::request::query::{Query, path_id};
-use qiang_engine::{Pin, protocol};
+use qiang_engine::Pin;
 
 use crate::frontend::{ApiRequest, ServerContext};
 
@@ -19,7 +19,6 @@ pub(crate) async fn erase(
     let pin: Pin = path_id("pin", pin)?;
     Query::parse(request.query)?.finish()?;
     check_no_body(request.body)?;
-    context.require_protocol(protocol::ERASURE)?;
 
     let by = request.identity.name();
     let erasure = context.service.erase_pin(&pin, by).await?;

@@ -28,11 +28,6 @@ pub(super) async fn find_orders(
     deadline: Instant,
 ) -> Result<Found, ListRefusal> {
     let find = Command::FindOrders(Box::new(search));
-    // A cursor may name a position that an older leader could not decode.
-    if find.min_protocol_version() > service.node.protocol_version() {
-        return Err(ListRefusal::Refused(Refusal::Unavailable));
-    }
-
     match service.execute(ANY_SHARD, find, deadline).await {
         Ok(Answer::FoundOrders { orders, next, state }) => {
             Ok(Found { orders, next, layout: state })

@@ -173,7 +173,7 @@ impl ClusterReport {
         }
     }
 
-    /// The self-check of each node that has responded. An older protocol has none.
+    /// The self-check of each node that has responded.
     pub(super) fn self_checks(&self) -> Vec<(u64, Option<&SelfCheck>)> {
         self.nodes
             .iter()

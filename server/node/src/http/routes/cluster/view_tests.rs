@@ -152,17 +152,6 @@ fn an_unreachable_node_is_listed_and_its_groups_have_no_leader() {
 }
 
 #[test]
-fn a_stalled_disk_is_shown_before_reports_have_a_field_for_it() {
-    let mut reports = [1, 2, 3, 4].map(report);
-    reports[2].catching_up.0 = Some("a sync on its disk has waited for seconds".to_owned());
-    reports[3].catching_up.0 = Some("its disk is stalled".to_owned());
-    let view = view(&document(), reports);
-    assert_eq!(states(&view), ["ready", "ready", "degraded", "degraded"]);
-    assert_eq!(view["nodes"][2]["disk_stalled"], json!(null));
-    assert_eq!(view["nodes"][3]["disk_stalled"], true);
-}
-
-#[test]
 fn of_two_leaders_the_higher_term_wins() {
     let mut newer = report(3);
     newer.groups[0].leader = Some(3);

@@ -271,10 +271,8 @@ pub(super) fn update(
         .predict_change(&change, context.service.now())
         .map_err(|code| Rejection::new(code, Some(known.id.clone())))?;
 
-    let command = Command::ChangePromotion {
-        promotion_id: known.id.clone(),
-        change: context.fit_to_protocol(change),
-    };
+    let command =
+        Command::ChangePromotion { promotion_id: known.id.clone(), change: Box::new(change) };
     context.check_protocol(&command)?;
     Ok((LineOutcome::Changed(changes), Some(command)))
 }

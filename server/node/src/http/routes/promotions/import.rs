@@ -19,7 +19,7 @@ use qiang_api::request::promotion_body::parse_create;
 use qiang_api::request::query::Query;
 use qiang_engine::ids::PlanName;
 use qiang_engine::promotion::Promotion;
-use qiang_engine::{PromotionId, Refusal, protocol};
+use qiang_engine::{PromotionId, Refusal};
 use qiang_sheets::file::BYTE_ORDER_MARK;
 use qiang_sheets::warnings::Warning;
 use serde::Serialize;
@@ -93,11 +93,7 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
     let mut batch = Batch::new(query.rules);
     let parsed = parse_lines(request.body, &mut batch, &context.service)?;
 
-    let needed = batch
-        .offers
-        .iter()
-        .map(|offer| offer.terms.min_protocol_version())
-        .chain(batch.rules.plan.iter().map(|_| protocol::PLANS));
+    let needed = batch.offers.iter().map(|offer| offer.terms.min_protocol_version());
     context.require_protocol(needed.max().unwrap_or_default())?;
 
     let results = batch.run(context, query.dry_run, request.by()).await?;

@@ -52,7 +52,7 @@ pub(super) async fn change(
 
         let command = Command::ChangePromotion {
             promotion_id: promotion_id.clone(),
-            change: context.fit_to_protocol(change),
+            change: Box::new(change),
         };
         context.check_protocol(&command)?;
 

@@ -262,7 +262,6 @@ pub(crate) async fn discard(
     let promotion_id = parse_target(id, request.query)?;
     check_no_body(request.body)?;
     let command = Command::DiscardPromotion { promotion_id: promotion_id.clone() };
-    context.check_protocol(&command)?;
     run(context, &promotion_id, command.audited(request.by())).await
 }
 

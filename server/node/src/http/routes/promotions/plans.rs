@@ -16,7 +16,7 @@ use qiang_api::request::query::{Query, check_in_path, path_id};
 use qiang_engine::command::PlanCommand;
 use qiang_engine::ids::PlanName;
 use qiang_engine::plan::{PlannedPromotion, Statement};
-use qiang_engine::{Command, PromotionId, Refusal, UnixMs, protocol};
+use qiang_engine::{Command, PromotionId, Refusal, UnixMs};
 use qiang_sheets::plan::Planned;
 use serde::Deserialize;
 
@@ -69,7 +69,6 @@ async fn page(
     plan: &PlanName,
     after: Option<PromotionId>,
 ) -> Result<(Vec<PlannedJson>, Option<PromotionId>), Problem> {
-    context.require_protocol(protocol::PLANS)?;
     let (found, next) = context.service.plan_page(plan, after).await?;
     let now = context.service.now();
     Ok((found.iter().filter_map(|planned| json_of(planned, now)).collect(), next))
@@ -104,7 +103,6 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         let reason = format!("has more than {ACTION_IDS_MAX} ids: send them in parts");
         return Err(Problem::invalid("promotion_ids", &reason));
     }
-    context.require_protocol(protocol::PLANS)?;
 
     let service = &context.service;
     let found = service
