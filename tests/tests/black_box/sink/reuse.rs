@@ -260,3 +260,82 @@ fn a_purge_that_a_restored_cluster_repeats_preserves_no_lost_order() {
     reconcile(&database, &node);
     assert_seasons(&database, &[(100, false)]);
 }
+
+/// The lost history has a whole sale, its purge, and the reuse of its ids.
+fn counts_a_recovered_order_once(kind: DatabaseKind) {
+    let (Some(database), Some(mut seasons)) = (Database::start(kind), Seasons::start()) else {
+        return;
+    };
+    seasons.back_up("before");
+    for cents in [100, 200] {
+        open(&seasons.node, "alice", cents);
+        pay(&seasons.node);
+        seasons.close();
+        seasons.purge();
+    }
+    copy(&database, &seasons.node);
+
+    let node = seasons.restored("before");
+    open(&node, "alice", 100);
+    pay(&node);
+    reconcile(&database, &node);
+    assert_seasons(&database, &[(100, true)]);
+
+    let lost = std::fs::read_to_string(node.scratch("lost.ndjson")).expect("the lost flows");
+    assert!(lost.contains("ann-0"), "{lost}");
+}
+
+#[test]
+fn mariadb_counts_a_recovered_order_once() {
+    counts_a_recovered_order_once(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn mysql_counts_a_recovered_order_once() {
+    counts_a_recovered_order_once(DatabaseKind::MySql);
+}
+
+#[test]
+fn postgresql_counts_a_recovered_order_once() {
+    counts_a_recovered_order_once(DatabaseKind::Postgres);
+}
+
+#[test]
+fn a_restored_order_keeps_its_flows_beside_a_lost_successor_that_no_file_has() {
+    let database = Database::start(DatabaseKind::Postgres);
+    let (Some(database), Some(mut seasons)) = (database, Seasons::start()) else {
+        return;
+    };
+    for cents in [100, 200] {
+        open(&seasons.node, "alice", cents);
+        pay(&seasons.node);
+        seasons.back_up(&cents.to_string());
+        seasons.close();
+        seasons.purge();
+    }
+    copy(&database, &seasons.node);
+    database.query("DELETE FROM flows WHERE type = 'granted'");
+
+    reconcile(&database, &seasons.restored("100"));
+    let ids = database.query("SELECT DISTINCT order_id FROM flows WHERE order_id LIKE '%ann-0%'");
+    assert_eq!(ids, [["ann-0"]]);
+    assert_eq!(database.query("SELECT COUNT(*) FROM orders"), [["4"]]);
+}
+
+#[test]
+fn a_reconcile_with_an_empty_cluster_keeps_purged_sales() {
+    let database = Database::start(DatabaseKind::Postgres);
+    let (Some(database), Some(mut seasons)) = (database, Seasons::start()) else {
+        return;
+    };
+    open(&seasons.node, "alice", 100);
+    pay(&seasons.node);
+    seasons.node.promotion_by_id("lasting").delete().expect(200);
+    seasons.close();
+    seasons.purge();
+    copy(&database, &seasons.node);
+
+    reconcile(&database, &Node::start());
+    let counts = "SELECT (SELECT COUNT(*) FROM promotions), (SELECT COUNT(*) FROM orders)";
+    assert_eq!(database.query(counts), [["3", "2"]]);
+}

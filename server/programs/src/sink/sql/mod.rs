@@ -91,13 +91,21 @@ impl FromStr for DatabaseUrl {
 
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
         let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
-        // A `/` or a `?` in a password ends the authority early, so the password looks like a port.
+
+        // A `/` or a `?` in a password ends the authority early. Its start then looks like a port,
+        // and the `@` is outside the value of a parameter.
+        let after_authority = &rest[authority.len()..];
+        let (path, parameters) = after_authority.split_once('?').unwrap_or((after_authority, ""));
+        let first_name = parameters.split('=').next().unwrap_or_default();
         let port = authority.rsplit_once(':').and_then(|(_, ports)| ports.split(',').next());
-        let has_cut_password = rest[authority.len()..].contains('@')
-            && port.is_some_and(|port| port.parse::<u16>().is_err() && !port.ends_with(']'));
+        let is_bad_port =
+            port.is_some_and(|port| port.parse::<u16>().is_err() && !port.ends_with(']'));
+        let has_cut_password = path.contains('@')
+            || first_name.contains('@')
+            || is_bad_port && parameters.contains('@');
         if user.contains(':') || has_cut_password {
             return Err(format!(
-                "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file"
+                "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file. Write an @ in the database's name as %40"
             ));
         }
 
@@ -231,12 +239,15 @@ mod tests {
     fn an_address_names_a_database_and_no_password() {
         let address: DatabaseUrl = "mariadb://shop@db:3306/shop".parse().unwrap();
         assert_eq!(address.url, "mysql://shop@db:3306/shop");
+        assert!("postgres://db:5432/shop?user=shop@db".parse::<DatabaseUrl>().is_ok());
         for wrong in [
             "redis://db",
             "shop",
             "mysql://shop:secret@db/shop",
             "mysql://shop:secret/1@db/shop",
             "postgres://shop:secret?@db/shop",
+            "mysql://shop:12/secret@db/shop",
+            "postgres://shop:12?secret@db/shop",
         ] {
             let command = clap::Command::new("sink");
             let why = DatabaseUrlParser.parse_ref(&command, None, OsStr::new(wrong));

@@ -7,7 +7,8 @@
 //! up with a snapshot, as in `start`.
 //!
 //! Invariant: a flow is deleted from the tables only after it is durable in that file. Orders are
-//! backed up before removal; see `safeguards`.
+//! backed up before removal; see `safeguards`. A backup has no purged rows, so a purged row is
+//! removed only if the file has the flow that began it.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
@@ -15,10 +16,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use super::columns::params;
 use super::position::{CopyScope, TablePosition};
 use super::repair::LOST_INDEX;
+use super::reuse::{Renamer, renamed_id};
+use super::safeguards::Relation;
 use super::schema::PAGE_ROWS;
-use super::tables::{FlowRow, OrderRow};
+use super::tables::{FlowRow, KeyRow, OrderRow};
 use super::writer::{SessionEnd, SqlSession};
 use crate::client::flow_reader::HttpFlowReader;
 use crate::program::Failure;
@@ -65,18 +69,26 @@ impl SqlSession<'_> {
             shared = Cursor(catch_up.snapshot.cursor).index();
         }
 
-        let is_unrelated = !is_same_history && self.is_unrelated(&catch_up.snapshot.promotions)?;
+        let relation = if is_same_history {
+            Relation::Related
+        } else {
+            self.relation(&catch_up.snapshot.promotions)?
+        };
         let is_ahead = |cursor: &u64| Cursor(*cursor).index() > shared;
-        if is_unrelated || stored.shards.values().any(is_ahead) {
+        if relation == Relation::Unrelated || stored.shards.values().any(is_ahead) {
             self.back_up_tables(stored, lost)?;
         }
 
         let flows = self.save_lost_flows(&catch_up.position, lost)?;
         self.begin_at(&catch_up.position, true)?;
-        let lost_successors = self.remove_lost_successors(&catch_up.position)?;
+        let mut removed = self.remove_lost_successors(&catch_up.position)?;
+        if relation == Relation::Related {
+            removed += self.remove_lost_purged_orders(last)?;
+            self.remove_lost_promotions(&catch_up.position)?;
+        }
         self.rewind(&catch_up.position, last)?;
         let (position, mut repairs) = self.catch_up(catch_up)?;
-        repairs.removed += lost_successors;
+        repairs.removed += removed;
 
         print_stderr(format_args!(
             "the tables follow history {} from log entry {last} on: {repairs}; {flows} flows were put into {}",
@@ -193,9 +205,57 @@ impl SqlSession<'_> {
         Ok(removed)
     }
 
+    /// Removes the purged orders that began after log entry `last`, and returns their number. Such
+    /// an order would count twice once it is recovered.
+    fn remove_lost_purged_orders(&mut self, last: u64) -> Result<usize, SessionEnd> {
+        let end = Cursor::end_of_entry(last).0;
+        let is_lost = format!(
+            "order_purged_at IS NOT NULL AND log_index > {last} AND EXISTS (SELECT 1 FROM flows \
+             WHERE flows.order_id = orders.order_id AND flows.flow_cursor > {end} \
+             AND flows.type IN ('granted', 'waiting'))"
+        );
+
+        let schema = &self.schema;
+        let statements = &self.writer.statements;
+        let mut removed = 0;
+        schema.scan(
+            &mut *self.database,
+            &is_lost,
+            |row: &OrderRow| &row.order_id,
+            |database, rows| {
+                removed += rows.len();
+                let keys = rows.iter().map(OrderRow::key).collect();
+                Renamer { database, schema, statements }.remove_orders(keys)
+            },
+        )?;
+        Ok(removed)
+    }
+
+    /// Removes the promotions whose creation is among the lost flows, even if purged or renamed.
+    fn remove_lost_promotions(&mut self, common: &TablePosition) -> Result<(), SessionEnd> {
+        for (shard, cursor) in &common.shards {
+            let lost_creations = format!(
+                "WHERE shard = {shard} AND flow_cursor > {cursor} AND type = 'promotion_created'"
+            );
+            let creations: Vec<FlowRow> =
+                self.schema.select(&mut *self.database, &lost_creations)?;
+
+            // A row that still has the id is this promotion or a later one, so it is lost too.
+            let mut keys = Vec::new();
+            for flow in &creations {
+                if let Some(id) = &flow.promotion_id {
+                    keys.push(KeyRow::of(id, None));
+                    keys.push(KeyRow::of(&renamed_id(id, &flow.at), None));
+                }
+            }
+            self.database.run(&self.writer.statements.remove_promotions, params(keys))?;
+        }
+        Ok(())
+    }
+
     /// Removes the flows and promotions that came after log entry `last`. Orders that changed after
     /// it are marked with `LOST_INDEX`. The snapshot later restores any rows that the cluster has.
-    /// Rows of purged promotions stay, because no backup contains them.
+    /// Other purged promotions stay, because no backup contains them.
     fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");

@@ -1,7 +1,7 @@
 //! Checks that protect the tables from `--reconcile`. The tables may be the orders' only copy.
 //!
 //! Invariant: unless `--force` is given, the cluster and the tables must share a promotion, and no
-//! order is removed until a backup contains it.
+//! order is removed until a backup or the file of lost flows contains it.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,21 @@ pub(super) const REBUILD_ADVICE: &str = "If the cluster has lost its data, these
     the only copy of its orders: stop it, and run `qiang restore` with a backup or with this \
     database's URL";
 
+/// Whether a cluster continues the sales in the tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// They share a promotion or a history id.
+    Related,
+    /// They share no promotion, but all promotions in the tables are purged.
+    Unknown,
+    /// The tables have live promotions, but the cluster has none of them.
+    Unrelated,
+}
+
 impl SqlSession<'_> {
-    /// Whether the tables have promotions, but the cluster has none of them. A restored, rebuilt or
-    /// recovered cluster would have at least one. So this case fails unless `--force` is given.
-    pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
+    /// Compares the promotions. A restored, rebuilt or recovered cluster would have at least one of
+    /// the tables' promotions. So an unrelated cluster fails unless `--force` is given.
+    pub(super) fn relation(&mut self, cluster: &[PromotionRow]) -> Result<Relation, SessionEnd> {
         // The time distinguishes a promotion from a later promotion with the same id. A renamed
         // id has that form already.
         let identity = |row: &PromotionRow| match &row.promotion_id {
@@ -50,9 +61,14 @@ impl SqlSession<'_> {
             },
         )?;
 
-        let is_unrelated = !has_common && promotions > 0;
-        if !is_unrelated || self.writer.options.force {
-            return Ok(is_unrelated);
+        if has_common {
+            return Ok(Relation::Related);
+        }
+        if promotions == 0 {
+            return Ok(Relation::Unknown);
+        }
+        if self.writer.options.force {
+            return Ok(Relation::Unrelated);
         }
 
         let server = self.writer.client.server();

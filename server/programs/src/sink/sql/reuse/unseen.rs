@@ -41,11 +41,14 @@ impl SqlSession<'_> {
             let purges = purged.iter().map(|id| KeyRow::of(id, Some(&snapshot.at)));
             renamer.database.run(&renamer.statements.purge_orders, params(purges))?;
 
-            let mut orders: Vec<KeyRow> = page.iter().map(|rows| rows.order.key()).collect();
+            let orders: Vec<KeyRow> = page.iter().map(|rows| rows.order.key()).collect();
             live.extend(orders.iter().map(|key| key.id.clone()));
+
+            // Free the ids first, because that renames all flows with such an id.
+            let mut without_flow = orders.clone();
+            without_flow.retain(has_no_flow);
+            renamer.free_order_ids(&without_flow)?;
             renamer.restore_orders(&orders)?;
-            orders.retain(has_no_flow);
-            renamer.free_order_ids(&orders)?;
         }
         snapshot.rewind_orders()?;
 
