@@ -121,6 +121,7 @@ impl<'a> Archiver<'a> {
     pub(super) async fn run(self) -> Result<Infallible, Failure> {
         loop {
             let Err(failure) = self.resume_and_archive().await;
+            self.metrics.on_loss();
             self.retries.tolerate(failure, RESUME_AFTER).await?;
         }
     }
@@ -141,14 +142,23 @@ impl<'a> Archiver<'a> {
             let number = series.dir.number;
             self.last_series.fetch_max(number, Ordering::Relaxed);
 
-            match self.resume(series).await {
+            // A read error may be temporary. If it repeats, the file counts as damaged.
+            let resumed = match self.resume(series.clone()).await {
+                Err(failure @ Failure::Server(_)) => {
+                    self.retries.tolerate(failure, RETRY_AFTER).await?;
+                    self.resume(series).await
+                }
+                resumed => resumed,
+            };
+
+            match resumed {
                 Ok(tail) => {
                     if self.options.base_now {
                         self.base_wanted.notify_one();
                     }
                     self.extend(tail).await?;
                 }
-                Err(Failure::Check(damage)) => {
+                Err(Failure::Check(damage) | Failure::Server(damage)) => {
                     self.metrics.on_loss();
                     report_end(number, &SeriesEnd(damage));
                 }
@@ -170,7 +180,7 @@ impl<'a> Archiver<'a> {
         blocking(move || {
             verify_end(&series)?;
             let tail = Tail::of(&series)?;
-            dir.resume(&series);
+            dir.resume(&series)?;
             Ok(tail)
         })
         .await

@@ -245,6 +245,22 @@ impl ArchiveSeries {
         of_bases.max(of_segments).unwrap_or(0)
     }
 
+    /// The latest time in the readable files of the series. Damage is ignored here, because it must
+    /// not prevent the restore of another series.
+    pub(super) fn end_time(&self) -> UnixMs {
+        let base = self.bases.last();
+        let of_segments = self
+            .segments
+            .iter()
+            .rev()
+            .find_map(|file| self.read(file).ok()?.complete_until().ok()?);
+
+        let reached = self.segments.last().map(|file| file.end).max(base.map(|base| base.position));
+        let of_idle_marks = reached.and_then(|reached| self.dir.idle_until(reached).ok()?);
+
+        base.map(|base| base.at).max(of_segments).max(of_idle_marks).unwrap_or(UnixMs(0))
+    }
+
     /// The failure for a series whose base backups are gone.
     pub(super) fn no_base(&self) -> Failure {
         let dir = self.dir.path.join(BASES);

@@ -103,8 +103,10 @@ impl ArchiveDir {
 
     /// Relies on the newest base backup of `series` and on its later segments from now on. The
     /// caller has verified them.
-    pub(super) fn resume(&self, series: &ArchiveSeries) {
-        *self.needed_files() = NeededFiles::of(series).map(Arc::new);
+    pub(super) fn resume(&self, series: &ArchiveSeries) -> Result<(), Loss> {
+        let files = NeededFiles::of(series)?;
+        *self.needed_files() = files.map(Arc::new);
+        Ok(())
     }
 
     /// Checks that the path leads to the lock, the newest base backup and the last segment.
@@ -166,11 +168,13 @@ impl ArchiveDir {
         file: AtomicFile,
         base: BaseFile,
     ) -> Result<(), Failure> {
+        let metadata = file.file().metadata();
+        let bytes = metadata.map_err(|error| cannot("read", file.path(), &error))?.len();
         self.publish(file, &base.path)?;
 
         match &mut *self.needed_files() {
-            Some(files) if files.series() == series => Arc::make_mut(files).on_base(base),
-            files => *files = Some(Arc::new(NeededFiles::new(series.clone(), base))),
+            Some(files) if files.series() == series => Arc::make_mut(files).on_base(base, bytes),
+            files => *files = Some(Arc::new(NeededFiles::new(series.clone(), base, bytes))),
         }
         Ok(())
     }
@@ -179,7 +183,7 @@ impl ArchiveDir {
         self.write(&segment.path, bytes)?;
 
         if let Some(files) = &mut *self.needed_files() {
-            Arc::make_mut(files).on_segment(segment.end);
+            Arc::make_mut(files).on_segment(segment.end, bytes.len() as u64);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! Invariants:
 //! - Nothing is deleted unless the anchor is intact, so a restore always remains possible.
 //! - If no later series continues the sales of a series, its final state stays restorable.
+//! - A series that ends within the retention period stays, whatever its number.
 //! - After each single deletion, the remaining files are a valid archive.
 
 use std::path::Path;
@@ -41,7 +42,12 @@ pub(super) fn prune(archive: &ArchiveDir, keep: Duration) -> Result<usize, Failu
     // While the newest series is of a generation that has lost, a restore needs the winner's.
     let winners = all.last().map(|newest| newest.dir.lost_to()).unwrap_or_default();
     let has_won = |older: &usize| winners.contains(&all[*older].dir.history);
-    let first_kept = abandoned.into_iter().chain((0..series).rfind(has_won)).min();
+    let winner = (0..series).rfind(has_won);
+
+    // A copy of the archive may have the latest orders under a lower number.
+    let kept_from = cutoff(&all, keep);
+    let recent = (0..series).find(|older| Some(all[*older].end_time()) > kept_from);
+    let first_kept = [abandoned, winner, recent].into_iter().flatten().min();
 
     let files = obsolete_files(&all, first_kept.unwrap_or(series), series, base);
 
@@ -73,26 +79,32 @@ fn remove_idle_marks(
     marks.iter().filter(|mark| mark.at < kept_from).try_for_each(|mark| archive.remove(&mark.path))
 }
 
-/// Finds the anchor. Returns the index of its series in `all`, and its index in that series.
-fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
+/// The start of the retention period.
+fn cutoff(all: &[ArchiveSeries], keep: Duration) -> Option<UnixMs> {
     let newest = all.last()?.bases.last()?;
     let keep_ms = u64::try_from(keep.as_millis()).ok()?;
-    let cutoff = newest.at.0.checked_sub(keep_ms)?;
+    newest.at.0.checked_sub(keep_ms).map(UnixMs)
+}
 
+/// Finds the anchor. Returns the index of its series in `all`, and its index in that series.
+fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
+    let cutoff = cutoff(all, keep)?;
     all.iter().enumerate().rev().find_map(|(number, series)| {
-        let base = series.bases.iter().rposition(|base| base.at.0 <= cutoff)?;
+        let base = series.bases.iter().rposition(|base| base.at <= cutoff)?;
         Some((number, base))
     })
 }
 
 /// The files before the anchor, in deletion order. The series at index `first_kept` keeps the files
-/// of its final state. So do all later series, to avoid a gap in the series numbers.
+/// of its final state, and of every point after the anchor. So do all later series, to avoid a gap
+/// in the series numbers.
 fn obsolete_files(
     all: &[ArchiveSeries],
     first_kept: usize,
     series: usize,
     base: usize,
 ) -> Vec<&Path> {
+    let anchor_at = all[series].bases[base].at;
     let mut files: Vec<&Path> = Vec::new();
     for (position, older) in all[..series].iter().enumerate() {
         let Some(newest) = older.bases.last() else {
@@ -100,11 +112,13 @@ fn obsolete_files(
             continue;
         };
 
-        files.extend(files_before(older, older.bases.len() - 1));
         if position >= first_kept {
+            let oldest_kept = older.bases.iter().rposition(|base| base.at <= anchor_at);
+            files.extend(files_before(older, oldest_kept.unwrap_or(0)));
             continue;
         }
 
+        files.extend(files_before(older, older.bases.len() - 1));
         let later_segments = older.segments_after(newest.position).iter().rev();
         files.extend(later_segments.map(|file| file.path.as_path()));
         files.push(&newest.path);

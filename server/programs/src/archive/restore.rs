@@ -116,9 +116,10 @@ fn choose(
         candidates.extend(base.map(|base| (series, base)));
     }
 
-    // Prefer the newest series that reaches the time. If none does, prefer the one that ends last.
-    if let RestoreTarget::Time(time) = target {
-        candidates.sort_by_cached_key(|(series, _)| end_time(series).min(time));
+    // Prefer the series with the latest base backup before the time. A copy may have it under a
+    // lower number. The end of a series is no guide, because a wrong clock can date it too late.
+    if let RestoreTarget::Time(_) = target {
+        candidates.sort_by_key(|(_, base)| base.at);
     }
 
     match (target, all.last(), &candidates[..]) {
@@ -198,41 +199,33 @@ fn check_ends_last(all: &[ArchiveSeries], chosen: &ArchiveSeries) -> Result<(), 
     let latest_other = all
         .iter()
         .filter(|series| series.dir != chosen.dir && series.dir.lost_to().is_empty())
-        .map(|series| (end_time(series), series.dir.number))
+        .map(|series| (series.end_time(), series.dir.number))
         .max();
     let Some((other_end, other)) = latest_other else {
         return Ok(());
     };
 
-    let chosen_end = end_time(chosen);
+    let chosen_end = chosen.end_time();
     if other_end <= chosen_end {
         return Ok(());
     }
 
     let number = chosen.dir.number;
+    let advice = if other_end > now() {
+        format!(
+            "That is in the future, so a clock was wrong. Choose --series {number} or --series {other}"
+        )
+    } else {
+        format!(
+            "Choose --series {other} for the latest orders, or --series {number} to restore without them"
+        )
+    };
     Err(Failure::Usage(format!(
-        "series {number} ends at {}, but series {other} continues until {}. Choose --series {other} \
-         for the latest orders, or --series {number} to restore without them{}",
+        "series {number} ends at {}, but series {other} continues until {}. {advice}{}",
         time_text(chosen_end),
         time_text(other_end),
         describe(all.iter())
     )))
-}
-
-/// The latest time in the readable files of a series. Damage is ignored here, because it must not
-/// prevent the restore of another series.
-fn end_time(series: &ArchiveSeries) -> UnixMs {
-    let base = series.bases.last();
-    let of_segments = series
-        .segments
-        .iter()
-        .rev()
-        .find_map(|file| series.read(file).ok()?.complete_until().ok()?);
-
-    let reached = series.segments.last().map(|file| file.end).max(base.map(|base| base.position));
-    let of_idle_marks = reached.and_then(|reached| series.dir.idle_until(reached).ok()?);
-
-    base.map(|base| base.at).max(of_segments).max(of_idle_marks).unwrap_or(UnixMs(0))
 }
 
 /// One line for each series, each after a line break.

@@ -159,6 +159,18 @@ mod tests {
     }
 
     #[test]
+    fn a_file_of_another_size_does_not_count_as_present() {
+        for changed in 0..3 {
+            let archive = Fixture::new();
+            let files =
+                [archive.store_base(10), archive.store_segment(20), archive.store_segment(30)];
+            fs::remove_file(&files[changed]).unwrap();
+            fs::write(&files[changed], "cut").unwrap();
+            assert_eq!(archive.check_all(), Err(Loss::Resized(files[changed].clone())));
+        }
+    }
+
+    #[test]
     fn a_file_is_needed_until_a_base_backup_covers_it() {
         let archive = Fixture::new();
         let first_base = archive.store_base(10);

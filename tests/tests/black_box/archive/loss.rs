@@ -251,6 +251,38 @@ fn a_restart_does_not_resume_behind_a_gap() {
 }
 
 #[test]
+fn an_unreadable_segment_starts_a_new_series() {
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["o-1", "o-2"]);
+    archive.kill();
+
+    // Reading a directory fails, also for root.
+    let segment = &archive.files_ending_in("segment")[0];
+    fs::remove_file(segment).expect("a segment");
+    fs::create_dir(segment).expect("a directory");
+
+    archive.start(&node.http_address(), &[]);
+    archive_orders(&archive, &node, &["after"]);
+    assert_restores(&archive, &["o-1", "o-2", "after"]);
+}
+
+#[test]
+fn a_segment_that_is_cut_off_starts_a_new_series() {
+    let node = node_with_sale();
+    let archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["before"]);
+
+    let copy = archive.home.path().join("cut");
+    fs::write(&copy, "").expect("a file");
+    let last = archive.files_ending_in("segment").pop().expect("a segment");
+    fs::rename(copy, last).expect("the segment is replaced");
+
+    archive.wait_for_metric(GAP_METRIC, |at| at > 0.0);
+    assert_restores(&archive, &["before"]);
+}
+
+#[test]
 fn deleted_series_are_reported_as_a_gap_and_keep_their_numbers() {
     let node = node_with_sale();
     let archive = Archive::of(&node, &[]);
@@ -288,6 +320,31 @@ fn a_restore_asks_for_a_series_if_a_lower_number_ends_later() {
     let last_change = node.changes("").pop().expect("the last grant");
     let by_time = archive.restore("by-time", &["--copy", "--until", &text(&last_change["at"])]);
     assert_eq!(by_time.json()["series"], 1);
+}
+
+#[test]
+fn a_series_that_ends_in_the_future_is_not_preferred_and_not_pruned() {
+    let node = node_with_sale();
+    let mut archive = Archive::of(&node, &[]);
+    archive_orders(&archive, &node, &["o-1", "o-2"]);
+    archive.kill();
+
+    // An idle mark dates the end of series 1, and a damaged segment starts series 2.
+    let idle = archive.dir().join(format!("0001-{}/idle", feed_end(&node).0));
+    fs::create_dir_all(&idle).expect("a directory");
+    fs::write(idle.join("000000000000-000000-21000101T000000.000Z.mark"), "").expect("a mark");
+    fs::remove_file(&archive.files_ending_in("segment")[0]).expect("a segment");
+    let first_series = archive.files();
+
+    // Pruning deletes the first base backups of series 2.
+    archive.start(&node.http_address(), &["--base-interval", "50ms", "--keep", "1ms"]);
+    wait_for_log(&archive, "older than --keep");
+    archive.kill();
+    assert!(first_series.iter().all(|file| file.exists()));
+
+    let by_time = archive.restore("by-time", &["--copy", "--until", "2099-01-01T00:00:00Z"]);
+    by_time.fails_naming(2, &["series 2 of the archive ends at"]);
+    archive.restore("end", &["--copy"]).fails_naming(2, &["a clock was wrong"]);
 }
 
 #[test]
