@@ -23,6 +23,7 @@ mod machine;
 mod node;
 mod order;
 mod output;
+mod passwords;
 mod progress;
 mod promo;
 mod raft;
@@ -224,6 +225,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
         Err(mut error) => {
+            passwords::hide_in(&mut error);
             hints::add_to(&mut error);
 
             // clap prints help and version to stdout with code 0, and usage errors to stderr with

@@ -255,6 +255,44 @@ fn an_outage_beyond_the_deadline_loses_no_change_and_keeps_their_order() {
 }
 
 #[test]
+fn flows_that_are_not_sent_do_not_cut_the_backoff_short() {
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    let service = Service::refusing(usize::MAX, BROKEN);
+    let log = node.scratch("stderr");
+    let mut hook = flows_hook(&node, &service);
+    hook.args(["--types=promotion_created", "--give-up-after=0"]);
+    hook.stderr(std::fs::File::create(&log).expect("a file"));
+    let started_at = Instant::now();
+    let _running = Hook(hook.spawn().expect("a webhook"));
+    wait_for_text(&log, "--give-up-after has passed", 1);
+
+    for number in 0..50 {
+        let order = format!("o-{number}");
+        node.grab(&order, &order).of("A", 1).granted();
+    }
+
+    // The backoff is at least 0.8 s, and doubles.
+    let requests = usize::MAX - *service.refusals.lock().expect("the lock is not poisoned");
+    let allowed = started_at.elapsed().as_secs() + 2;
+    assert!(requests as u64 <= allowed, "{requests}");
+}
+
+#[test]
+fn a_usage_error_shows_no_password() {
+    let url = "http://shop:hidden@127.0.0.1:1/";
+    for arguments in [
+        ["webhook", "http://127.0.0.1:1/", url],
+        ["webhook", "--feed", url],
+        ["mysql://shop@127.0.0.1:1/shop", "--force", url],
+    ] {
+        let refused = run(Command::new(binary()).arg("sink").args(arguments));
+        refused.fails_naming(2, &["http:***"]);
+        assert!(!refused.stderr.contains("hidden"), "{}", refused.stderr);
+    }
+}
+
+#[test]
 fn a_rotated_secret_is_used_without_a_restart() {
     let node = Node::start();
     node.promotion("A").quantity(100_000).create();

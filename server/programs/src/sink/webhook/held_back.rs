@@ -97,6 +97,11 @@ impl HeldBack {
         self.queues.iter_mut().filter(move |queue| queue.sender == sender)
     }
 
+    /// Whether an earlier change of this one's subject is held back.
+    pub(super) fn has_earlier(&self, sender: u16, change: &SinkFlow) -> bool {
+        self.position(sender, change).is_some()
+    }
+
     /// Holds back a change if an earlier one of its subject is held back. Returns whether it did.
     pub(super) fn append(&mut self, sender: u16, change: &SinkFlow) -> bool {
         let Some(position) = self.position(sender, change) else {
@@ -132,9 +137,10 @@ impl HeldBack {
             }
         }
 
+        let failing = self.queues.len();
         let queue = &mut self.queues[position];
         queue.is_in_outage &= is_outage;
-        let verdict = queue.schedule.on_failed(failed, now);
+        let verdict = queue.schedule.on_failed(failed, failing, now);
 
         if self.keeps_order && verdict != Verdict::GiveUp {
             self.align_retries(sender, now);
@@ -151,8 +157,8 @@ impl HeldBack {
         }
     }
 
-    /// Records that a sender has read new changes. To keep the order, the older ones go first.
-    pub(super) fn on_read(&mut self, sender: u16) {
+    /// Records that a sender has new changes to send. To keep the order, the older ones go first.
+    pub(super) fn on_new_changes(&mut self, sender: u16) {
         if self.keeps_order && !self.blocks(sender) {
             for queue in self.queues_of(sender) {
                 queue.schedule.skip_backoff();
@@ -166,7 +172,13 @@ impl HeldBack {
             return;
         }
 
+        // An overdue change that is accepted shows that the receiver was down. It says nothing
+        // against the other overdue changes.
         let subject = Subject::of(change);
+        if self.queues.iter().any(|queue| queue.schedule.is_overdue && queue.subject == subject) {
+            return;
+        }
+
         for queue in &mut self.queues {
             if queue.changes[0].cursor < change.cursor && subject.is_evidence_for(&queue.subject) {
                 queue.schedule.on_other_accepted();
@@ -312,5 +324,49 @@ mod tests {
             let verdicts = [(); 3].map(|()| fail(&mut held_back, &of_order(5), 500, start + DAY));
             assert_eq!(verdicts[2] == Verdict::GiveUp, is_given_up, "{}", accepted.line);
         }
+    }
+
+    /// Fails the changes of these orders three times. Returns how many were given up.
+    fn given_up(held_back: &mut HeldBack, cursors: &[u64], status: u16, at: Instant) -> usize {
+        let mut count = 0;
+        for change in cursors.repeat(3).into_iter().map(of_order) {
+            if fail(held_back, &change, status, at) == Verdict::GiveUp {
+                held_back.remove(0, &change, at);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn a_backlog_is_given_up_only_after_as_many_acceptances() {
+        for (status, keeps_order) in [(500, false), (503, false), (404, true), (503, true)] {
+            let start = Instant::now();
+            let mut held_back = HeldBack::new(DAY, keeps_order);
+            for at in [start, start + DAY] {
+                assert_eq!(given_up(&mut held_back, &[1, 2, 3], status, at), 0);
+            }
+
+            for (accepted, expected) in [(4, 0), (5, 0), (6, 3)] {
+                held_back.on_accepted(&of_order(accepted));
+                assert_eq!(given_up(&mut held_back, &[1, 2, 3], status, start + DAY), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_short_recovery_gives_up_no_change() {
+        let start = Instant::now();
+        let mut held_back = HeldBack::new(DAY, false);
+        for at in [start, start + DAY] {
+            assert_eq!(given_up(&mut held_back, &[1, 2], 500, at), 0);
+        }
+
+        held_back.on_accepted(&of_order(2));
+        held_back.remove(0, &of_order(2), start + DAY);
+        assert_eq!(given_up(&mut held_back, &[1], 500, start + DAY), 0);
+
+        held_back.on_accepted(&of_order(3));
+        assert_eq!(given_up(&mut held_back, &[4, 1], 500, start + DAY), 0);
     }
 }

@@ -89,8 +89,8 @@ pub struct WebhookOptions {
     /// The dead-letter file, for flows that are given up
     #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
     pub dead_letters: PathBuf,
-    /// Give up a flow that has failed for this long, once the receiver accepts a later one of
-    /// another order: minutes, or a duration such as 12h
+    /// Give up a flow that has failed for this long, once the receiver accepts later ones of
+    /// other orders: minutes, or a duration such as 12h
     #[arg(long, value_name = "MINUTES", default_value = "1d")]
     #[arg(value_parser = |text: &str| duration_in(text, Duration::from_mins(1)))]
     pub give_up_after: Duration,
@@ -222,15 +222,23 @@ impl Webhook {
         self.held_back.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn is_wanted(&self, flow: &SinkFlow) -> bool {
+        self.types.is_empty() || self.types.contains(&flow.type_name)
+    }
+
     /// Sends the flows of one sender, and retries those that fail. It has one request in flight.
     async fn send_all(self: Arc<Self>, sender: u16, mut source: SinkSource) -> DeliveryResult {
         loop {
             let mut page = self.next_page(sender, &mut source).await?;
-            if !page.flows.is_empty() {
-                self.held_back().on_read(sender);
-            }
+            let first_to_send = page.flows.iter().position(|flow| {
+                self.is_wanted(flow) && !self.held_back().has_earlier(sender, flow)
+            });
 
             for next in 0..page.flows.len() {
+                if first_to_send == Some(next) {
+                    self.held_back().on_new_changes(sender);
+                }
+
                 let flows = &mut page.flows[next..];
                 if self.retry_while(sender, |held_back| held_back.blocks(sender)).await? {
                     // A buyer may have been erased meanwhile.
@@ -266,7 +274,7 @@ impl Webhook {
 
     /// Sends the first of `flows` once. Returns false if it is held back.
     async fn send_new(&self, sender: u16, flows: &mut [SinkFlow]) -> Result<bool, Failure> {
-        if !self.types.is_empty() && !self.types.contains(&flows[0].type_name) {
+        if !self.is_wanted(&flows[0]) {
             return Ok(true);
         }
         if self.held_back().append(sender, &flows[0]) {
@@ -345,7 +353,7 @@ impl Webhook {
             Verdict::Retry(pause) if pause < LOGGED_PAUSE_MIN => return,
             Verdict::Retry(pause) => format!("trying again in {}s", pause.as_secs()),
             Verdict::Overdue => "--give-up-after has passed, so later changes are tried too. If \
-                one is accepted and this one still fails, it is given up"
+                they are accepted and this one still fails, it is given up"
                 .to_owned(),
             Verdict::GiveUp => format!("given up, and written to {}", self.dead_letters.display()),
         };

@@ -3,8 +3,9 @@
 //! A change is *overdue* once it has failed for longer than `--give-up-after`. That alone does not
 //! show whether the fault is in the change, because a receiver that is down may send any status.
 //!
-//! Invariant: a change is given up only if it was overdue when the receiver accepted another one,
-//! and has failed again since.
+//! Invariant: a change is given up only if, while it was overdue, the receiver has accepted at
+//! least as many other changes as it still fails, and the change has failed again since. A receiver
+//! that is down may accept a request now and then, and that must not discard the backlog.
 
 use std::time::{Duration, Instant};
 
@@ -45,6 +46,8 @@ pub(super) struct Schedule {
     is_rate_limited: bool,
     /// The attempts that are left, once the receiver has accepted another change.
     last_attempts: Option<u8>,
+    /// How many other changes the receiver has accepted while this one was overdue.
+    others_accepted: usize,
 }
 
 impl Schedule {
@@ -59,14 +62,25 @@ impl Schedule {
             is_overdue: false,
             is_rate_limited: false,
             last_attempts: None,
+            others_accepted: 0,
         }
     }
 
-    pub(super) fn on_failed(&mut self, failed: &FailedAttempt, now: Instant) -> Verdict {
+    /// Records a failed attempt. `failing` is the number of changes that fail, including this one.
+    pub(super) fn on_failed(
+        &mut self,
+        failed: &FailedAttempt,
+        failing: usize,
+        now: Instant,
+    ) -> Verdict {
         self.is_rate_limited = failed.kind == FailureKind::RateLimit;
+        if self.is_rate_limited {
+            self.on_outage();
+        }
+
         self.last_attempts = match self.last_attempts {
-            _ if self.is_rate_limited => None,
-            Some(1) => return Verdict::GiveUp,
+            Some(1) if self.others_accepted >= failing => return Verdict::GiveUp,
+            Some(1) => None,
             attempts => attempts.map(|attempts| attempts - 1),
         };
 
@@ -96,16 +110,22 @@ impl Schedule {
 
     /// Starts the last attempts of an overdue change, because the receiver has accepted another.
     pub(super) fn on_other_accepted(&mut self) {
-        if self.is_overdue && !self.is_rate_limited && self.last_attempts.is_none() {
+        if !self.is_overdue || self.is_rate_limited {
+            return;
+        }
+
+        self.others_accepted += 1;
+        if self.last_attempts.is_none() {
             self.last_attempts = Some(LAST_ATTEMPTS);
             self.backoff = BACKOFF_MIN;
             self.skip_backoff();
         }
     }
 
-    /// Ends the last attempts, because the receiver is down again.
+    /// Ends the last attempts and forgets the acceptances, because the receiver is down again.
     pub(super) fn on_outage(&mut self) {
         self.last_attempts = None;
+        self.others_accepted = 0;
     }
 
     /// Makes the retry due as soon as the receiver allows it.
@@ -123,7 +143,7 @@ mod tests {
     /// Fails the next `attempts`, each when it is due. Returns whether the change was given up.
     fn is_given_up(schedule: &mut Schedule, status: u16, attempts: usize) -> bool {
         let failed = FailedAttempt::with_status(status);
-        (0..attempts).any(|_| schedule.on_failed(&failed, schedule.due_at) == Verdict::GiveUp)
+        (0..attempts).any(|_| schedule.on_failed(&failed, 1, schedule.due_at) == Verdict::GiveUp)
     }
 
     fn overdue(status: u16) -> Schedule {

@@ -34,7 +34,7 @@ impl FromStr for WebhookUrl {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const INVALID: &str = "write https://HOST/PATH or https://USER:PASSWORD@HOST/PATH, and \
-            percent-encode any /, ? or # in the password";
+            percent-encode any /, ? or # in the password, and any @ after the host";
 
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
         let scheme = scheme.to_ascii_lowercase();
@@ -49,6 +49,15 @@ impl FromStr for WebhookUrl {
         // `Uri` accepts any text as a port, such as the start of a password with a `/`.
         let host = uri.host().unwrap_or_default();
         if host.is_empty() || host != address && uri.port().is_none() {
+            return Err(INVALID);
+        }
+
+        // The start of such a password can also be a valid port, and that of a token a valid host.
+        let has_cut_credentials = match uri.port() {
+            Some(_) => path.contains('@'),
+            None => uri.path().replace("/@", "").contains('@'),
+        };
+        if has_cut_credentials {
             return Err(INVALID);
         }
 
@@ -138,5 +147,13 @@ mod tests {
         {
             assert!(text.parse::<WebhookUrl>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn credentials_are_not_mistaken_for_a_host_and_a_path() {
+        for text in ["http://u:12/pw@host/", "http://u:12?pw@host/", "http://to/ken@host/"] {
+            assert!(text.parse::<WebhookUrl>().is_err(), "{text}");
+        }
+        assert!("http://host/a%40b?to=a@b".parse::<WebhookUrl>().is_ok());
     }
 }
