@@ -61,6 +61,7 @@ fn after_random_kills_every_restored_state_equals_the_state_at_its_cursor() {
     ] {
         eprintln!("restoring {flags:?}");
         let (expected, restored) = (SalesState::at(&node, reaches), archive.restored(name, flags));
+        restored.cli(&["raft", "take-over", "--yes"]).ok();
         expected.assert_is_served_by(&restored, &shop.grabs());
         expected.assert_limits_hold_in(&restored);
     }

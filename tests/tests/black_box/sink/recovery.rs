@@ -126,11 +126,13 @@ fn rebuilds_the_state_at_its_cursor(database: &Database) {
     assert_eq!(import(&rebuilt.node, 150)["outcome"], "exists");
     let view = rebuilt.node.promotion_by_id("imported").view();
     assert_eq!([&view["imported_quantity"], &view["remaining"]], [150, 150]);
-    // It has the default prefix, and knows that the creation did not state it.
+    // It has the default prefix, which a repeated creation may omit or state.
     let mut stated = household.clone();
     stated["limits"]["ipv6_prefix"] = 64.into();
     let repeated = rebuilt.node.post("/v1/promotions", &household).expect(200);
     assert_eq!(repeated["limits"]["ipv6_prefix"], 64);
+    rebuilt.node.post("/v1/promotions", &stated).expect(200);
+    stated["limits"]["ipv6_prefix"] = 56.into();
     rebuilt.node.post("/v1/promotions", &stated).refused(409, "promotion_exists");
     // The tables have no plans. The import adopts again, and then keeps an edit by hand.
     assert_eq!(import_plan(&rebuilt.node), json!(["exists", true]));
