@@ -28,6 +28,7 @@ pub mod file;
 #[cfg(any(test, fuzzing))]
 mod fuzz_tests;
 mod headings;
+mod literal_terms;
 pub mod plan;
 mod preview;
 pub mod questions;
@@ -173,10 +174,14 @@ pub struct Sheet {
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
+    if let (None, Some(saved)) = (&options.mapping.encoding, &options.saved.encoding) {
+        file::check_saved_encoding(bytes, saved)?;
+    }
+
     let guess = if options.encoding().is_none() { file::guess_encoding(bytes) } else { None };
     read_with(bytes, options, guess).map_err(|error| match guess {
-        Some(guess) => SheetError::AfterGuess(Box::new(error), guess),
-        None => error,
+        Some(guess) if error != SheetError::Empty => SheetError::AfterGuess(Box::new(error), guess),
+        _ => error,
     })
 }
 
@@ -241,6 +246,17 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
         // The first row reports all unread notes and sheets. Each later row reports only one sample
         // per kind of warning.
         shared.dedup_by_key(|unread| unread.code);
+    }
+
+    // The short line may itself be a note or be filtered out, so the last row gets the question.
+    if table.has_short_last_line() {
+        if let Some(last) = rows.last_mut() {
+            last.warn(Warning::ShortLastLine);
+            last.ask(Question::ShortLastLine);
+        } else if options.plan().is_some() {
+            let reason = "its last line is short, so it may be cut off".to_owned();
+            return Err(SheetError::Damaged(reason));
+        }
     }
 
     let plan = SheetPlan::read(&mut rows, &table, mentions);

@@ -58,7 +58,7 @@ pub struct Row {
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub cell_warnings: Vec<Warning>,
-    /// The price has a currency that neither the row's cells nor their headings name.
+    /// Neither the sale price, nor its heading, nor a currency cell names its currency.
     #[serde(skip)]
     pub has_implied_currency: bool,
     /// The table has a column of sale prices, and the row's cell is empty.
@@ -114,7 +114,7 @@ pub struct Unread {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heading: Option<String>,
     pub(crate) text: String,
-    /// It is a note above the headings, which raises no question.
+    /// It is a note in the first row, above the headings, which raises no question.
     #[serde(skip)]
     pub(crate) is_title: bool,
 }
@@ -174,17 +174,6 @@ impl Row {
             .unwrap_or(&Value::Null)
     }
 
-    /// Whether importing the row creates a sale with the price 0, or lowers a price to 0.
-    pub fn makes_free(&self) -> bool {
-        let is_free =
-            |change: &Value| change["field"] == "price.promotion_cents" && change["new"] == 0;
-        match self.outcome {
-            Outcome::Valid => self.term("price")["promotion_cents"] == 0,
-            Outcome::Changed => self.changes.iter().any(is_free),
-            _ => false,
-        }
-    }
-
     /// Whether importing the row may change its promotion or its plan.
     pub fn is_pending(&self) -> bool {
         let is_changed = matches!(self.outcome, Outcome::Valid | Outcome::Changed);
@@ -210,14 +199,15 @@ impl Row {
             let implied = self.term("price")["currency"].as_str().unwrap_or_default();
             let detail = format!(
                 "the promotion is in {current}, not in {implied}: import it in {current}, or write \
-                 {implied} in the row or its heading to change the currency"
+                 {implied} in the sale price or its heading to change the currency"
             );
+            self.changes.clear();
             return self.refuse("other_currency", &detail);
         }
 
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
             self.warnings = Warning::of_changes(promotion, &self.changes, now);
-            self.warnings.append(&mut self.cell_warnings);
+            self.warnings.extend(&self.cell_warnings);
             // Without a column of SKUs, an existing promotion keeps its own.
             if outcome == Outcome::Changed && promotion.get("sku_ids").is_none() {
                 self.warnings.retain(|warning| *warning != Warning::NoSku);
@@ -267,6 +257,11 @@ impl Row {
             "" => format!("{cell} ({heading}) is empty: the row {reason}"),
             _ => format!("{cell} ({heading}): {text:?} {reason}"),
         };
+
+        // One cell can be both the id and the SKU.
+        if self.problems.iter().any(|problem| problem.detail == detail) {
+            return;
+        }
 
         self.outcome = Outcome::Refused;
         self.problems.push(RowProblem {

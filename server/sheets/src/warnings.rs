@@ -42,7 +42,7 @@ pub enum Warning {
     SpaceInNumber,
     #[error("looks like the total of the rows above")]
     LooksLikeTotal,
-    #[error("is on a short last line (the file may be cut off)")]
+    #[error("is on or before a short last line (the file may be cut off)")]
     ShortLastLine,
     #[error("has a quoted cell that may contain other rows (check the quotation marks)")]
     QuotedLineBreak,

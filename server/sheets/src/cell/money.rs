@@ -18,7 +18,7 @@ pub(crate) type Codes = &'static str;
 #[rustfmt::skip]
 const SIGNS: [(&str, &str); 21] = [
     ("¥", "CNY|JPY"), ("元", "CNY|HKD|TWD|MOP"), ("rmb|yuan|人民币|人民币元|人民幣", "CNY"),
-    ("€|欧元|歐元|euro|euros", "EUR"), ("£|英镑|英鎊", "GBP"), ("円|日元|日圓", "JPY"),
+    ("€|欧元|歐元|euro|euros", "EUR"), ("£|英镑|英鎊", "GBP"), ("円|日元|日圓|yen", "JPY"),
     ("hk$|港币|港幣|港元", "HKD"), ("nt$|台币|新台币|台幣|新台幣|臺幣|新臺幣", "TWD"),
     ("us$|美元|美金", "USD"), ("rm", "MYR"), ("s$", "SGD"), ("a$", "AUD"),
     ("r$", "BRL"), ("rp", "IDR"), ("฿|泰铢", "THB"), ("₩|￦|원", "KRW"), ("₹", "INR"), ("₫", "VND"),
@@ -120,12 +120,18 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
     let (before, number, after) = parts(&text);
     let (factor, after) = factor_in_column(after, column);
 
+    let unknown = |sign: &str| {
+        let mut error = invalid();
+        if !number.is_empty() {
+            error.reason = format!("{}: {sign:?} is not a known currency sign", error.reason);
+        }
+        error
+    };
     let named = [before, after]
         .into_iter()
         .filter(|sign| !sign.is_empty())
-        .map(codes_of)
-        .collect::<Option<Vec<&str>>>()
-        .ok_or_else(invalid)?;
+        .map(|sign| codes_of(sign).ok_or_else(|| unknown(sign)))
+        .collect::<Parsed<Vec<&str>>>()?;
 
     if column.is_minor && !named.is_empty() {
         let reason = "has a currency sign in a column of cents: write the cents as a plain number";
@@ -142,8 +148,8 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
     }
 
     let mut stated_codes = named.iter().chain(&column.currencies);
-    if !stated_codes.all(|codes| is_one_of(currency, codes)) {
-        let reason = format!("is not in {currency}: state its currency, such as USD");
+    if let Some(codes) = stated_codes.find(|codes| !is_one_of(currency, codes)) {
+        let reason = format!("is in {}, not in {currency}", codes.replace('|', " or "));
         return Err(CellError::new("unclear_currency", reason));
     }
 

@@ -39,6 +39,8 @@ pub struct Unit {
     /// One entry for each currency sign in the heading. It lists the sign's possible currency
     /// codes, separated by `|`.
     pub(crate) currencies: Vec<&'static str>,
+    /// The `currencies` come from the user's mapping, and not from the heading.
+    pub(crate) has_mapped_currency: bool,
     pub duration_ms: Option<u64>,
     pub zone: Option<TimeZone>,
     /// The name of an unknown currency or time zone in the heading. Every cell that needs this

@@ -12,6 +12,7 @@ pub(super) use grid::{
     Cells, Grid, Oddity, Shown, Strike, cell_name, column_letters, parse_cell_name,
 };
 pub use json::has_lines as has_json_lines;
+pub(super) use text::check_saved_encoding;
 pub use text::{BYTE_ORDER_MARK, Guess, decode};
 
 use super::headings::{Fit, Score, Scorer};

@@ -37,6 +37,21 @@ pub(super) fn guess(bytes: &[u8]) -> Option<Guess> {
     (encoding != UTF_8).then(|| Guess(encoding.name()))
 }
 
+/// Fails if the encoding that a mapping has saved for an earlier file would garble UTF-8. Such a
+/// file may by chance be in that encoding, so only the user can decide.
+pub(crate) fn check_saved_encoding(bytes: &[u8], name: &str) -> Result<()> {
+    let is_used = Encoding::for_bom(bytes).is_none();
+    let is_other = Encoding::for_label(name.as_bytes()) != Some(UTF_8);
+    if is_used && is_other && !bytes.is_ascii() && str::from_utf8(bytes).is_ok() {
+        let reason = format!(
+            "the mapping's encoding is {name}, but the file is valid UTF-8: remove the encoding \
+             from the mapping, or pass --encoding"
+        );
+        return Err(SheetError::InvalidMapping("encoding", reason));
+    }
+    Ok(())
+}
+
 /// Decodes a file as its byte-order mark says, or else as UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
     decode_as(bytes, None)
@@ -52,7 +67,8 @@ pub(super) fn decode_as<'a>(bytes: &'a [u8], name: Option<&str>) -> Result<Cow<'
 
     let (text, used, has_errors) = encoding.decode(bytes);
     if text.contains('\0') {
-        Err(SheetError::OtherKind("binary data, or UTF-16 without a byte-order mark"))
+        let kind = "binary data, or UTF-16 without a byte-order mark (which needs --encoding)";
+        Err(SheetError::OtherKind(kind))
     } else if has_errors {
         Err(SheetError::Damaged(format!("its text is not valid {}", used.name())))
     } else {

@@ -12,16 +12,12 @@ use super::meaning::Meaning;
 use super::notes::Applied;
 use super::{Column, Heading, Table};
 use crate::cell::unit::states_other_unit;
-use crate::cell::{is_error, is_one_of, normalized, shortened, trimmed};
+use crate::cell::{is_error, normalized, shortened, trimmed};
 use crate::file::{cell_name, column_letters};
 use crate::{Result, Row, SheetError, Unread, Warning};
 
 /// The maximum number of notes in a report.
 pub(super) const NOTES_MAX: usize = 50;
-
-/// Phrases that mean "per household". qiang has no such limit, so the column is read as the limit
-/// per account, with a warning.
-const HOUSEHOLDS: &str = "per household|per family|每户|每家|每个家庭";
 
 /// How the columns of a table are read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -180,12 +176,13 @@ impl Table<'_> {
             }
         });
 
+        let title_row = self.grid.rows.keys().next().filter(|row| **row < self.first_row);
         for (code, (row, at), text) in self.notes() {
             let cell = cell_name(at, row);
             let list =
                 if applied.lacks(text) { &mut layout.notes } else { &mut layout.skipped_notes };
             if list.len() < NOTES_MAX && !self.ignores_note(&cell, text) {
-                let is_title = code == Warning::UnreadNote && row < self.first_row;
+                let is_title = code == Warning::UnreadNote && Some(&row) == title_row;
                 list.push(Unread { is_title, ..Unread::new(code, Some(cell), None, text) });
             }
         }
@@ -246,10 +243,7 @@ impl Table<'_> {
         let measure = field.measure()?;
 
         let strike = self.grid.style(self.heading_row, column.at).strike;
-        let is_close = |phrase: &str| field == Field::PerPin && is_one_of(phrase, HOUSEHOLDS);
-        let is_other_unit = |phrase: &str| states_other_unit(measure, phrase) && !is_close(phrase);
-
-        if meaning.unknown.iter().any(|phrase| is_other_unit(phrase)) {
+        if meaning.unknown.iter().any(|phrase| states_other_unit(measure, phrase)) {
             Some(ColumnProblem::UnknownWords)
         } else if self.grid.hidden_columns.iter().any(|range| range.contains(&column.at)) {
             Some(ColumnProblem::Hidden)

@@ -35,9 +35,9 @@ use serde_json::Value;
 
 use super::cell::time::DateOrders;
 use super::cell::{
-    CellError, Parsed, is_none, is_one_of, normalized, number, shortened, trimmed, unguarded,
+    CellError, Parsed, is_none, is_one_of, money, normalized, number, shortened, trimmed, unguarded,
 };
-use super::file::{Cells, Grid, Guess, cell_name, column_letters};
+use super::file::{Cells, Grid, Guess, Oddity, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
 use locate::Candidate;
 use mapping::{is_same, matches};
@@ -79,8 +79,10 @@ pub(super) struct Table<'a> {
     /// Empty if each id is the text of its cell.
     pub(super) id_parts: Vec<IdPart>,
     pub(super) date_orders: DateOrders,
-    /// Whether any row has an original price.
-    pub(super) has_original_prices: bool,
+    /// The unread columns that have no values, or only prices of 0.
+    pub(super) vacant_columns: Vec<u32>,
+    /// The unread columns whose values are all currencies.
+    pub(super) currency_columns: Vec<u32>,
     /// See [`Mapping::current_stock`].
     pub(super) is_current_stock: bool,
     pub(super) is_export: bool,
@@ -141,7 +143,8 @@ impl<'a> Table<'a> {
             suggestions: Vec::new(),
             id_parts: Vec::new(),
             date_orders: DateOrders::default(),
-            has_original_prices: false,
+            vacant_columns: Vec::new(),
+            currency_columns: Vec::new(),
             is_current_stock: options.mapping.current_stock,
             is_export,
             lookups: RefCell::default(),
@@ -154,9 +157,19 @@ impl<'a> Table<'a> {
         let cells = table.columns.iter().filter(is_time).flat_map(|column| table.values(column.at));
         table.date_orders = DateOrders::of(options.date_order(), cells);
 
-        table.has_original_prices = table
-            .column(Field::OriginalPrice)
-            .is_some_and(|column| table.values(column.at).next().is_some());
+        let is_currency = |cell| money::codes_of(&normalized(cell)).is_some();
+        for heading in &table.headings {
+            let at = heading.at;
+            if !table.is_unread(at) {
+                continue;
+            }
+
+            if table.values(at).next().is_none() || table.has_only_zero_prices(heading) {
+                table.vacant_columns.push(at);
+            } else if table.values(at).all(is_currency) {
+                table.currency_columns.push(at);
+            }
+        }
         Ok(table)
     }
 
@@ -199,6 +212,18 @@ impl<'a> Table<'a> {
         }
     }
 
+    /// Whether the file ends within a line, unless the user has left that line out as a note.
+    pub(super) fn has_short_last_line(&self) -> bool {
+        let width = self.grid.rows[&self.heading_row].fields;
+        self.grid.rows.last_key_value().is_some_and(|(row, cells)| {
+            let is_ignored =
+                |(at, text): &(u32, String)| self.ignores_note(&cell_name(*at, *row), text);
+            cells.oddity == Some(Oddity::Unterminated)
+                && cells.fields < width
+                && !cells.filled.iter().all(is_ignored)
+        })
+    }
+
     /// Whether the row is that of a deleted promotion in an export.
     pub(super) fn is_deleted(&self, row: u32) -> bool {
         let says_deleted = |heading: &Heading| {
@@ -230,6 +255,11 @@ impl<'a> Table<'a> {
                 .split_once(['=', '＝'])
                 .ok_or_else(|| invalid(format!("{filter:?} has no =")))?;
             let is_negated = name.ends_with(['!', '！']);
+
+            // A garbled cell differs from every value, so it would pass.
+            if is_negated && !values.is_ascii() && self.doubtful_encoding.is_some() {
+                return Err(invalid(format!("{filter:?} may be compared with garbled text")));
+            }
 
             let [at] = self.named(name.trim_end_matches(['!', '！']), "where")?[..] else {
                 return Err(invalid(format!("several columns match {filter:?}")));
@@ -342,9 +372,9 @@ impl<'a> Table<'a> {
     }
 
     /// Builds a mapping for saving, so that later files with these headings are read in the same
-    /// way. The mapping ignores the columns and notes that are unread now, except a column that
-    /// looks like a term. It identifies each note by its text and not by its cell, because in
-    /// another file the same cell may state a unit.
+    /// way. The mapping ignores the columns and notes that are unread now, except a column that may
+    /// be a term. It identifies each note by its text and not by its cell, because in another file
+    /// the same cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
         let flags = &self.options.mapping;
         let saved = &self.options.saved;
@@ -367,11 +397,12 @@ impl<'a> Table<'a> {
             column.meaning.assigned.is_some() || !self.suggestions.iter().any(is_rival)
         };
 
-        // An empty column gets no suggestion, but the next file may fill it.
+        // The next file may fill a vacant column, or have another currency.
         let is_open_term = |heading: &Heading| {
-            let is_empty_term =
-                self.values(heading.at).next().is_none() && is_shop_heading(&heading.text, None);
-            self.is_unread(heading.at) && (self.suggestion(heading.at).is_some() || is_empty_term)
+            let at = &heading.at;
+            self.is_unread(*at) && self.suggestion(*at).is_some()
+                || self.vacant_columns.contains(at)
+                || self.currency_columns.contains(at)
         };
         let unread = self
             .headings

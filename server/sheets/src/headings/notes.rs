@@ -24,15 +24,9 @@ const MARKERS: &str = "单位|币种|货币|时区|为|為|以|按|是|!| in | a
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
 
-/// Headings that end like the `UNIT_HEADINGS`, but refer to a company's department.
-const DEPARTMENTS: &str = "business unit|operating unit|org unit|业务单位|填报单位|供货单位";
-
 /// Names of time zones that qiang cannot apply.
 const OTHER_ZONES: &str = "pst|pdt|est|edt|cdt|mst|cet|cest|bst|jst|kst|ist|aest|pacific time|\
     eastern time|美东时间|美西时间|太平洋时间|日本时间|东京时间|伦敦时间";
-
-/// Words that show that a note is about times.
-const TIME_WORDS: &str = "time|timezone|zone|date|hour|start|end|schedule|all|everything|时";
 
 /// Words that make a discount a range or conditional, such as "up to". Such a discount cannot be
 /// checked against a single price.
@@ -77,25 +71,23 @@ impl<'a> Applied<'a> {
     /// Whether a note states a unit, currency, discount or time zone that the import does not use.
     pub(super) fn lacks(&self, note: &str) -> bool {
         let text = normalized_note(note);
-
-        // "Spring in Europe/Paris" names a place, and "Times in Europe/Paris" a time zone.
-        let has_place = text.contains(" in ") && !mentions(&text, TIME_WORDS);
-        let is_place = |phrase: &str| has_place && phrase.contains('/');
-        phrases(&text).iter().any(|phrase| !is_place(phrase) && self.lacks_unit(phrase))
+        phrases(&text).iter().any(|phrase| self.lacks_unit(phrase))
             || discount(&text).is_some_and(|figure| self.lacks_discount(figure))
     }
 
     /// Whether an unread column, such as 结算货币 (currency) or 折扣 (discount), states a unit,
     /// currency, discount or time zone that the import does not use.
     pub(super) fn lacks_column(&self, heading: &Heading) -> bool {
-        let Some(note) = column_note(heading, self.table.values(heading.at).next()) else {
+        let note = column_note(heading, self.table.values(heading.at).next());
+        if note.is_none() && !self.table.currency_columns.contains(&heading.at) {
             return false;
-        };
+        }
 
         // The first value stands for the column, but any row may have another currency.
         let values: HashSet<&str> = self.table.values(heading.at).collect();
         let mut currencies = values.iter().filter_map(|value| money::codes_of(&normalized(value)));
-        self.lacks(&note) || currencies.any(|codes| self.lacks_currency(codes))
+        note.is_some_and(|note| self.lacks(&note))
+            || currencies.any(|codes| self.lacks_currency(codes))
     }
 
     fn lacks_unit(&self, phrase: &str) -> bool {
@@ -175,8 +167,6 @@ impl<'a> Applied<'a> {
 fn column_note(heading: &Heading, value: Option<&str>) -> Option<String> {
     let name = normalized(&heading.text);
     match value {
-        // A department's name may look like a currency, such as CAD.
-        Some(_) if is_one_of(&name, DEPARTMENTS) => None,
         Some(value) if UNIT_HEADINGS.split('|').any(|word| name.ends_with(word)) => {
             Some(format!("{name}:{value}"))
         }

@@ -244,6 +244,10 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
         }
     }
 
+    let mapped = &assignment.meaning.unit.currencies;
+    meaning.unit.has_mapped_currency =
+        !mapped.is_empty() && *mapped != unit_in(&heading.text, Measure::Money).currencies;
+
     meaning.unknown.clear();
     // Times are never read in another zone than the one that their heading names.
     if meaning.field.measure() == Some(Measure::Time) {

@@ -34,8 +34,8 @@ const END_WORDS: &str = "end|ending|until|till|close|deadline|bis|fin|结束|截
 const PRICE_WORDS: &str = "price|preis|prix|precio|价|価格";
 
 /// Words in the headings of what the goods cost the shop.
-const COSTS: &str = "cost|wholesale|supply|purchase|ek|ekpreis|einkauf|einkaufspreis|\
-    einstandspreis|achat|compra|costo|coste|成本|进价|进货|采购|供货|结算|批发|仕入|原価";
+const COSTS: &str = "cost|wholesale|supply|supplier|vendor|buying|purchase|purchasing|ek|ekpreis|\
+    einstandspreis|achat|compra|costo|coste|成本|进价|进货|拿货|采购|供货|结算|批发|仕入|原価";
 
 /// Words in the headings of other amounts that no buyer pays for the goods.
 const OTHER_AMOUNTS: &str = "commission|shipping|tax|fee|margin|weight|length|width|height|佣金|运费|\
@@ -65,6 +65,13 @@ impl Table<'_> {
                     CURRENT_STOCK.split('|').any(|name| key(name) == key(&heading.text));
             }
         }
+    }
+
+    /// Whether a column of prices has only 0, which a shop's export has for "no special price".
+    pub(super) fn has_only_zero_prices(&self, heading: &Heading) -> bool {
+        let name = normalized(&heading.text);
+        let is_price = PRICE_WORDS.split('|').any(|word| name.contains(word));
+        is_price && self.values(heading.at).all(|cell| amount(cell) == Some(0))
     }
 
     /// Whether a field's column has the heading of a shop system, however it was chosen.
@@ -258,10 +265,11 @@ impl<'a> Search<'a> {
             && (mentions(&name, PRICE_WORDS) || self.mostly(heading.at, has_form))
     }
 
-    /// Rules out a cost, and a column of zeros, which a shop's export has for "no special price".
+    /// Rules out a cost, and a column of zeros.
     fn may_be_price(&self, at: u32) -> bool {
         let name = normalized(&split_camel_case(&self.table.heading(at).text));
-        !mentions(&name, COSTS) && self.table.values(at).any(|cell| amount(cell) != Some(0))
+        let is_cost = mentions(&name, COSTS) || name.contains("einkauf");
+        !is_cost && self.table.values(at).any(|cell| amount(cell) != Some(0))
     }
 
     /// Whether column `at` has a lower amount than `other` in some row, and a higher one in none.

@@ -9,7 +9,6 @@ use super::RowReader;
 use crate::cell::{CellError, Written, money, number};
 use crate::file::{Oddity, Shown, Strike};
 use crate::headings::Column;
-use crate::questions::Question;
 use crate::warnings::Warning;
 
 const HIDDEN_ROW: &str = "the row is hidden or filtered out: unhide it to import it, or skip it";
@@ -48,10 +47,6 @@ impl RowReader<'_> {
             Some(Oddity::Hidden) => self.row.refuse("hidden_row", HIDDEN_ROW),
             Some(Oddity::QuotedRows) => self.row.refuse("stray_quote", STRAY_QUOTE),
             Some(Oddity::QuotedLine) => self.row.warn(Warning::QuotedLineBreak),
-            Some(Oddity::Unterminated) if fields < width => {
-                self.row.warn(Warning::ShortLastLine);
-                self.row.ask(Question::ShortLastLine);
-            }
             _ => {}
         }
     }

@@ -6,8 +6,11 @@ use qiang_api::fields::Field;
 
 use super::RowReader;
 use super::times::Schedule;
-use crate::cell::money::{self, Codes, codes_of, only_code, signs_in};
+use crate::cell::money::{self, codes_of, only_code, signs_in};
 use crate::cell::{CellError, is_one_of, normalized};
+
+/// The currencies besides GBP that are written with `£`.
+const OTHER_POUNDS: &str = "EGP|FKP|GIP|LBP|SDG|SHP|SSP|SYP";
 
 impl RowReader<'_> {
     /// The row's currency. Refuses the row if nothing states one.
@@ -20,15 +23,34 @@ impl RowReader<'_> {
             return self.read(Field::Currency, |cell, _| money::currency(cell));
         }
 
-        let mut signs = self.price_signs();
+        let (price, unit) = self.given(Field::Price)?;
+        let users_currency = self.table.options.currency.as_deref();
+        let mut signs = signs_in(price);
         signs.extend(cell_sign);
-        let with_heading = [&signs, self.heading_of_original_prices()].concat();
-        if let Some(code) = only_code(&signs).or_else(|| only_code(&with_heading)) {
+        let in_cells = only_code(&signs);
+        signs.extend(&unit.currencies);
+
+        if let Some(code) = in_cells.or_else(|| only_code(&signs)) {
+            if let Some(pound) = users_currency.filter(|other| is_one_of(other, OTHER_POUNDS))
+                && code == "GBP"
+                && !price.contains(code)
+            {
+                let reason = format!("may be in GBP or in {pound}: remove the £, or write GBP");
+                self.refuse(Field::Price, &CellError::new("unclear_currency", reason));
+                return None;
+            }
+            self.row.has_implied_currency = in_cells.is_none() && unit.has_mapped_currency;
             return Some(code.to_owned());
         }
 
+        // An original price in another currency than the user's is refused when it is read.
+        if let Some((original, unit)) = self.given(Field::OriginalPrice) {
+            signs.extend(signs_in(original));
+            signs.extend(&unit.currencies);
+        }
         self.row.has_implied_currency = true;
-        let implied = self.table.options.currency.clone().or_else(|| self.sale_currency(schedule));
+        let stated = users_currency.or_else(|| only_code(&signs)).map(str::to_owned);
+        let implied = stated.or_else(|| self.sale_currency(schedule));
         let (field, reason) = match implied {
             Some(code) if cell_sign.is_none_or(|sign| is_one_of(&code, sign)) => return Some(code),
             Some(code) => (Field::Currency, format!("is not {code}: write the currency's code")),
@@ -38,22 +60,11 @@ impl RowReader<'_> {
         None
     }
 
-    /// The currency signs in the row's prices, and in the headings of those prices.
-    fn price_signs(&self) -> Vec<Codes> {
-        [Field::OriginalPrice, Field::Price]
-            .into_iter()
-            .filter_map(|field| self.given(field))
-            .flat_map(|(cell, unit)| unit.currencies.iter().copied().chain(signs_in(cell)))
-            .collect()
-    }
-
-    /// The currency signs in the heading of the original prices. They also count for a row without
-    /// one, unless no row has one. An empty column may be left over from a template.
-    fn heading_of_original_prices(&self) -> &[Codes] {
-        match self.table.column(Field::OriginalPrice) {
-            Some(column) if self.table.has_original_prices => &column.meaning.unit.currencies,
-            _ => &[],
-        }
+    /// Whether a cell names the currency that the row's price has got.
+    pub(super) fn has_currency(&self, cell: &str) -> bool {
+        let currency = self.promotion["price"]["currency"].as_str();
+        let codes = codes_of(&normalized(cell));
+        currency.zip(codes).is_some_and(|(currency, codes)| is_one_of(currency, codes))
     }
 
     /// The currency of the sale that the row corrects. Of several slots, that is the next one.

@@ -121,7 +121,6 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         };
 
         for mut row in rows {
-            keep_literal_terms(&mut row, table);
             if !mentions.get(&number).is_some_and(|mention| mention.frees_id) {
                 used_ids.claim(&mut row, table);
             }
@@ -142,38 +141,6 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         row.problems.clear();
     }
     Ok(result)
-}
-
-/// Gives a row the [literal terms](Row::literal_terms) that its promotion has, if the import may
-/// not change that promotion. The row would otherwise be refused, although no cell has changed.
-fn keep_literal_terms(row: &mut Row, table: &Table<'_>) {
-    let (Some(id), Some(promotion)) = (&row.promotion_id, &mut row.promotion) else {
-        return;
-    };
-    // A plan leaves ended promotions alone by itself.
-    if row.literal_terms.is_empty() || table.options.plan().is_some() {
-        return;
-    }
-
-    let is_fixed = |existing: &&Value| !table.options.update || existing["state"] == "ended";
-    let Some(existing) = table.existing(id).filter(is_fixed) else {
-        return;
-    };
-
-    for (pointer, literal) in &row.literal_terms {
-        if existing.pointer(pointer) == Some(literal) {
-            let names = pointer.split('/').skip(1);
-            *names.fold(&mut *promotion, |value, name| &mut value[name]) = literal.clone();
-        } else if existing["state"] == "ended"
-            && existing["starts_at"] == promotion["starts_at"]
-            && promotion
-                .pointer(pointer)
-                .is_some_and(|term| !term.is_null() && existing.pointer(pointer) != Some(term))
-        {
-            // The term was edited, so it does not show how the first import read the cell.
-            row.outcome = Outcome::Ended;
-        }
-    }
 }
 
 /// The state of reading one row.
@@ -265,6 +232,10 @@ impl<'a> RowReader<'a> {
                 Some(_) if table.suggestion(at).is_some() => {
                     self.row.warn(Warning::UnreadTerm);
                     (Warning::UnreadRemark, Question::UnreadTerm)
+                }
+                Some(_) if table.vacant_columns.contains(&at) => continue,
+                Some(_) if table.currency_columns.contains(&at) && self.has_currency(text) => {
+                    continue;
                 }
                 Some(_) => (Warning::UnreadRemark, Question::UnreadContent),
                 None if table.ignores_note(&cell_name(at, row), text) => continue,

@@ -6,7 +6,7 @@
 
 use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
@@ -18,6 +18,8 @@ use crate::file::cell_name;
 use crate::headings::PERIODS;
 use crate::plan::YearKey;
 use crate::{Result, SheetError, Warning};
+
+const YEAR: SignedDuration = SignedDuration::from_hours(365 * 24);
 
 /// A time, with the field under which its errors are reported.
 type FieldAndTime = Option<(Field, Written)>;
@@ -73,7 +75,14 @@ impl RowReader<'_> {
             !self.table.id_parts.is_empty() || time::time_of(&sale["starts_at"]) == start
         });
 
-        if !self.has_new_year || has_sale || end.is_none_or(|end| end > options.now) {
+        // A sale that has begun is also ignored if it is old, and may be meant to begin a year later
+        // if it would still end after that.
+        let has_doubtful_start = start.zip(end).is_some_and(|(start, end)| {
+            options.now.duration_since(start) > HALF_YEAR
+                || start <= options.now && end.duration_since(start) > YEAR
+        });
+        let is_past = has_doubtful_start || end.is_some_and(|end| end <= options.now);
+        if !self.has_new_year || has_sale || !is_past {
             return Ok(schedule);
         }
 

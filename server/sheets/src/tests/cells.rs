@@ -9,11 +9,13 @@ use crate::warnings::Warning;
 /// at `pointer` in the promotion or the code of the refusal.
 #[track_caller]
 fn check(heading: &str, pointer: &str, cases: &[(&str, Value)]) {
-    let other = if pointer.starts_with("/price") { "1" } else { "" };
+    let price = if pointer.starts_with("/price") { "1" } else { "" };
+    let is_price = heading.starts_with("活动价") || heading.starts_with("Sale price");
+    let (other, value) = if is_price { ("备注", "") } else { ("活动价", price) };
     for (cells, expected) in cases {
         for cell in cells.split('|') {
             let quoted = cell.replace('"', "\"\"");
-            let file = format!("活动编号,数量,{heading},活动价\nA,1,\"{quoted}\",{other}");
+            let file = format!("活动编号,数量,{heading},{other}\nA,1,\"{quoted}\",{value}");
             let read = match rows(file)[0][1].take() {
                 Value::String(problem) => json!(problem.strip_prefix("C2 ").expect("the cell")),
                 promotion => promotion.pointer(pointer).cloned().unwrap_or_default(),
@@ -65,13 +67,13 @@ fn money() {
         ("", Value::Null),
         ("100\n200", json!("unclear_number")),
     ];
-    check("原价", "/price/original_cents", &amounts);
-    check("原价", "/price/currency", &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))]);
+    check("活动价", "/price/promotion_cents", &amounts);
+    check("活动价", "/price/currency", &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))]);
     let words = [("5", json!("CNY")), ("5 off", json!("not_money"))];
     check("List price (net)", "/price/currency", &words);
     let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
-    check("List price (USD)", "/price/currency", &dollars);
-    for heading in ["原价 USD", "原价（美金，必填）"] {
+    check("Sale price (USD)", "/price/currency", &dollars);
+    for heading in ["活动价 USD", "活动价（美金，必填）"] {
         check(heading, "/price/currency", &[("5", json!("USD"))]);
     }
     let five = [("5", json!(500))];

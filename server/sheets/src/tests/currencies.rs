@@ -39,7 +39,7 @@ fn a_cell_or_an_unambiguous_sign_or_heading_names_a_currency() {
         ("USD", "id,qty,price|a,5,€8|b,5,HK$8元|c,5,RMB 8元", "EUR HKD CNY"),
         ("", "id,qty,price,original price|a,5,8円,¥9", "JPY"),
         ("", "id,qty,price (元)|a,5,NT$8|b,5,¥8", "TWD CNY"),
-        ("", "id,qty,price,original price (日元)|a,5,8,9|b,5,¥8,|c,5,€8,", "JPY JPY EUR"),
+        ("", "id,qty,price,original price (日元)|a,5,8,9|b,5,¥8,9|c,5,€8,", "JPY? JPY? EUR"),
     ]);
 
     let price = |cell| first(&format!("id;qty;price\na;5;{cell}"), &[])["price"].clone();
@@ -62,6 +62,39 @@ fn any_other_price_gets_the_users_currency_or_its_sales_or_is_refused() {
 }
 
 #[test]
+fn a_sign_that_may_not_be_the_sale_prices_currency_does_not_overrule_the_user() {
+    check(&[
+        ("CHF", "id,qty,price,list price (EUR)|a,5,9,20|b,5,€9,20", "refused EUR"),
+        ("USD", "id,qty,price,list price|a,5,9,€20", "refused"),
+        ("EGP", "id,qty,price|a,5,£99|b,5,99 GBP|c,5,99", "refused GBP EGP?"),
+    ]);
+}
+
+#[test]
+fn a_currency_in_a_mapping_is_not_the_rows_own() {
+    let is_implied = |heading: &str| {
+        let read = sheet(format!("id,qty,{heading}\na,5,9\n"), &["promotion_price(EUR)=C"]);
+        read.unwrap().rows[0].has_implied_currency
+    };
+    assert_eq!(["Sale price", "Preis (EUR)"].map(is_implied), [true, false]);
+}
+
+#[test]
+fn a_refused_price_names_its_cause() {
+    let row =
+        |cell: &str| sheet(format!("id,qty,price\na,5,{cell}\n"), &[]).unwrap().rows.remove(0);
+    for (cell, words) in [("99 zł", "\"zł\" is not a known"), ("$9", "or TWD, not in CNY")] {
+        let problems = row(cell).problems;
+        assert!(problems[0].detail.contains(words), "{problems:?}");
+    }
+
+    let mut converted = row("9");
+    let change = json!({"field": "price.currency", "old": "USD", "new": "CNY"});
+    converted.record(Outcome::Changed, vec![change], Timestamp::MIN);
+    assert_eq!((converted.outcome, converted.changes.len()), (Outcome::Refused, 0));
+}
+
+#[test]
 fn a_note_stops_the_import_if_a_price_without_a_currency_would_get_another() {
     check(&[
         ("JPY", "Prices in JPY|id,qty,price|a,5,8|b,5,€8", "JPY? EUR"),
@@ -69,6 +102,9 @@ fn a_note_stops_the_import_if_a_price_without_a_currency_would_get_another() {
         ("CNY", "Prices in JPY|id,qty,price|a,5,¥8", "stops"),
         ("", "Prices in JPY|id,qty,price|old,5,8", "stops"),
         ("CNY", "id,qty,price|a,5,99|b,5,US$8|Overseas prices in USD", "stops"),
+        ("USD", "Prices in yen|id,qty,price|a,5,8", "stops"),
+        ("", "Prices in CHF|id,qty,price,list price|a,5,9,€20", "stops"),
+        ("EUR", "id,qty,price,Währung|a,5,8,EUR|b,5,8,CHF", "stops"),
         ("CNY", "id,qty,price,结算货币|a,5,8,人民币", "CNY?"),
         ("CNY", "id,qty,price,结算货币|a,5,8,人民币|b,5,4,美元", "stops"),
     ]);

@@ -44,6 +44,30 @@ fn an_id_outside_ascii_needs_a_stated_encoding_or_a_known_heading() {
 }
 
 #[test]
+fn a_saved_encoding_does_not_garble_a_later_file_in_utf_8() {
+    let file = "SKU,qty\nKäse,5\n";
+    let mut options = options(&[]);
+    options.saved.encoding = Some("windows-1252".to_owned());
+    let error = sheet_with(file, &options).unwrap_err();
+    assert!(matches!(error, SheetError::InvalidMapping("encoding", _)), "{error}");
+    assert_eq!(sheet_with(format!("\u{feff}{file}"), &options).unwrap().rows[0].id(), "Käse");
+
+    options.mapping.encoding = Some("utf-8".to_owned());
+    assert_eq!(sheet_with(file, &options).unwrap().rows[0].id(), "Käse");
+}
+
+#[test]
+fn a_guess_lets_no_row_pass_a_filter_and_reports_each_cause_once() {
+    let file = GBK.encode("SKU,qty,Status\na,5,下架\nb,5,ok\n").0;
+    let error = sheet(file, &["?Status!=下架"]).unwrap_err().to_string();
+    assert!(error.contains("garbled") && error.contains("--encoding"), "{error}");
+
+    assert_eq!(rows(SHIFT_JIS.encode("SKU,qty\nTS-黒,5\n").0)[0][1], "A2 unclear_encoding");
+    let headings = GBK.encode("活动编号,数量,开始时间,结束时间\n").0;
+    assert_eq!(sheet(headings, &[]).unwrap_err(), SheetError::Empty);
+}
+
+#[test]
 fn an_error_about_the_whole_file_names_the_guess() {
     for text in ["Größe,Stück\na,1\n", r#"{"promotion_id":"Größe für Käufer","quantity":1}"#]
     {

@@ -157,6 +157,7 @@ fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
         ("id,qty,限购数量（每单，必填）\na,9,2", json!({"per_order": 2})),
         ("id,qty,每人限购（不填则不限）\na,9,2", json!({"per_pin": 2})),
         ("id,qty,每人限购（每天）\na,9,2", json!("C1")),
+        ("id,qty,Limit (per household)\na,9,2", json!("C1")),
         ("id,qty,每人限购（每单）\na,9,2", json!("C1")),
     ];
     check("/limits", &limits);

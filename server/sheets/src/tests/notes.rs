@@ -17,7 +17,7 @@ fn placed(note: &str) -> [(String, &'static str); 2] {
 fn a_note_with_a_unit_currency_discount_or_zone_that_is_not_applied_stops_the_import() {
     let notes = "双十一秒杀（金额单位：分）|所有价格以分为单位|单位：万件|单位：打|All prices in USD|\
         Amounts in cents|Prices in pence|Quantities in dozens|价格为美元|以下时间均为美东时间|Times are UTC|\
-        Times in Europe/Paris|Spring sale (Europe/Paris)|Spring in EUR|时区：UTC+05:30|全场8折|全场八五折|折扣：0.8|下单立减 ¥30|半价|Everything 10% OFF|$5 off|10% discount";
+        Times in Europe/Paris|Spring in EUR|时区：UTC+05:30|全场8折|全场八五折|折扣：0.8|下单立减 ¥30|半价|Everything 10% OFF|$5 off|10% discount";
     for (file, cell) in notes.split('|').flat_map(placed) {
         assert_eq!(first(&file, &[]), cell, "{file}");
         assert_eq!(unread(&file, &[&format!("!{cell}")]), [""], "{file}");
@@ -30,8 +30,7 @@ fn any_other_note_gets_a_warning_with_its_text() {
     let notes = "Week 46 deals|小米14新品首发秒杀|3C数码专场|周五会员日秒杀|千元机专场|Made in Japan|\
         双十一秒杀（单位：元）|时间均为北京时间（UTC+8）|填报单位：华东分公司|11月11日 20点场 目标100万元|\
         每人限购2件|活动截止：2127-11-11 22:00|全场6.6折|Up to 70% off|5折起|满100减30|双11折扣活动|\
-        三折叠手机专场|Kick-off for 2 offices|Free shipping over 99 USD|All prices are in CNY|\
-        Spring in Europe/Paris";
+        三折叠手机专场|Kick-off for 2 offices|Free shipping over 99 USD|All prices are in CNY";
     for note in notes.split('|') {
         for (file, cell) in placed(note) {
             assert_eq!(unread(&file, &[]), [format!("{cell} {note}")]);
@@ -46,8 +45,7 @@ fn any_other_note_gets_a_warning_with_its_text() {
 #[test]
 fn an_unread_column_gets_a_warning_in_each_row_that_has_a_value() {
     let columns = "审核结果=不通过|Approved=No|Status=Planned|核定库存=50|确认价=109|卖点=续航30小时|\
-        秒杀价=35|结算货币=人民币|折扣=6.6折|Discount=34% off|单位=件|成本价（USD）=3|x=#N/A|=50|\
-        Business unit=CAD";
+        秒杀价=35|折扣=6.6折|Discount=34% off|单位=件|成本价（USD）=3|x=#N/A|=50";
     for (heading, value) in columns.split('|').filter_map(|pair| pair.split_once('=')) {
         let file = format!("{HEADINGS},{heading}\nb,1,,,,\n{ROW},{value}\n");
         assert_eq!(unread(&file, &[]), [String::new(), format!("F3 {value}")]);
@@ -66,15 +64,6 @@ fn an_unread_column_with_a_unit_that_is_not_applied_stops_the_import() {
         assert_eq!(first(&file, &["-F"])["quantity"], 100, "{file}");
     }
     assert_eq!(first("id,qty,售价,折扣\na,5,100,8折", &[]), "D1");
-}
-
-#[test]
-fn a_limit_per_household_is_read_per_account_with_a_warning() {
-    let file = "id,qty,Limit (per household)\na,5,2";
-    assert_eq!(first(file, &[])["limits"], json!({"per_pin": 2}));
-    assert_eq!(unread(file, &[]), ["C1 Limit (per household)"]);
-    assert_eq!(first("id,qty,Limit (per day)\na,5,2", &[]), "C1");
-    assert_eq!(first("id,qty (per household)\na,5", &[]), "B1");
 }
 
 #[test]

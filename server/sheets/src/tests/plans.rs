@@ -157,6 +157,19 @@ fn a_new_row_that_is_past_only_by_its_guessed_year_is_refused_and_gets_no_mark()
 }
 
 #[test]
+fn a_guessed_start_is_refused_if_its_sale_would_be_ignored_or_may_begin_a_year_later() {
+    for (times, outcome) in [
+        ("9月10日,2127/9/20", Outcome::Refused),
+        ("5月1日,2128/5/5", Outcome::Refused),
+        ("10月1日,6月10日", Outcome::Refused),
+        ("5月30日,2127/6/5", Outcome::Valid),
+    ] {
+        let sheet = read_rows(&format!("M,5,9,{times},,y"), &plan(SlotQuantity::Each));
+        assert_eq!(sheet.rows[0].outcome, outcome, "{times}");
+    }
+}
+
+#[test]
 fn an_end_date_includes_its_day_with_and_without_a_plan() {
     let file = "SKU,qty,start,end\nM,1,2127/11/10,2127/11/10\nT,1,2127/11/10,2127/11/11 0:00\n";
     let saved = serde_json::from_str(r#"{"includes_end_date":false}"#).unwrap();

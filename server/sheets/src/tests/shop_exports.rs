@@ -6,43 +6,48 @@ use super::*;
 const EXPORT: &str = "ID,SKU,Published,Stock,Sale price,Regular price,Date sale price ends\n\
     1,'7310,1,5,9,0.00,2127-11-10\n";
 
-fn woocommerce(update: bool) -> SheetOptions {
-    SheetOptions { saved: Mapping::built_in("woocommerce").unwrap(), update, ..options(&[]) }
+fn woocommerce() -> SheetOptions {
+    SheetOptions { saved: Mapping::built_in("woocommerce").unwrap(), ..options(&[]) }
 }
 
-fn terms(options: &SheetOptions) -> Value {
-    let pointers = ["/sku_ids/0", "/price/original_cents", "/ends_at"];
-    json!(pointers.map(|pointer| each(EXPORT, options, pointer)[0].clone()))
+fn terms(row: &Row) -> Value {
+    json!([row.term("sku_ids")[0], row.term("price")["original_cents"], row.term("ends_at")])
+}
+
+/// The export's row, after a dry run has refused it because of the promotion `known`.
+fn after_conflict(code: &str, known: Value) -> Row {
+    let mut sheet = sheet_with(EXPORT, &woocommerce()).unwrap();
+    assert!(sheet.lookups.is_empty() && sheet.conflicts().is_empty());
+
+    sheet.rows[0].refuse(code, "");
+    assert!(sheet.conflicts().contains("1"));
+    sheet.keep_literal_terms(&HashMap::from([("1".to_owned(), known)]));
+    sheet.rows.remove(0)
 }
 
 #[test]
 fn an_apostrophe_a_zero_and_an_end_date_are_read_as_the_shop_means_them() {
-    assert_eq!(terms(&woocommerce(false)), json!(["7310", null, MIDNIGHT]));
+    let rows = sheet_with(EXPORT, &woocommerce()).unwrap().rows;
+    assert_eq!(terms(&rows[0]), json!(["7310", null, MIDNIGHT]));
 }
 
 #[test]
 fn a_promotion_that_cannot_be_updated_keeps_its_literal_terms() {
     let end = "2127-11-09T16:00:00.000Z";
-    let read = |state: &str, update| {
-        let mut options = woocommerce(update);
-        assert!(sheet_with(EXPORT, &options).unwrap().lookups.contains("1"));
+    for (state, code) in [("ended", "ended"), ("active", "promotion_exists")] {
         let known = json!({"state": state, "sku_ids": ["'7310"], "ends_at": end,
             "price": {"original_cents": 0}});
-        options.existing.insert("1".to_owned(), known);
-        terms(&options)
-    };
-    assert_eq!(read("ended", true), json!(["'7310", 0, end]));
-    assert_eq!(read("active", false), json!(["'7310", 0, end]));
-    assert_eq!(read("active", true), json!(["7310", null, MIDNIGHT]));
+        let row = after_conflict(code, known);
+        assert!(row.is_pending());
+        assert_eq!(terms(&row), json!(["'7310", 0, end]));
+    }
 }
 
 #[test]
 fn a_promotion_that_staff_have_ended_early_is_left_alone() {
-    let mut options = woocommerce(true);
     let known =
         json!({"state": "ended", "sku_ids": ["'7310"], "ends_at": "2127-05-01T00:00:00.000Z"});
-    options.existing.insert("1".to_owned(), known);
-    assert_eq!(sheet_with(EXPORT, &options).unwrap().rows[0].outcome, Outcome::Ended);
+    assert_eq!(after_conflict("ended", known).outcome, Outcome::Ended);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_api::reply::plan_view::PlanAction;
+use qiang_engine::PromotionId;
 use qiang_engine::promotion::Channel;
 use qiang_programs::client::Client;
 use qiang_programs::client::url::url_encode;
@@ -23,6 +24,7 @@ use qiang_sheets::cell::{money, time};
 use qiang_sheets::file::{FileBounds, has_json_lines};
 use qiang_sheets::plan::Planned;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::import_report::{
@@ -43,8 +45,14 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 /// The preview keeps all rows in memory.
 const BOUNDS: FileBounds = FileBounds { rows: 100_000, bytes: 256 << 20 };
 
-/// The most lookups of existing promotions in flight. A sheet may need one for each row.
-const LOOKUPS_AT_ONCE: usize = 32;
+/// The most ids that the list of promotions takes.
+const LOOKUP_IDS_MAX: usize = 100;
+
+/// The size of one lookup's query. A proxy may refuse a request line above 8 KiB.
+const LOOKUP_BYTES_MAX: usize = 7 << 10;
+
+/// The most lookups in flight.
+const LOOKUPS_AT_ONCE: usize = 8;
 
 /// The arguments of `promo import`.
 #[derive(Debug, Args)]
@@ -211,21 +219,46 @@ async fn existing(
     ids: &BTreeSet<String>,
     client: &Client,
 ) -> Result<HashMap<String, Value>, Failure> {
-    let look_up = async |id: &String| {
-        let path = format!("/v1/promotions/{}", url_encode(id));
-        (id.clone(), client.get(&path).await.and_then(|found| found.json()))
-    };
-    let mut results = stream::iter(ids).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE);
+    let parameters: Vec<String> = ids
+        .iter()
+        .filter(|id| id.parse::<PromotionId>().is_ok())
+        .map(|id| format!("promotion_id={}", url_encode(id)))
+        .collect();
+    let longest = parameters.iter().map(String::len).max().unwrap_or_default();
+    let batches = parameters.chunks(LOOKUP_IDS_MAX.min(LOOKUP_BYTES_MAX / (longest + 1)));
+    let mut results = stream::iter(batches)
+        .map(|batch| list_all(batch.join("&"), client))
+        .buffer_unordered(LOOKUPS_AT_ONCE);
 
     let mut existing = HashMap::new();
-    while let Some((id, result)) = results.next().await {
-        match result {
-            Ok(promotion) => _ = existing.insert(id, promotion),
-            Err(Failure::Refused(_)) => {}
-            Err(failure) => return Err(failure),
+    while let Some(promotions) = results.next().await {
+        for promotion in promotions? {
+            let id = promotion["promotion_id"].as_str().unwrap_or_default().to_owned();
+            existing.insert(id, promotion);
         }
     }
     Ok(existing)
+}
+
+/// The promotions that match a query. Large promotions need several pages.
+async fn list_all(query: String, client: &Client) -> Result<Vec<Value>, Failure> {
+    #[derive(Deserialize)]
+    struct Page {
+        promotions: Vec<Value>,
+        next: Option<String>,
+    }
+
+    let mut promotions = Vec::new();
+    let mut path = format!("/v1/promotions?{query}");
+    loop {
+        let page: Page = client.get(&path).await?.read()?;
+        promotions.extend(page.promotions);
+
+        let Some(next) = page.next else {
+            return Ok(promotions);
+        };
+        path = format!("/v1/promotions?{query}&after={}", url_encode(&next));
+    }
 }
 
 /// Whether a row has a cell with channels, valid or not.
@@ -310,6 +343,12 @@ async fn import_sheet(
 
     sheet.extend_pools(options, args.leftovers.prune);
     let mut tally = send(&mut sheet.rows, preview, client).await?;
+    let conflicts = sheet.conflicts();
+    if tally.failed == 0 && !conflicts.is_empty() {
+        sheet.keep_literal_terms(&existing(&conflicts, client).await?);
+        tally = send(&mut sheet.rows, preview, client).await?;
+    }
+
     sheet.find_leftovers(options);
     args.leftovers.drop_pruned_overlaps(&mut sheet);
     sheet.rows.iter_mut().for_each(Row::find_questions);

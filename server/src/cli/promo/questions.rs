@@ -48,11 +48,9 @@ fn other_sales(rows: &[Row]) -> BTreeMap<&str, BTreeSet<String>> {
     by_plan
 }
 
-fn warn_of_terms(free: Vec<String>, endless: Vec<String>) {
-    for (what, ids) in [("without an end", endless), ("with a new price of 0", free)] {
-        if !ids.is_empty() {
-            print_stderr(printable(&format!("warning: sales {what}: {}", listed(ids))));
-        }
+fn warn_of_no_end(ids: Vec<String>) {
+    if !ids.is_empty() {
+        print_stderr(printable(&format!("warning: sales without an end: {}", listed(ids))));
     }
 }
 
@@ -80,19 +78,9 @@ fn promotions(count: usize) -> String {
     format!("{count} promotion{ending}")
 }
 
-fn confirm_free(count: usize, prompt: Prompt) -> Result<(), Failure> {
-    if count == 0 {
-        return Ok(());
-    }
-    prompt.confirm(&format!(
-        "{} will have a sale price of 0. Give these goods away?",
-        promotions(count)
-    ))
-}
-
 /// Prints the warnings that concern the whole sheet, on stderr.
 pub(super) fn warn(rows: &[Row]) {
-    warn_of_terms(ids_of(rows, Row::makes_free), ids_of(rows, leaves_no_end));
+    warn_of_no_end(ids_of(rows, leaves_no_end));
     warn_of_pools(rows);
     for (plan, ids) in other_sales(rows) {
         print_stderr(printable(&format!(
@@ -120,7 +108,7 @@ pub(super) fn list(rows: &[Row], has_confirmed: bool) {
 
     for (question, ids) in ids_by_question {
         let flags = match question {
-            Question::UnreadTerm => "--column, --ignore-column or --accept-suggestions",
+            Question::UnreadTerm => "--column or --ignore-column",
             _ if has_confirmed => continue,
             _ => "--yes",
         };
@@ -146,12 +134,11 @@ pub(super) fn confirm(
 ) -> Result<(), Failure> {
     if rows.iter().any(|row| row.questions.contains(&Question::UnreadTerm)) {
         let reason = "nothing is imported, because a column that looks like a term is not read: \
-                      add --column FIELD=COLUMN, --ignore-column COLUMN or --accept-suggestions";
+                      add --column FIELD=COLUMN or --ignore-column COLUMN";
         return Err(Failure::Usage(reason.to_owned()));
     }
 
     if prompt.has_person() {
-        confirm_free(ids_of(rows, Row::makes_free).len(), prompt)?;
         for plan in other_sales(rows).into_keys() {
             let plan = printable(plan);
             prompt.confirm(&format!("Sell these goods in addition to the plan {plan}?"))?;
@@ -219,9 +206,7 @@ impl LinesReview {
     /// A person is asked if there are warnings. A script would get too many, because an update
     /// keeps the terms that a line omits. It gets only those about prices.
     pub(super) fn confirm(mut self, mode: Mode<'_>, prompt: Prompt) -> Result<(), Failure> {
-        let free = ids_of(&self.rows, Row::makes_free);
-        let free_count = free.len();
-        warn_of_terms(free, self.endless);
+        warn_of_no_end(self.endless);
 
         let asks_person = !mode.dry_run && prompt.has_person();
         self.counts.retain(|warning, _| asks_person || Question::of_price(*warning).is_some());
@@ -230,9 +215,6 @@ impl LinesReview {
         }
         list(&self.rows, prompt.yes && !mode.dry_run);
 
-        if asks_person {
-            confirm_free(free_count, prompt)?;
-        }
         let must_ask = has_questions(&self.rows) || asks_person && !self.counts.is_empty();
         if must_ask && !mode.dry_run { prompt.confirm("Go ahead?") } else { Ok(()) }
     }

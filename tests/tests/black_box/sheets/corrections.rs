@@ -138,6 +138,32 @@ fn an_existing_sale_gets_its_last_day_only_from_an_update() {
 }
 
 #[test]
+fn a_sale_that_is_found_by_its_sku_and_start_keeps_its_end() {
+    let node = Node::start();
+    let sale = json!({"promotion_id": "E1", "quantity": 5, "sku_ids": ["E"],
+        "starts_at": "2127-11-10T00:00:00Z", "ends_at": "2127-11-11T00:00:00Z"});
+    node.post("/v1/promotions", &sale).expect(201);
+
+    let sheet = "SKU,qty,Start (UTC),End (UTC)\nE,5,2127-11-10,2127-11-11\n";
+    let preview = node.post_text("/v1/sheets/preview?id_from=sku,start", sheet);
+    assert_eq!(preview.expect(200)["rows"][0]["outcome"], "exists");
+    let import = node.cli(&["promo", "import", &saved(&node, sheet), "--id-from", "sku,start"]);
+    import.fails_naming(0, &["1 there already"]);
+}
+
+#[test]
+fn more_rows_than_one_lookup_takes_get_the_currency_of_their_sales() {
+    let node = Node::start();
+    let import = |price: &str| {
+        let rows: Vec<String> = (0..101).map(|id| format!("a&{id},5,{price}\n")).collect();
+        let file = saved(&node, format!("id,qty,price\n{}", rows.concat()));
+        node.cli(&["promo", "import", &file, "--update"])
+    };
+    import("€9").ok();
+    import("8").fails_naming(0, &["101 updated"]);
+}
+
+#[test]
 fn a_start_without_a_year_is_unchanged_when_it_is_imported_again_after_that_day() {
     const FILE: &str = "id,qty,Start (UTC)\nA,100,3月15日 12:00\nnew,5,3月15日 12:00\n";
     let node = Node::start();

@@ -48,6 +48,9 @@ fn a_deleted_promotion_in_an_export_stays_deleted() {
         let again = node.cli(&["promo", "import", &saved(&node, csv), "--update"]);
         again.fails_naming(0, &["gone was discarded or deleted", "1 there already, 0 refused"]);
     }
+
+    let listed = saved(&node, node.cli(&["promo", "list", "-o", "csv"]).ok());
+    node.cli(&["promo", "import", &listed]).fails_naming(0, &["1 there already, 0 refused"]);
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_preview_names_a_sale_that_stays_stopped() {
 fn a_person_is_asked_about_a_new_price_of_0() {
     let node = Node::start();
     let free = SHEET.replace("9.90", "0.00");
-    let question = "1 promotion will have a sale price of 0. Give these goods away? [y/N]";
+    let question = "question: promotion M is free";
     let line =
         r#"{"promotion_id":"M","quantity":1,"price":{"promotion_cents":0,"currency":"CNY"}}"#;
     for file in [free.as_str(), line] {
@@ -92,7 +92,7 @@ fn a_person_is_asked_about_a_new_price_of_0() {
     node.cli(&["promo", "update", "M", "--original-price", "9", "--yes"]).ok();
     shows(typed(&node, "promo update M --price 0", "n").exits(2), &["M is free"]);
     assert_eq!(price(&node, "M"), 1);
-    import(&node, &free, "--update -o json --yes").fails_naming(0, &["a new price of 0: M\n"]);
+    import(&node, &free, "--update -o json --yes").ok();
     assert_eq!(price(&node, "M"), 0);
     typed(&node, &update, "n").ok();
 }

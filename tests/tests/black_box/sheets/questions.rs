@@ -45,6 +45,14 @@ fn neither_yes_nor_a_saved_mapping_leaves_out_a_column_that_looks_like_a_term() 
 }
 
 #[test]
+fn a_question_names_only_flags_that_answer_it() {
+    let node = Node::start();
+    let run = import(&node, "SKU,qty,Price,Our price\nA,5,499,99.00\n", "--accept-suggestions");
+    run.fails_naming(2, &["answer with --column or --ignore-column"]);
+    assert!(!run.to_string().contains("or --accept-suggestions"), "{run}");
+}
+
+#[test]
 fn a_json_line_is_compared_with_the_original_price_that_it_keeps() {
     let node = Node::start();
     node.promotion("A").quantity(5).price(900, 500).create();

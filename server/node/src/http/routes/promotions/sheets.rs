@@ -3,7 +3,7 @@
 //! Invariant: nothing is changed. Files are limited in size. They are read one at a time, on a
 //! thread that serves no connections.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,12 +60,32 @@ pub(crate) async fn preview(
     }
 
     let (mut sheet, mut batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
-    options.existing = existing(context, &sheet).await?;
+    options.existing = existing(context, &sheet.lookups).await?;
     if !options.existing.is_empty() {
         drop((sheet, batch));
         (sheet, batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     }
 
+    dry_run(context, &mut sheet, batch, now).await?;
+    let conflicts = sheet.conflicts();
+    if !conflicts.is_empty() {
+        sheet.keep_literal_terms(&existing(context, &conflicts).await?);
+        let batch = batch_of(&mut sheet, &options);
+        dry_run(context, &mut sheet, batch, now).await?;
+    }
+
+    sheet.find_leftovers(&options);
+    sheet.rows.iter_mut().for_each(Row::find_questions);
+    Ok(Reply::json(200, &sheet))
+}
+
+/// Checks the `batch` of the sheet's pending rows, and records the result in each.
+async fn dry_run(
+    context: &ServerContext,
+    sheet: &mut Sheet,
+    mut batch: Batch,
+    now: Timestamp,
+) -> Result<(), Problem> {
     let results = batch.run(context, true, None).await?;
     let offered = sheet.rows.iter_mut().filter(|row| row.is_pending());
     for ((row, (result, relations)), id) in offered.zip(results).zip(batch.ids()) {
@@ -90,11 +110,7 @@ pub(crate) async fn preview(
         row.live = relations.live;
         row.pool_warnings = relations.pool_warnings;
     }
-
-    drop(batch);
-    sheet.find_leftovers(&options);
-    sheet.rows.iter_mut().for_each(Row::find_questions);
-    Ok(Reply::json(200, &sheet))
+    Ok(())
 }
 
 /// Reads the file on a blocking thread. The thread holds the permit until it finishes, because it
@@ -111,12 +127,12 @@ async fn read_on_thread(
     Ok(read?)
 }
 
-/// Looks up the promotions that the rows depend on, for [`SheetOptions::existing`].
+/// Looks up the promotions that the rows depend on.
 async fn existing(
     context: &ServerContext,
-    sheet: &Sheet,
+    ids: &BTreeSet<String>,
 ) -> Result<HashMap<String, Value>, Problem> {
-    let ids: Vec<PromotionId> = sheet.lookups.iter().filter_map(|id| id.parse().ok()).collect();
+    let ids: Vec<PromotionId> = ids.iter().filter_map(|id| id.parse().ok()).collect();
     let mut existing = HashMap::new();
     for found in context.service.find_by_id(&ids).await {
         if let Some(known) = found? {
@@ -226,6 +242,13 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
     };
 
     sheet.extend_pools(options, false);
+    let batch = batch_of(&mut sheet, options);
+    Ok((sheet, batch))
+}
+
+/// The promotions of the pending rows. Refuses a row whose promotion is not valid.
+fn batch_of(sheet: &mut Sheet, options: &SheetOptions) -> Batch {
+    let declared = options.channels.clone().unwrap_or_default();
     let mut batch = Batch::new(Rules {
         update: options.updates(),
         plan: options.plan().cloned(),
@@ -239,7 +262,7 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
             row.refuse(problem.code(), problem.detail());
         }
     }
-    Ok((sheet, batch))
+    batch
 }
 
 fn row_of_line((at, line): (u64, &[u8]), declared: &dyn DeclaredChannels) -> Row {
