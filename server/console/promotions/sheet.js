@@ -448,7 +448,12 @@ async function send(rows, query) {
 function record(rows, results) {
   for (const [at, result] of results.entries()) {
     if ("outcome" in result)
-      Object.assign(rows[at], { outcome: result.outcome, changes: result.changes, unrecorded: false });
+      Object.assign(rows[at], {
+        outcome: result.outcome,
+        changes: result.changes,
+        importWarnings: result.warnings,
+        unrecorded: false,
+      });
     // The row stays valid, because it is safe to retry an import.
     else if (result.status >= 429) throw new Problem(result);
     else Object.assign(rows[at], { outcome: "refused", problems: [result] });

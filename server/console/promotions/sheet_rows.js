@@ -9,7 +9,8 @@ import { flags, limit, prices } from "./cells.js";
 import { poolText } from "./doubts.js";
 
 /** @typedef {Preview["rows"][number]} Read */
-/** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" | "updated" }} Row */
+/** @typedef {{ outcome: Read["outcome"] | "created" | "updated", importWarnings?: Doubt[] }} Result */
+/** @typedef {Omit<Read, "outcome"> & Result} Row */
 
 /**
  * Whether importing the row creates or changes its promotion.
@@ -172,7 +173,9 @@ function goodRow(row) {
     differences.some(({ field }) => field.startsWith(name)) ? element("div", { class: "differs" }, cell) : cell;
 
   const isNew = row.outcome === "valid";
-  const changes = row.changes?.map((change) => element("div", {}, changeText(change, terms.price?.currency ?? "")));
+  const currency = terms.price?.currency ?? "";
+  const oldCurrency = String(row.changes?.find(({ field }) => field === "price.currency")?.old ?? currency);
+  const changes = row.changes?.map((change) => element("div", {}, changeText(change, currency, { oldCurrency })));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
   // An older node does not report the terms that the file has no column for.
@@ -192,6 +195,7 @@ function goodRow(row) {
       differences.map((difference) => differenceText(difference, row)),
       row.is_pool && small(t("sheet.pool")),
       poolWarningsOf(row).map((text) => element("small", { class: "doubt" }, text)),
+      flags(row.importWarnings ?? []),
       isPending(row) && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", ")), small(row.unplanned?.join(", "))],
     ],
     marked("quantity", count(quantity)),

@@ -247,3 +247,27 @@ fn orders_show_their_amounts_and_how_they_ended() {
         .does_not_see("Tea × 3");
     page.open(&node, "orders?to=2020-01-01").sees("No orders found");
 }
+
+#[test]
+fn a_correction_shows_the_old_price_in_its_currency_and_the_warnings_of_the_import() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("tea").quantity(5).price(1250, 1250).create();
+    open_import(&page, &node).upload("week.csv", "ID,Qty,Price\ntea,5,800円\n".as_bytes());
+    page.sees("12.50 → 800");
+
+    // Only a leader of an earlier release causes this warning.
+    page.until(
+        r#"const fetched = window.fetch;
+        window.fetch = async (...request) => {
+          const response = await fetched(...request);
+          if (!response.url.includes("/import")) return response;
+          const text = await response.text();
+          return new Response(text.replace("{", '{"warnings":["no_ipv6_prefix"],'), response);
+        };
+        return true"#,
+    );
+    page.press("Update 1 promotion").press("Update").sees("No IPv6 prefix");
+}
