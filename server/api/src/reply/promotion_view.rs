@@ -219,8 +219,8 @@ pub struct PromotionsPage<T> {
 pub struct CallOffProgressJson<'a> {
     #[serde(flatten)]
     pub promotion: PromotionJson<'a>,
-    /// Whether no order is left to release. Older nodes do not send it.
-    pub done: Option<bool>,
+    /// Whether no order is left to release.
+    pub done: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

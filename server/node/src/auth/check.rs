@@ -227,7 +227,7 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
 
     let certificate = certificate.ok_or_else(|| TlsError::Certificate {
         path: path.to_owned(),
-        why: "cannot read its validity period".to_owned(),
+        why: "it is not a valid X.509 certificate".to_owned(),
     })?;
     Ok(Some(ServerTls { acceptor, certificate, path: path.to_owned() }))
 }

@@ -71,7 +71,7 @@ async fn release(
                     std::mem::replace(&mut units_remaining, units_left(&promotion, args.refund));
                 total = total.max(units_remaining);
 
-                if done.unwrap_or(units_remaining == 0) {
+                if done {
                     progress.show(&Stage::of(total, total));
                     return Ok(response);
                 }

@@ -157,7 +157,7 @@ pub(super) fn check_split_brain(view: &ClusterView, server: &str) -> Result<(), 
             "node {node} at {address} belongs to a generation that has lost to this one, and sells \
              nothing. Stop its nodes. `qiang status` there says how to export its orders"
         ),
-        // An older binary reports the other side, but decides nothing.
+        // The node has yet to learn its own generation.
         (None, _) => format!("node {node} at {address} has the same units. Stop one side"),
     };
 

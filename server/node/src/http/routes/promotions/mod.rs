@@ -232,7 +232,7 @@ pub(crate) async fn call_off(
     let called_off = context.service.call_off(&promotion_id, refund, request.by()).await?;
     let body = CallOffProgressJson {
         promotion: PromotionJson::new(&called_off.view, context.service.now()),
-        done: Some(called_off.is_done),
+        done: called_off.is_done,
     };
     Ok(Reply::json(200, &body))
 }
