@@ -313,7 +313,9 @@ mod tests {
         let directory = take();
         let (snapshots, away) = (directory.snapshots(), dir.path().join("away"));
         fs::rename(&snapshots, &away).unwrap();
+        fs::write(&snapshots, "not a folder").unwrap();
         assert!(directory.complete(0).is_err(), "snapshots cannot be named");
+        fs::remove_file(&snapshots).unwrap();
         let text = fs::read_to_string(dir.path().join(IDENTITY)).unwrap();
         let found: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(found["format"], FIRST_START_FORMAT);
