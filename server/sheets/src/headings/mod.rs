@@ -41,7 +41,7 @@ use super::file::{Cells, Grid, Guess, Oddity, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
 use locate::Candidate;
 use mapping::{is_same, matches};
-use meaning::Meaning;
+use meaning::{GENERIC, Meaning};
 use suggest::{Suggestion, is_shop_heading, key};
 
 /// The maximum number of rows that `fill_down` searches upwards for a value. A product in Shopify
@@ -389,12 +389,15 @@ impl<'a> Table<'a> {
             format!("{field}={}", name(column.at))
         };
 
-        // Saving `quantity=Stock` would end the question about a column Flash sale stock.
+        // Saving `quantity=Stock` would end the question about a column Flash sale stock, also if
+        // only the next file fills that column.
         let is_decided = |column: &&Column| {
             let is_rival = |suggestion: &Suggestion| {
                 suggestion.field == column.meaning.field && self.is_unread(suggestion.at)
             };
-            column.meaning.assigned.is_some() || !self.suggestions.iter().any(is_rival)
+            let may_get_rival = column.meaning.is_among(GENERIC) && !self.vacant_columns.is_empty();
+            let has_rival = may_get_rival || self.suggestions.iter().any(is_rival);
+            column.meaning.assigned.is_some() || !has_rival
         };
 
         // The next file may fill a vacant column, or have another currency.

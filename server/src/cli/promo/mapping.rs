@@ -74,7 +74,7 @@ pub(super) struct MappingArgs {
     mapping: Option<PathBuf>,
     /// Save the columns, units and filters as a mapping that ignores what is unread now
     ///
-    /// It does not ignore a column that is empty or looks like a term, unless you pass --ignore-column.
+    /// A column that is empty or looks like a term is ignored only if you pass --ignore-column.
     #[arg(long, value_name = "FILE")]
     save_mapping: Option<PathBuf>,
 }
