@@ -269,5 +269,6 @@ fn a_correction_shows_the_old_price_in_its_currency_and_the_warnings_of_the_impo
         };
         return true"#,
     );
-    page.press("Update 1 promotion").press("Update").sees("No IPv6 prefix");
+    page.press("Update 1 promotion").press("Update");
+    page.press("I have reviewed these warnings").press("Update").sees("No IPv6 prefix");
 }
