@@ -7,7 +7,6 @@ import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
 import { adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
 import { badge, button, heading, link, paragraph } from "./parts/parts.js";
-import { stopsSales } from "./parts/rate.js";
 import { explain } from "./parts/refusal.js";
 import { askForToken, signOut } from "./parts/token.js";
 import { switchLanguage, t } from "./texts/language.js";
@@ -84,13 +83,14 @@ function notices(known, { view }) {
   const { config, loaded, done } = known;
   const hold = currentToken()?.expiry_hold;
   // The cluster's page says more about a stop and about a quorum.
-  const isStopped = config && stopsSales(config) && view !== "cluster";
+  const isStopped = currentToken()?.default_rate_is_zero && view !== "cluster";
   const wrong = isCutOff(known) && view !== "cluster" ? noQuorum(known) : trouble(known);
+  const toConfig = may("read_cluster") && [" ", link(t("config.title"), "config")];
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
     currentToken()?.awaits_take_over && paragraph("notice trouble", t("frame.awaits_take_over")),
-    isStopped && paragraph("notice trouble", t("health.rate_is_zero"), " ", link(t("config.title"), "config")),
-    config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
+    isStopped && paragraph("notice trouble", t("health.rate_is_zero"), toConfig),
+    config?.degraded && paragraph("notice warning", t("frame.lowered", config), toConfig),
     hold && paragraph("notice warning", t(`held.${hold.reason}`, { time: time(hold.until) })),
     wrong && element("div", { class: "notice trouble" }, wrong, age),
     done && paragraph("notice done", done),

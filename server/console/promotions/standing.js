@@ -3,8 +3,7 @@
 //
 // Invariant: a promotion is shown as on sale only if a new buyer can get a unit.
 
-import { may } from "../base/access.js";
-import { api } from "../base/api.js";
+import { currentToken } from "../base/access.js";
 import { now, time } from "../base/time.js";
 import { stopsSales } from "../parts/rate.js";
 import { t } from "../texts/language.js";
@@ -13,19 +12,13 @@ import { hasPendingDraw, isOpen, readPromotions } from "./find.js";
 /** @type {Map<string, Promotion>} The pools of the promotions on the screen, by ID. */
 let pools = new Map();
 
-/** Only a role that may read the configuration learns this. */
-let isDefaultRateZero = false;
-
 /**
  * Reads what `standingOf` needs for these promotions.
  * @type {(promotions: Promotion[], signal: AbortSignal) => Promise<void>}
  */
 export async function loadStandings(promotions, signal) {
   const ids = promotions.flatMap((promotion) => promotion.pools ?? []);
-  const [found, config] = await Promise.all([readPromotions(ids, signal), may("read_cluster") && api.config(signal)]);
-
-  pools = found;
-  isDefaultRateZero = config && stopsSales(config);
+  pools = await readPromotions(ids, signal);
 }
 
 /**
@@ -50,7 +43,7 @@ function poolObstacle(member, id) {
 /** @param {Promotion} promotion */
 function rateObstacle(promotion) {
   if (stopsSales(promotion)) return t("standing.rate");
-  if (promotion.rate?.attempts === undefined && isDefaultRateZero) return t("standing.default_rate");
+  if (promotion.rate?.attempts === undefined && currentToken()?.default_rate_is_zero) return t("standing.default_rate");
 }
 
 /**

@@ -25,7 +25,13 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.press(CONFIRMATION).press("Apply").sees("admin Default rate limit: No limit → 0");
     page.press("Cluster").sees("Sales are stopped, because the default rate limit is 0");
     page.sees("Only sales with a rate limit of their own").does_not_see("All systems operational");
-    page.open(&node, "promotion?id=A").sees("Blocked The cluster's default rate limit is 0");
+
+    // A merchandiser may not read the configuration.
+    page.press("admin (admin)").fill("Access token", &token("merchandiser")).press("Sign in");
+    page.sees("merchandiser (merchandiser)").open(&node, "promotion?id=A");
+    page.sees("Blocked The cluster's default rate limit is 0").sees("Sales are stopped");
+    page.press("merchandiser (merchandiser)").fill("Access token", &token("admin"));
+    page.press("Sign in").sees("admin (admin)");
 
     page.open(&node, "config").sees("Current Version 0").press("Edit");
     page.fill("Custom channels", "").press("Apply").sees("channels will be declined: kiosk");

@@ -1,7 +1,7 @@
 //! `GET /v1/token`: the name, the roles and the permissions of the client's own token.
 //!
-//! Every role may call it, so it also reports what customer service must know: a hold of expiry,
-//! and the wait of a restored cluster.
+//! Every role may call it, so it also reports what all staff must know: a hold of expiry, the wait
+//! of a restored cluster, and a default rate limit of 0.
 
 use qiang_api::reply::cluster_view::ExpiryHoldView;
 use qiang_api::reply::response::{ApiResult, Reply};
@@ -23,6 +23,8 @@ struct TokenJson<'a> {
     expiry_hold: Option<ExpiryHoldView>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_take_over: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    default_rate_is_zero: bool,
 }
 
 /// Describes the token of the request.
@@ -30,6 +32,7 @@ pub(crate) fn get(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult
     Query::parse(request.query)?.finish()?;
 
     let identity = request.identity;
+    let config = context.service.config();
     let token = TokenJson {
         name: identity.name(),
         roles: identity.roles().names(),
@@ -39,6 +42,7 @@ pub(crate) fn get(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult
             .collect(),
         expiry_hold: context.service.node().expiry_hold().map(expiry_hold_view),
         awaits_take_over: context.service.node().take_over() == TakeOver::Awaited,
+        default_rate_is_zero: config.document.rate.is_some_and(|rate| rate.attempts == 0),
     };
     Ok(Reply::json(200, &token))
 }
