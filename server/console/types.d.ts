@@ -95,10 +95,19 @@ type Values = Record<string, string>;
 interface Subject<State> {
   /** The state that the page shows. Without it, the dialog first reads the state. */
   shown?: State;
-  /** Throws if the action no longer applies. */
-  read(): Promise<State>;
+  /** Throws if the action no longer applies. It gets the state that the dialog shows, if there is one yet. */
+  read(shown?: State): Promise<State>;
   /** What must be as it was shown, or else the dialog asks again. It is compared as JSON. */
   essence(state: State, values: Values): unknown;
+}
+
+/** A part of a dialog's text that takes long to read. The action does not wait for it. */
+interface Remark {
+  /** The text while it is read. */
+  pending: string;
+  /** The text if it cannot be read. */
+  failed: string;
+  read(signal: AbortSignal): Promise<Child[]>;
 }
 
 /** A warning that needs a confirmation, or a field that is shown with the warnings. */

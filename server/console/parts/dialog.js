@@ -20,16 +20,29 @@ import { explain, pathOf } from "./refusal.js";
  * @param {Subject<State>} [asked.subject]
  * @param {Child[] | ((shown: State, values: Values) => Child[])} [asked.about] Texts become paragraphs. A function is
  *   called again whenever the subject or a field changes.
+ * @param {Remark | false} [asked.remark]
  * @param {(Field | Fieldset)[]} [asked.fields]
  * @param {string | false | ((values: Values) => string)} asked.action Without one there is nothing to do but to read.
  * @param {boolean} [asked.danger]
  * @param {boolean} [asked.isGlobal] It belongs to no page, so it stays open when the address changes.
- * @param {(values: Values) => Question[] | Promise<Question[]>} [asked.doubts]
+ * @param {(values: Values, current: State) => Question[] | Promise<Question[]>} [asked.doubts]
  * @param {(values: Values, tell: (progress: string) => void, state: { shown: State, current: State }) =>
  *   Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
  */
-export function openDialog({ title, subject, about = [], fields = [], action, danger, isGlobal, doubts, send, done }) {
+export function openDialog({
+  title,
+  subject,
+  about = [],
+  remark,
+  fields = [],
+  action,
+  danger,
+  isGlobal,
+  doubts,
+  send,
+  done,
+}) {
   const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
   const description = element("div", { class: "about" }, Array.isArray(about) && paragraphs(about));
   const question = element("div", { role: "alert" });
@@ -47,16 +60,19 @@ export function openDialog({ title, subject, about = [], fields = [], action, da
   }
 
   /** @param {Subject<State>} subject */
-  async function readFirst({ read }) {
+  async function readFirst(subject) {
     submit.disabled = true;
     show(description, paragraph("note", t("frame.loading")));
 
     try {
-      shown = await read();
+      shown = await subject.read();
       submit.disabled = false;
       describe();
     } catch (thrown) {
-      show(description, element("div", { class: "notice trouble", role: "alert" }, explain(Problem.of(thrown))));
+      const problem = Problem.of(thrown);
+      const mayPass = problem.isSilence || problem.status === 429 || problem.status >= 500;
+      const retry = mayPass && button(t("dialog.try_again"), () => readFirst(subject));
+      show(description, element("div", { class: "notice trouble", role: "alert" }, explain(problem), retry));
     }
   }
 
@@ -65,7 +81,7 @@ export function openDialog({ title, subject, about = [], fields = [], action, da
    * @type {(subject: Subject<State>, values: Values) => Promise<State>}
    */
   async function readAgain({ read, essence }, values) {
-    const current = await read();
+    const current = await read(shown);
     const [before, after] = [shown, current].map((state) => JSON.stringify(essence(state, values)));
 
     if (before !== after) {
@@ -88,7 +104,7 @@ export function openDialog({ title, subject, about = [], fields = [], action, da
       const typed = valuesOf(form);
       const values = withPlainNumbers(all, typed);
       const current = subject ? await readAgain(subject, values) : shown;
-      const open = [...(hasChanged ? [t("dialog.changed")] : []), ...((await doubts?.(values)) ?? [])];
+      const open = [...(hasChanged ? [t("dialog.changed")] : []), ...((await doubts?.(values, current)) ?? [])];
       show(question, open.length > 0 && askWhetherMeant(open));
 
       // The fields may have been edited, or the dialog closed, while the node checked them.
@@ -144,9 +160,23 @@ export function openDialog({ title, subject, about = [], fields = [], action, da
   dialog.addEventListener("cancel", (event) => close.disabled && event.preventDefault());
 
   describe();
+  if (remark) description.after(drawRemark(remark, dialog));
   if (subject && !subject.shown) void readFirst(subject);
   present(dialog);
   return dialog;
+}
+
+/** @type {(remark: Remark, dialog: HTMLDialogElement) => Node} */
+function drawRemark({ pending, failed, read }, dialog) {
+  const reading = new AbortController();
+  dialog.addEventListener("close", () => reading.abort());
+
+  const place = element("div", { class: "about", role: "status" }, paragraph("note", pending));
+  read(reading.signal).then(
+    (texts) => show(place, paragraphs(texts)),
+    () => show(place, paragraph("notice warning", failed)),
+  );
+  return place;
 }
 
 /** Closes the dialogs of the page that the user has left. */

@@ -10,9 +10,9 @@ import { button, link, strong } from "../parts/parts.js";
 import { mistake, objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { statusText } from "./cells.js";
-import { callOff, deletePromotion, discard, mayDiscard, stop } from "./closing.js";
+import { callOff, deletePromotion, discard, stop } from "./closing.js";
 import { withWarnings } from "./doubts.js";
-import { isOpen } from "./find.js";
+import { isOpen, isUnused } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 import { questionsAboutOverlaps } from "./overlaps.js";
 import { reasonsOnceOpen, standingOf } from "./standing.js";
@@ -24,7 +24,7 @@ export const actions = (promotion) => [
     promotion.waiting_list &&
     link(t("order.waiting_list"), "orders", { promotion: promotion.promotion_id, state: "waiting" }, "button"),
   may("change_promotions") && changes(promotion),
-  may("change_promotions") && mayDiscard(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
+  may("change_promotions") && isUnused(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
   may("administer") &&
     promotion.state !== "deleted" && [
       button(t("call_off.button"), () => callOff(promotion), "danger"),
@@ -69,17 +69,23 @@ const subjectOf = (promotion, applies, essence) => ({
 const hasEnded = ({ state }) => state === "ended";
 
 /**
- * The message that a promotion is open again, with the reasons why nobody can buy all the same.
- * @type {(done: string, saved: Promotion) => string}
+ * Why nobody gets the units that an action puts on sale, or who gets them before new buyers.
+ * @type {(reasons: string[], promotion: Promotion) => string}
  */
-const withStanding = (done, saved) => sentences(done, ...standingOf(saved).reasons);
+const aboutBuyers = (reasons, { waiting }) => sentences(...reasons) || (waiting ? t("standing.waiting_first") : "");
+
+/** @type {(done: string, saved: Promotion) => string} */
+const withStanding = (done, saved) => sentences(done, aboutBuyers(standingOf(saved).reasons, saved));
+
+/** @param {Promotion} promotion */
+const aboutResuming = (promotion) => aboutBuyers(reasonsOnceOpen(promotion), promotion) || t("resume.about");
 
 /** @param {Promotion} promotion */
 const resume = (promotion) =>
   openDialog({
     title: t("resume.title", { id: promotion.promotion_id }),
-    subject: subjectOf(promotion, ({ state }) => state === "stopped", reasonsOnceOpen),
-    about: (shown) => [sentences(...reasonsOnceOpen(shown)) || t("resume.about")],
+    subject: subjectOf(promotion, ({ state }) => state === "stopped", aboutResuming),
+    about: (shown) => [aboutResuming(shown)],
     action: t("resume.action"),
     send: () => api.resumePromotion(promotion.promotion_id),
     done: (saved) => withStanding(t("resume.done", { id: saved.promotion_id }), saved),
@@ -120,11 +126,11 @@ const signed = (units) => units.toLocaleString("en", { signDisplay: "always" });
  * The message has no remaining units, because waiting orders take theirs only after the response.
  * @type {(current: Promotion, units: number) => Promise<string>}
  */
-async function adjustStock({ promotion_id: id, version, waiting }, units) {
+async function adjustStock({ promotion_id: id, version }, units) {
   const saved = await api.changePromotion(id, { add_quantity: units, expected_version: version });
 
   const done = t(units > 0 ? "add.added" : "add.removed", { id, count: Math.abs(units) });
-  return withWarnings(sentences(done, units > 0 && Boolean(waiting) && t("add.waiting_first")), saved);
+  return withWarnings(units > 0 ? withStanding(done, saved) : done, saved);
 }
 
 /** @param {Promotion} promotion */

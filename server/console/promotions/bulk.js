@@ -16,7 +16,7 @@ import { names } from "./cells.js";
 import { questionsAboutChanges } from "./doubts.js";
 import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
-import { findAllMembers, findOpenMembers } from "./pools.js";
+import { findAllMembers, findSellingMembers, remarkOnMembers } from "./pools.js";
 
 /** @type {Set<string>} */
 const selected = new Set();
@@ -62,44 +62,56 @@ export function bulkActions(shown) {
     "div",
     { class: "bulk" },
     element("label", {}, checkbox(open), chosen.length ? t("bulk.selected", { count: chosen.length }) : t("bulk.all")),
-    others.length > 0 && button(t("stop.button"), () => stop(others)),
+    others.length > 0 && button(t("stop.button"), () => stopSeveral(others, selected)),
     stopped.length > 0 && button(t("resume.button"), () => resume(stopped)),
     chosen.length > 0 && button(t("reschedule.button"), () => reschedule(chosen)),
     unused.length > 0 && button(t("discard.button"), () => discard(chosen, unused)),
   );
 }
 
-/** @param {Promotion[]} promotions */
+/** @param {{ promotion_id: string }[]} promotions */
 const idsOf = (promotions) => promotions.map(({ promotion_id }) => promotion_id);
 
-/** @param {Promotion[]} promotions */
-function stop(promotions) {
-  const batch = new Batch();
-  const read = async () =>
-    (await findOpenMembers(promotions)).filter((one) => !isSelected(one) && one.state !== "stopped");
+/**
+ * Stops these sales, and skips those that have ended.
+ * @param {{ promotion_id: string, title?: string, pools?: string[] }[]} sales
+ * @param {Set<string>} pending The IDs that are still to be stopped. The dialog removes those that are done.
+ * @param {() => Promise<void>} [finish] Runs once none of the sales is on sale.
+ */
+export function stopSeveral(sales, pending, finish) {
+  const batch = new Batch(pending);
+  const ids = new Set(idsOf(sales));
 
-  openDialog({
-    title: t("stop.several", { count: promotions.length }),
-    subject: { read, essence: idsOf },
-    about: (members) => [
-      names(promotions),
-      t("stop.about"),
-      members.length > 0 && [strong(t("stop.other_members", { count: members.length })), names(members)],
-    ],
+  /** @param {AbortSignal} signal */
+  async function aboutOtherMembers(signal) {
+    const pools = await readPromotions([...ids], signal);
+    const members = await findSellingMembers([...pools.values()], signal);
+    const others = members.filter(({ promotion_id, state }) => !ids.has(promotion_id) && state !== "stopped");
+    return others.length > 0 ? [strong(t("stop.other_members", { count: others.length })), names(others)] : [];
+  }
+
+  return openDialog({
+    title: t("stop.several", { count: sales.length }),
+    about: [names(sales), t("stop.about")],
+    remark: remarkOnMembers(sales, aboutOtherMembers),
     action: t("stop.button"),
     danger: true,
-    send: (_, tell) =>
-      batch.apply(promotions, tell, {
+    send: async (_, tell) => {
+      const count = await batch.apply(sales, tell, {
         send: ({ promotion_id }) => api.stopPromotion(promotion_id),
         isApplied: (_, current) => current?.state === "stopped",
-      }),
-    done: (count) => batch.withUnknown(t("bulk.done", { count })),
+        skipsEnded: true,
+      });
+      await finish?.();
+      return count;
+    },
+    done: (count) => batch.report(t("stop.done_several", { count })),
   });
 }
 
 /** @param {Promotion[]} promotions */
 function resume(promotions) {
-  const batch = new Batch();
+  const batch = new Batch(selected);
 
   openDialog({
     title: t("resume.several", { count: promotions.length }),
@@ -110,7 +122,7 @@ function resume(promotions) {
         send: ({ promotion_id }) => api.resumePromotion(promotion_id),
         isApplied: (_, current) => Boolean(current && isOpen(current) && current.state !== "stopped"),
       }),
-    done: (count) => batch.withUnknown(t("bulk.done", { count })),
+    done: (count) => batch.report(t("bulk.done", { count })),
   });
 }
 
@@ -131,8 +143,12 @@ function discardable(chosen, others) {
 
 /** @type {(chosen: Promotion[], unused: Promotion[]) => void} */
 function discard(chosen, unused) {
-  const batch = new Batch();
-  const read = async () => {
+  const batch = new Batch(selected);
+  /** @param {Promotion[]} [shown] */
+  const read = async (shown) => {
+    // The node refuses a promotion that has got an order or a member since the search.
+    if (shown) return shown;
+
     const promotions = discardable(chosen, await findAllMembers(chosen));
     if (promotions.length === 0) throw objection(t("discard.staying", { count: chosen.length }));
     return promotions;
@@ -153,7 +169,7 @@ function discard(chosen, unused) {
         send: ({ promotion_id }) => api.discardPromotion(promotion_id),
         isApplied: (_, current) => !current,
       }),
-    done: (count) => batch.withUnknown(t("discard.done_several", { count })),
+    done: (count) => batch.report(t("discard.done_several", { count })),
   });
 }
 
@@ -163,40 +179,73 @@ const plannedStart = ({ starts_at, created_at }) => starts_at ?? created_at;
 /** @param {Promotion[]} promotions */
 const startsOf = (promotions) => promotions.map(plannedStart).sort();
 
+/**
+ * What a new schedule is worked out from.
+ * @param {Promotion} promotion
+ */
+const scheduleOf = (promotion) =>
+  [isOpen(promotion), promotion.starts_at, promotion.ends_at, promotion.draw?.at].join();
+
+/**
+ * Reads those of `shown` that are still to be moved. The others keep their earlier times, and so do those that have
+ * ended, because the new times are worked out from the earliest start of all.
+ * @param {Promotion[]} shown
+ * @returns {Promise<Promotion[]>}
+ */
+async function readSelected(shown = []) {
+  const found = await readPromotions(idsOf(shown.filter(isSelected)));
+
+  return shown.map((one) => {
+    if (!isSelected(one)) return one;
+    const current = found.get(one.promotion_id);
+    return current && isOpen(current) ? current : { ...one, state: "ended" };
+  });
+}
+
 /** @param {Promotion[]} promotions */
 function reschedule(promotions) {
-  const batch = new Batch();
+  const batch = new Batch(selected);
   const ids = idsOf(promotions);
   const otherPools = new Set(promotions.flatMap(({ pools = [] }) => pools).filter((id) => !ids.includes(id)));
 
+  /** @param {Promotion[]} shown */
+  function about(shown) {
+    const moved = idsOf(shown.filter((one, at) => isOpen(one) && scheduleOf(one) !== scheduleOf(promotions[at])));
+    const ended = idsOf(shown.filter((one) => !isOpen(one)));
+    return [
+      names(shown.filter(isOpen)),
+      moved.length > 0 && strong(t("reschedule.moved", { ids: moved.join(", ") })),
+      ended.length > 0 && strong(t("bulk.ended", { ids: ended.join(", ") })),
+      shown.length > 1 && t("reschedule.shifts", { time: time(startsOf(shown)[0]) }),
+      otherPools.size > 0 && t("reschedule.other_pools", { ids: [...otherPools].join(", ") }),
+    ];
+  }
+
   return openDialog({
     title: t("reschedule.title", { count: promotions.length }),
-    about: [
-      names(promotions),
-      promotions.length > 1 && t("reschedule.shifts", { time: time(startsOf(promotions)[0]) }),
-      otherPools.size > 0 && t("reschedule.other_pools", { ids: [...otherPools].join(", ") }),
-    ],
+    subject: { shown: promotions, read: readSelected, essence: (all) => all.map(scheduleOf) },
+    about,
     fields: [
       timeField("starts_at", t("terms.starts"), null, t("reschedule.keeps_start")),
       timeField("ends_at", t("terms.ends"), null, t("reschedule.keeps_duration")),
     ],
     action: t("reschedule.button"),
-    doubts: (values) =>
-      questionsAboutChanges(promotions.filter(isSelected), (one) => newSchedule(one, promotions, values)),
-    send: (values, tell) =>
-      batch.apply(promotions, tell, {
+    doubts: (values, current) =>
+      questionsAboutChanges(current.filter(isOpen).filter(isSelected), (one) => newSchedule(one, current, values)),
+    send: (values, tell, { current }) =>
+      batch.apply(current.filter(isOpen), tell, {
         // Without the version, a new end would reopen a sale that was called off in the meantime.
         send: (one) =>
           api.changePromotion(one.promotion_id, {
-            ...newSchedule(one, promotions, values),
+            ...newSchedule(one, current, values),
             expected_version: one.version,
           }),
-        isApplied: (one, current) => {
-          const { starts_at = one.starts_at, ends_at = one.ends_at } = newSchedule(one, promotions, values);
-          return current?.starts_at === starts_at && current.ends_at === ends_at;
+        isApplied: (one, saved) => {
+          const { starts_at = one.starts_at, ends_at = one.ends_at } = newSchedule(one, current, values);
+          return saved?.starts_at === starts_at && saved.ends_at === ends_at;
         },
       }),
-    done: (count) => batch.withUnknown(t("bulk.done", { count })),
+    done: (count) => batch.report(t("bulk.done", { count })),
   });
 }
 
@@ -233,59 +282,83 @@ function newSchedule(promotion, all, values) {
 }
 
 /**
+ * @template Sale
  * @typedef {object} Change
- * @property {(promotion: Promotion) => Promise<unknown>} send
- * @property {(promotion: Promotion, current?: Promotion) => boolean} isApplied Whether a lost request took effect.
+ * @property {(sale: Sale) => Promise<unknown>} send
+ * @property {(sale: Sale, current?: Promotion) => boolean} isApplied Whether a lost request took effect.
+ * @property {boolean} [skipsEnded] A sale that has ended or is gone needs no change.
  */
+
+/** The refusals for a sale that has ended or is gone. */
+const ENDED = ["ended", "deleted", "promotion_not_found"];
 
 /** The progress of one dialog, whose button can be pressed again after a failure. */
 class Batch {
+  #pending;
   #applied = 0;
 
   /** @type {string[]} The IDs of the promotions whose requests may have taken effect. */
   #unknown = [];
 
+  /** @type {string[]} The IDs of the promotions that were skipped, because they had ended. */
+  #ended = [];
+
+  /** @param {Set<string>} pending The IDs that are still to be changed. */
+  constructor(pending) {
+    this.#pending = pending;
+  }
+
   /** @param {string} text */
-  withUnknown(text) {
-    return sentences(text, this.#unknown.length > 0 && t("bulk.unknown", { ids: this.#unknown.join(", ") }));
+  report(text) {
+    return sentences(
+      text,
+      this.#ended.length > 0 && t("bulk.ended", { ids: this.#ended.join(", ") }),
+      this.#unknown.length > 0 && t("bulk.unknown", { ids: this.#unknown.join(", ") }),
+    );
   }
 
   /**
-   * Changes the promotions that are still selected, and returns the number of all that it has changed. It
+   * Changes the promotions that are still pending, and returns the number of all that it has changed. It
    * continues after a refusal, and reports all refusals at the end. Any other failure would affect the remaining
    * promotions too, so it ends the action.
-   * @type {(promotions: Promotion[], tell: (progress: string) => void, change: Change) => Promise<number>}
+   * @type {<Sale extends { promotion_id: string }>(promotions: Sale[], tell: (progress: string) => void,
+   *   change: Change<Sale>) => Promise<number>}
    */
   async apply(promotions, tell, change) {
-    const progress = () => this.withUnknown(t("bulk.progress", { count: this.#applied, all: promotions.length }));
+    const progress = () => this.report(t("bulk.progress", { count: this.#applied, all: promotions.length }));
     const failures = [];
 
-    for (const promotion of promotions.filter(isSelected)) {
+    for (const promotion of promotions.filter(({ promotion_id }) => this.#pending.has(promotion_id))) {
       const id = promotion.promotion_id;
       tell(progress());
 
       const problem = await attempt(promotion, change);
-      if (!problem || problem.mayBeDone) selected.delete(id);
-      if (!problem) {
-        this.#applied++;
+      if (!problem || (change.skipsEnded && ENDED.includes(problem.code))) {
+        this.#pending.delete(id);
+        if (problem) this.#ended.push(id);
+        else this.#applied++;
         continue;
       }
 
       if (problem.isAboutToken) throw problem;
-      if (problem.mayBeDone) this.#unknown.push(id);
+      if (problem.mayBeDone) {
+        this.#pending.delete(id);
+        this.#unknown.push(id);
+      }
       failures.push(t("word.named", { name: id, text: refusalText(problem) }));
       if (![400, 404, 409, 410].includes(problem.status)) break;
     }
 
     if (failures.length > 0) throw objection([progress(), ...failures].join("\n"));
-    selected.clear();
+    this.#pending.clear();
     return this.#applied;
   }
 }
 
 /**
  * Returns the problem unless the change took effect. If the response is lost, the promotion shows whether it did.
- * @type {(promotion: Promotion, change: Change) => Promise<Problem | undefined>}
+ * @type {<Sale extends { promotion_id: string }>(promotion: Sale, change: Change<Sale>) =>
+ *   Promise<Problem | undefined>}
  */
 async function attempt(promotion, { send, isApplied }) {
   try {

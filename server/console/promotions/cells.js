@@ -23,11 +23,11 @@ export const titleAndId = (id, titles) => (titles?.get(id) ? `${titles.get(id)} 
 
 /**
  * The promotions that a dialog is about.
- * @param {Promotion[]} promotions
+ * @param {{ promotion_id: string, title?: string }[]} promotions
  */
 export const names = (promotions) =>
   list(
-    promotions.map(({ promotion_id: id, title }) => (title.trim() ? `${title} (${id})` : id)),
+    promotions.map(({ promotion_id: id, title }) => (title?.trim() ? `${title} (${id})` : id)),
     "names",
   );
 

@@ -1,9 +1,9 @@
 // The dialogs that take a promotion off sale: stop, call off, delete and discard.
 //
-// Invariant: a dialog names all that it takes away, also from the members of a pool.
+// Invariant: a dialog names all that it takes away, also from the members of a pool. Stop ends a
+// mistake that is still selling, so it never waits for the search for members.
 
 import { api } from "../base/api.js";
-import { redraw } from "../base/dom.js";
 import { sum } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { openDialog } from "../parts/dialog.js";
@@ -11,30 +11,40 @@ import { paragraph, strong } from "../parts/parts.js";
 import { objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { names, statusText } from "./cells.js";
-import { hasPendingDraw, isOpen, isUnused, startOf } from "./find.js";
-import { findAllMembers, findMembers, findOpenMembers } from "./pools.js";
-
-/** A search for members reads many promotions, so it is repeated only after this time. */
-const MEMBERS_KEPT_MS = 30_000;
+import { hasPendingDraw, isOpen, readPromotions, startOf } from "./find.js";
+import { findAllMembers, findMembers, findOpenMembers, findSellingMembers, remarkOnMembers } from "./pools.js";
+import { availableOf } from "./standing.js";
 
 /** @typedef {{ promotion: Promotion, members: Promotion[] }} Sale A promotion, and its members if it is a pool. */
 
 /**
  * Throws if the promotion has reached one of the states in which there is nothing to do.
- * @type {(id: string, excluded: string[], find: typeof findOpenMembers) => Promise<Sale>}
+ * @type {(id: string, excluded: string[]) => Promise<Promotion>}
  */
-async function readSale(id, excluded, find) {
+async function readPromotion(id, excluded) {
   const promotion = await api.promotion(id);
   if (excluded.includes(promotion.state)) throw objection(sentences(statusText(promotion), t("dialog.not_done")));
+  return promotion;
+}
 
-  return { promotion, members: await find([promotion]) };
+/**
+ * Only the first reading searches for members. A later one reads those that the dialog shows.
+ * @type {(id: string, shown: Sale | undefined, find: (pools: Promotion[]) => Promise<Promotion[]>) => Promise<Sale>}
+ */
+async function readSale(id, shown, find) {
+  const promotion = await readPromotion(id, ["deleted"]);
+  if (!shown) return { promotion, members: await find([promotion]) };
+
+  const found = await readPromotions(memberIds(shown));
+  const members = shown.members.flatMap(({ promotion_id }) => found.get(promotion_id) ?? []);
+  return { promotion, members: members.filter(({ pools }) => pools?.includes(id)) };
 }
 
 /** @param {Sale} sale */
 const memberIds = ({ members }) => members.map(({ promotion_id }) => promotion_id);
 
-/** @type {(sale: Sale, deed: "stop" | "call_off" | "delete") => Child[]} */
-const aboutMembers = ({ members }, deed) =>
+/** @type {(members: Promotion[], deed: "stop" | "call_off" | "delete" | "discard") => Child[]} */
+const aboutMembers = (members, deed) =>
   members.length > 0 ? [strong(t(`${deed}.members`, { count: members.length })), names(members)] : [];
 
 /**
@@ -70,26 +80,36 @@ function kindsOfOrders(sale) {
 }
 
 /** @param {Promotion} promotion */
-export const stop = ({ promotion_id: id }) =>
+export function stop(promotion) {
+  const id = promotion.promotion_id;
+
   openDialog({
     title: t("stop.title", { id }),
-    subject: { read: () => readSale(id, ["stopped", "ended", "deleted"], findOpenMembers), essence: memberIds },
-    about: (sale) => [t("stop.about"), ...aboutMembers(sale, "stop")],
+    subject: { shown: promotion, read: () => readPromotion(id, ["stopped", "ended", "deleted"]), essence: () => null },
+    about: [t("stop.about")],
+    remark: remarkOnMembers([promotion], async (signal) =>
+      aboutMembers(await findSellingMembers([promotion], signal), "stop"),
+    ),
     action: t("stop.action"),
     danger: true,
     send: () => api.stopPromotion(id),
     done: () => t("stop.done", { id }),
   });
+}
 
 /** @param {Promotion} promotion */
 export const deletePromotion = ({ promotion_id: id }) =>
   openDialog({
     title: t("delete.title", { id }),
     subject: {
-      read: () => readSale(id, ["deleted"], findOpenMembers),
+      read: (shown) => readSale(id, shown, findOpenMembers),
       essence: (sale) => [memberIds(sale), kindsOfOrders(sale)],
     },
-    about: (sale) => [t("delete.about", sale.promotion), ...aboutListedOrders(sale), ...aboutMembers(sale, "delete")],
+    about: (sale) => [
+      t("delete.about", { ...sale.promotion, available: availableOf(sale.promotion) }),
+      ...aboutListedOrders(sale),
+      ...aboutMembers(sale.members, "delete"),
+    ],
     action: t("delete.action"),
     danger: true,
     send: () => api.deletePromotion(id),
@@ -103,9 +123,9 @@ export const deletePromotion = ({ promotion_id: id }) =>
 async function findAffectedMembers(pools) {
   const [pool] = pools;
   const hasOrders = pool.held + pool.confirmed > 0;
-  if (!hasOrders) return findOpenMembers(pools);
+  if (!hasOrders) return findSellingMembers(pools);
 
-  const members = await findMembers(pools, { from: startOf(pool), to: pool.ends_at ?? undefined });
+  const members = await findMembers(pools, { from: startOf(pool), to: pool.ends_at });
   return members.filter((member) => isOpen(member) || member.held + member.confirmed > 0);
 }
 
@@ -122,7 +142,7 @@ export function callOff({ promotion_id: id }, notice) {
       t(isOpen(sale.promotion) ? "call_off.about" : "call_off.about_ended", { held }),
       refund ? strong(t("call_off.refunds", { confirmed })) : t("call_off.keeps", { confirmed }),
       ...aboutListedOrders(sale),
-      ...aboutMembers(sale, "call_off"),
+      ...aboutMembers(sale.members, "call_off"),
       t("call_off.shop"),
     ];
   };
@@ -130,7 +150,7 @@ export function callOff({ promotion_id: id }, notice) {
   openDialog({
     title: t("call_off.title", { id }),
     subject: {
-      read: () => readSale(id, ["deleted"], findAffectedMembers),
+      read: (shown) => readSale(id, shown, findAffectedMembers),
       // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
       essence: (sale, { refund, meant }) => [
         memberIds(sale),
@@ -188,39 +208,19 @@ async function release(id, refund, tell) {
   }
 }
 
-/** @type {{ id: string, at: number, hasMembers?: boolean } | undefined} The last search for members. */
-let search;
-
-// A member may have been discarded.
-addEventListener("done", () => search && Object.assign(search, { at: -Infinity }));
-
 /**
- * Whether the promotion has had no order and is no pool. The page does not wait for the search for
- * members, and is drawn again when that ends.
+ * The node refuses to discard a pool, so the dialog need not wait for the search for members.
  * @param {Promotion} promotion
  */
-export function mayDiscard(promotion) {
+export function discard(promotion) {
   const id = promotion.promotion_id;
-  if (!isUnused(promotion)) return false;
 
-  if (search?.id !== id) search = { id, at: -Infinity };
-  if (performance.now() - search.at > MEMBERS_KEPT_MS) void searchMembers(promotion, search);
-  return search.hasMembers === false;
-}
-
-/** @type {(promotion: Promotion, result: NonNullable<typeof search>) => Promise<void>} */
-async function searchMembers(promotion, result) {
-  result.at = performance.now();
-  // The node has the last word, so a failed search does not hide the button.
-  result.hasMembers = (await findAllMembers([promotion]).catch(() => [])).length > 0;
-  redraw();
-}
-
-/** @param {Promotion} promotion */
-export const discard = ({ promotion_id: id }) =>
   openDialog({
     title: t("discard.title", { id }),
     about: [t("discard.about")],
+    remark: remarkOnMembers([promotion], async (signal) =>
+      aboutMembers(await findAllMembers([promotion], signal), "discard"),
+    ),
     action: t("discard.action"),
     danger: true,
     send: () => api.discardPromotion(id),
@@ -229,3 +229,4 @@ export const discard = ({ promotion_id: id }) =>
       return t("discard.done", { id });
     },
   });
+}

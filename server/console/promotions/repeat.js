@@ -98,6 +98,15 @@ export async function createAll(promotions) {
 }
 
 /**
+ * The ID that is taken is that of a slot, not the one in the form.
+ * @param {Schemas["Problem"]} told
+ */
+const refusalOf = (told) =>
+  told.code === "promotion_exists"
+    ? mistake("promotion_id", t("repeat.differs", { id: told.promotion_id }))
+    : new Problem(told);
+
+/**
  * The outcome of each promotion, by ID. Throws if the node refuses one.
  * @type {(promotions: NewPromotion[], dry_run: boolean) => Promise<Map<string, string>>}
  */
@@ -110,7 +119,7 @@ async function importAll(promotions, dry_run) {
     const lines = new Blob([...part].map((promotion) => `${JSON.stringify(promotion)}\n`));
 
     for (const result of await api.importPromotions(lines, { dry_run })) {
-      if ("code" in result) throw new Problem(result);
+      if ("code" in result) throw refusalOf(result);
       if (!outcomes.has(result.promotion_id)) outcomes.set(result.promotion_id, result.outcome);
     }
   }

@@ -8,6 +8,7 @@ import { element } from "../base/dom.js";
 import { openDialog } from "../parts/dialog.js";
 import { button, link, list, moment, paragraph, table } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { stopSeveral } from "./bulk.js";
 
 /** @typedef {Schemas["SheetPlan"]["leftovers"][number]} Leftover */
 
@@ -175,17 +176,9 @@ export class Leftovers {
    */
   #askToStop(chosen) {
     const ids = chosen.map(({ promotion_id }) => promotion_id);
-    return openDialog({
-      title: t("leftovers.stop", { count: ids.length }),
-      about: [list(ids, "names"), t("stop.about")],
-      action: t("stop.button"),
-      danger: true,
-      send: async () => {
-        for (const id of ids) await api.stopPromotion(id);
-        await this.#send("keep", ids);
-        for (const id of ids) this.#open.delete(id);
-      },
-      done: () => t("leftovers.stopped", { count: ids.length }),
+    return stopSeveral(chosen, new Set(ids), async () => {
+      await this.#send("keep", ids);
+      for (const id of ids) this.#open.delete(id);
     });
   }
 

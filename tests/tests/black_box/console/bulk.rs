@@ -37,16 +37,43 @@ fn selected_promotions_are_stopped_resumed_and_rescheduled() {
     page.sees("live has already started").press("Close");
     select("live");
     page.press("Reschedule").fill("Starts", "2099-11-12T12:00");
-    let meanwhile = json!({"title": "Changed"});
-    node.promotion_by_id("long").merge(&meanwhile).expect(200);
-    page.press("Reschedule").sees("1 of 2 updated. long: Someone else has made changes");
-    let ends = json!([null, "2099-11-11T07:00:00.000Z", "2099-11-12T05:00:00.000Z"]);
+    node.promotion_by_id("long").merge(&json!({"title": "Changed"})).expect(200);
+    page.press("Reschedule").sees("2 promotions updated");
+    let ends = json!([null, "2099-11-12T07:00:00.000Z", "2099-11-12T05:00:00.000Z"]);
     assert_eq!(all("ends_at"), ends);
 
-    page.press("Close").sees("Changed long").sees("1 selected");
-    page.press("Reschedule").fill("Starts", "2099-11-12T12:00").press("Reschedule");
-    page.sees("1 promotion updated");
-    assert_eq!(all("ends_at")[1], "2099-11-12T07:00:00.000Z");
+    // A colleague changes `long` between the reading and its request. A retry moves only that one.
+    page.until("return !front.innerText.includes('2099-11-11')");
+    select("long");
+    select("short");
+    page.until(
+        "const real = fetch;
+        return window.fetch = async (url, options) => {
+            if (options.method === 'PATCH' && url.pathname.endsWith('/long')) {
+                window.fetch = real;
+                await real(url, {...options, body: JSON.stringify({title: 'Again'})});
+            }
+            return real(url, options);
+        }",
+    );
+    page.press("Reschedule").fill("Starts", "2099-11-13T12:00");
+    page.press("Reschedule").sees("1 of 2 updated. long: Someone else has made changes");
+    page.press("Reschedule").sees("2 promotions updated");
+    let ends = json!([null, "2099-11-13T07:00:00.000Z", "2099-11-13T05:00:00.000Z"]);
+    assert_eq!(all("ends_at"), ends);
+
+    // Other times need a confirmation, and a sale that was called off stays closed.
+    page.until("return !front.innerText.includes('2099-11-12')");
+    select("long");
+    select("short");
+    page.press("Reschedule").fill("Starts", "2099-11-14T12:00");
+    let longer = json!({"ends_at": "2099-11-13T08:00:00Z"});
+    node.promotion_by_id("long").merge(&longer).expect(200);
+    node.promotion_by_id("short").call_off(false).expect(200);
+    page.press("Reschedule").sees("changed the times of long").sees("the sale is over: short");
+    page.press(CONFIRMATION).press("Reschedule").sees("1 promotion updated");
+    assert_eq!(all("ends_at")[1], "2099-11-14T08:00:00.000Z");
+    assert_eq!(all("state")[2], "ended");
 }
 
 #[test]

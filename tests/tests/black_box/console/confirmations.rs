@@ -20,6 +20,7 @@ fn a_confirmed_action_is_the_one_that_the_dialog_showed() {
     an_edit_shows_its_amounts(&page, &node);
     a_pool_names_its_members_and_their_entries(&page, &node);
     a_call_off_refunds_only_the_units_that_it_showed(&page, &node);
+    only_a_dialog_searches_for_members_and_stop_does_not_wait(&page, &node);
 }
 
 fn buy(node: &Node, order: &str, units: u64) {
@@ -88,4 +89,30 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
     page.sees("6 units have been paid for").press("Also cancel paid orders");
     page.press("Call off sale").sees("6 paid units refunded");
     page.open(node, "orders?order=o-5").sees("Reason Sale called off Items");
+    page.open(node, "orders?order=o-3").sees("Not selected, or the sale was closed first");
+}
+
+fn only_a_dialog_searches_for_members_and_stop_does_not_wait(page: &Browser, node: &Node) {
+    let sale = node.promotion("plain").create();
+    page.until(
+        "const real = fetch;
+        window.searches = 0;
+        return window.fetch = (url, options) => {
+            if (!url.pathname.endsWith('/promotions') || !url.searchParams.has('from')) {
+                return real(url, options);
+            }
+            window.searches++;
+            return window.isRestored ? real(url, options) : Promise.reject();
+        }",
+    );
+
+    page.until("return location.hash = '#promotion?id=plain'");
+    page.sees("Discard").press("Stop").sees("could not check whether other promotions use");
+    page.press("Stop sale").sees("plain stopped");
+    assert_eq!(sale.state(), "stopped");
+
+    page.press("Call off").sees("Try again").until("return window.isRestored = true");
+    page.press("Try again").sees("This ends the sale").press("Call off sale");
+    page.sees("plain called off");
+    assert_eq!(page.until("return String(window.searches)"), "3");
 }

@@ -32,6 +32,10 @@ fn a_repeat_counts_only_new_slots(page: &Browser, node: &Node) {
     repeat_until("2099-11-13").sees("1 promotion created. 2 already existed.");
     repeat_until("2099-11-13").sees("All of these slots already exist").press("Close");
 
+    page.press("Duplicate").fill("Promotion ID", "t").fill("Title", "Another");
+    page.fill("Every day until", "2099-11-12").press("Create");
+    page.sees("A different promotion already uses the ID t-20991111-1000").press("Close");
+
     let later = json!({"starts_at": "2099-11-20T02:00:00Z", "ends_at": "2099-11-20T04:00:00Z"});
     node.promotion_by_id("t-20991111-1000").merge(&later).expect(200);
     repeat_until("2099-11-14").sees("was moved or called off, such as t-20991111-1000");
@@ -71,6 +75,14 @@ fn added_units_go_to_waiting_orders(page: &Browser, node: &Node) {
     node.promotion_by_id("cup").merge(&json!({"title": "Cup"})).expect(200);
     page.sees("Before you add units, set them aside").press("Adjust");
     page.sees("1 unit added to cup. Waiting orders are served first.").sees("Remaining 0 of 3");
+
+    // Nobody gets the units of a stopped sale. Once it is resumed, the waiting order comes first.
+    assert_eq!(node.grab("o-4", "di").of("cup", 1).waits(), Some(1));
+    node.promotion_by_id("cup").stop().expect(200);
+    page.sees("The sale is stopped").press("Adjust stock").fill("Adjust by", "1").press("Adjust");
+    page.sees("1 unit added to cup. The sale is stopped").sees("Remaining 1 of 4");
+    page.press("Resume").sees("Waiting orders are served first").press("Resume sale");
+    page.sees("cup resumed. Waiting orders are served first.");
 }
 
 fn a_refused_field_is_explained_in_chinese(page: &Browser, node: &Node) {

@@ -155,10 +155,16 @@ fn a_running_sale_whose_row_was_removed_can_be_stopped() {
         return;
     };
     let node = Node::start();
-    node.post_text("/v1/promotions/import?plan=week", r#"{"promotion_id":"tea","quantity":5}"#);
+    let sales = ["jam", "tea"].map(|id| format!(r#"{{"promotion_id":"{id}","quantity":5}}"#));
+    node.post_text("/v1/promotions/import?plan=week", &sales.join("\n"));
+    node.promotion("cup").with("pools", json!(["tea"])).create();
 
     page.open(&node, "sheet").upload("week.csv", b"SKU,Qty\nrice,5\n").does_not_see("Create 1");
-    page.press("Stop 1 sale").press("Stop").sees("1 sale stopped").sees("Create 1 promotion");
+    page.press("Stop 2 sales").sees("1 more promotion that uses it: cup");
+
+    node.promotion_by_id("jam").call_off(false).expect(200);
+    page.press("Stop").sees("1 sale stopped. Skipped, because the sale is over: jam");
+    page.sees("Create 1 promotion");
     assert_eq!(node.promotion_by_id("tea").state(), "stopped");
 }
 

@@ -12,12 +12,13 @@ fn a_sale_that_nobody_can_buy_from_says_why() {
     let hall = node.promotion("hall").quantity(1).create();
     node.promotion("seat").quantity(5).with("pools", json!(["hall"])).create();
 
-    page.open(&node, "promotion?id=seat").sees("Discard");
-    page.press("hall").sees("Remaining 1 of 1").does_not_see("Discard");
+    page.open(&node, "promotion?id=hall").press("Discard");
+    page.sees("cannot be discarded before its 1 member: seat").press("Close");
 
     hall.stop().expect(200);
     page.press("Promotions").sees("seat Blocked").press("seat");
     page.sees("Blocked The stock pool hall is stopped").sees("Available 0");
+    page.press("Delete").sees("0 available units").press("Close");
 
     hall.resume().expect(200);
     node.grab("o-1", "ann").of("seat", 1).granted();
