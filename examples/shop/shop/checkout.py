@@ -78,7 +78,7 @@ class Checkout:
                 if not result.granted:
                     if result.code == "order_returned":
                         # The cart needs this order's real stock under its next number.
-                        self.db.cancel(order_id)
+                        self.db.cancel(order_id, "refused")
                     if result.code in SHORTAGES:
                         return await self.reduce(items, result, held)
                     # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.

@@ -82,6 +82,9 @@ CREATE TABLE IF NOT EXISTS feed (id INTEGER PRIMARY KEY, cursor TEXT NOT NULL, h
 
 log = logging.getLogger("shop")
 
+# Only "user" is the buyer's own cancel. After "refused", her cart continues under a new order number.
+CancelReason = Literal["user", "refused"]
+
 
 class Order(TypedDict):
     order_id: str
@@ -96,7 +99,7 @@ class Order(TypedDict):
     pay_by: str
     is_outdated: bool
     stock_until: str | None
-    reason: Literal["expired", "user"] | None
+    reason: Literal["expired"] | CancelReason | None
 
 
 class Database:
@@ -159,7 +162,7 @@ class Database:
         if self._sql.execute("SELECT 1 FROM unknown_payments WHERE order_id = ?", (order_id,)).fetchone():
             # The number is used up, or that payment would pay for another cart.
             return "order_returned"
-        return "order_returned" if order and order["reason"] == "user" else None
+        return "order_returned" if order and order["reason"] in ("user", "refused") else None
 
     def has_stock(self, order_id: str, cart: list[Line]) -> bool:
         """Takes no lock. What the order has already deducted counts as available."""
@@ -178,7 +181,7 @@ class Database:
             if code := self.why_final(order_id):
                 return code
             if not self.has_stock(order_id, cart):
-                self._cancel(order_id)
+                self._cancel(order_id, "refused")
                 return "stock_taken"
             self._release(order_id)
             total_cents = sum(line.quantity * line.price_cents for line in cart)
@@ -202,12 +205,12 @@ class Database:
             for (order_id,) in self._sql.execute("SELECT order_id FROM orders WHERE stock_until <= ?", now).fetchall():
                 self._release(order_id)
 
-    def cancel(self, order_id: str) -> bool:
+    def cancel(self, order_id: str, reason: CancelReason) -> bool:
         """Returns False if the order is paid."""
         with self._sql:
             if self.why_final(order_id) == "order_confirmed":
                 return False
-            self._cancel(order_id)
+            self._cancel(order_id, reason)
             return True
 
     def record_charge(self, order_id: str, card: str) -> None:
@@ -389,9 +392,9 @@ class Database:
         if self._sql.execute("INSERT OR IGNORE INTO alerts VALUES (?, ?)", (order_id, message)).rowcount:
             log.error("order %s needs a person: %s", order_id, message)
 
-    def _cancel(self, order_id: str) -> None:
+    def _cancel(self, order_id: str, reason: CancelReason) -> None:
         self._release(order_id)
-        self._update(order_id, state="returned", reason="user")
+        self._update(order_id, state="returned", reason=reason)
 
     def _queue(self, order_id: str) -> None:
         self._sql.execute("REPLACE INTO jobs (order_id) VALUES (?)", (order_id,))

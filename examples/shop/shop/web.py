@@ -130,7 +130,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        if not db.cancel(order_id):
+        if not db.cancel(order_id, "user"):
             return order_response(order_id, "order_confirmed")
         await checkout.cancel(order_id, "user")
         return order_response(order_id)

@@ -14,6 +14,7 @@ import { isHeld, isPaid, keyOf } from "./orders.js";
  * @property {boolean} [keepsSale] Her order may hold the sale's units, so the sale may look sold out only because of her.
  * @property {string | null} [lostSale] The sale that has refused this SKU. The shop's view may still show that sale.
  * @property {number | undefined} [earlierCents] The price before a rise that she has not responded to yet.
+ * @property {boolean} [isSoldOut] Another buyer has taken the sale's last units, and she has not responded yet.
  * @property {boolean} [isReduced] The sale's limit has lowered the quantity, and she has not responded yet.
  */
 
@@ -116,6 +117,7 @@ export function remove(cart, sku) {
 export function acceptChanges(cart) {
   for (const line of cart.lines) {
     line.earlierCents = undefined;
+    line.isSoldOut = false;
     line.isReduced = false;
   }
 }
@@ -149,12 +151,13 @@ export function applyRefusal(cart, { code, kept, repriced = [], reduced = {} }) 
     const isRepriced = repriced.includes(line.sku);
     line.quantity = reduced[line.sku] ?? line.quantity;
     line.keepsSale = line.promotion_id !== null && kept.includes(line.promotion_id) && !isRepriced;
+    line.isSoldOut = code === "sold_out" && isRepriced;
     if (code === "sku_mismatch" && isRepriced) line.lostSale = line.promotion_id;
   }
 }
 
 /**
- * The goods of a paid or cancelled order leave the cart. Those that she has added since its checkout stay.
+ * The goods of an order that she has paid or cancelled leave the cart. Those added since its checkout stay.
  * @type {(cart: Cart, order: Order) => void}
  */
 function removeOrder(cart, order) {
@@ -188,6 +191,7 @@ export function update(cart, { buyer, products, orders }) {
   // An expired order keeps its number, because qiang holds its units for a little longer.
   const order = orderOf(cart.key, orders);
   if (order && (isPaid(order) || order.reason === "user")) removeOrder(cart, order);
+  else if (order?.reason === "refused") takeNewKey(cart);
 
   // If the browser has lost the cart, she must still be able to pay for her reservation, or to cancel it.
   const held = orders.find(isHeld);

@@ -36,15 +36,20 @@ const REFUSALS = {
 /** The messages as they were last drawn. A screen reader would announce them again each time. */
 let drawn = "";
 
-/** @type {(refusal: Refusal) => string} */
-export function describeRefusal({ code, reduced = {} }) {
+/**
+ * The text is empty if the cart's own messages name the products that have sold out.
+ * @type {(refusal: Refusal) => string}
+ */
+export function describeRefusal({ code, repriced = [], reduced = {} }) {
   const isReduced = code === "sold_out" && Object.keys(reduced).length > 0;
+  if (code === "sold_out" && !isReduced && repriced.length > 0) return "";
   return REFUSALS[isReduced ? "too_few" : code] ?? "This offer is not available.";
 }
 
 /** @type {(line: CartLine, product: Product, currency: string) => string[]} */
-function changesOf({ quantity, price_cents, earlierCents, isReduced }, { title }, currency) {
+function changesOf({ quantity, price_cents, earlierCents, isSoldOut, isReduced }, { title }, currency) {
   const changes = [];
+  if (isSoldOut) changes.push(`Sold out: ${title}. Another buyer was quicker. Units come back when others do not pay.`);
   if (earlierCents !== undefined) {
     changes.push(`${title}: the price is now ${money(price_cents, currency)}, not ${money(earlierCents, currency)}.`);
   }

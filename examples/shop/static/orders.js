@@ -18,7 +18,7 @@ import { copyOf, find, money, setText } from "./display.js";
  * @property {number} total_cents
  * @property {number} refunded_cents
  * @property {string} pay_by
- * @property {"expired" | "user" | null} reason
+ * @property {"expired" | "user" | "refused" | null} reason Only `user` is her own cancel.
  */
 
 /**

@@ -42,8 +42,8 @@ import { drawShelves } from "./shelves.js";
  */
 
 const POLL_MS = 500;
-/** How long the buttons of a payment are disabled at first. That is longer than a double tap on Check out. */
-const PAYMENT_DELAY_MS = 800;
+/** How long the cart's buttons are disabled after a tap has moved them. That is longer than a double tap. */
+const DOUBLE_TAP_MS = 800;
 
 /** @type {Page | undefined} */
 let page;
@@ -54,10 +54,14 @@ let isBusy = false;
 let failure;
 /** The ids of the orders that have changed since her last action. */
 const changedOrders = new Set();
-/** @type {number | undefined} */
-let paymentShownAt;
+/** When Pay last appeared, or a line was removed. Another button may then be under her finger. */
+let buttonsMovedAt = -Infinity;
+let wasPaying = false;
 /** Numbers the refreshes, so that a slow response cannot replace a newer one. */
 let refreshes = 0;
+
+/** @type {() => boolean} */
+const ignoresTaps = () => isBusy || performance.now() - buttonsMovedAt < DOUBLE_TAP_MS;
 
 /** @type {(cart: Cart, page: Page, isPaying: boolean) => void} */
 function drawLines(cart, { products, currency }, isPaying) {
@@ -80,14 +84,14 @@ function drawLines(cart, { products, currency }, isPaying) {
     button.ariaLabel = `Remove ${title}`;
     // The button keeps its space, or the lines would shrink and move Pay towards the place of Check out.
     button.style.visibility = isPaying ? "hidden" : "";
-    button.toggleAttribute("disabled", isBusy || isPaying);
+    button.toggleAttribute("disabled", ignoresTaps() || isPaying);
   }
 
   const isEmpty = cart.lines.length === 0;
   const totalCents = cart.lines.reduce((sum, line) => sum + line.quantity * line.price_cents, 0);
   setText(find("#total"), isEmpty ? "Empty" : money(totalCents, currency));
   find("#buy").hidden = isEmpty || isPaying;
-  find("#buy").toggleAttribute("disabled", isBusy || isEmpty || isPaying || !canBuy);
+  find("#buy").toggleAttribute("disabled", ignoresTaps() || isEmpty || isPaying || !canBuy);
 }
 
 /** @type {(held: Order | undefined, currency: string, isPaying: boolean, now: number) => void} */
@@ -99,10 +103,8 @@ function drawReservation(held, currency, isPaying, now) {
   setText(find("#pay"), `Pay ${money(held?.total_cents ?? 0, currency)}`);
   setText(find("#pay-within"), held ? countdown(held.pay_by, now).replace(/^00:/, "") : "");
 
-  paymentShownAt = isPaying ? (paymentShownAt ?? performance.now()) : undefined;
-  const isTooEarly = paymentShownAt !== undefined && performance.now() - paymentShownAt < PAYMENT_DELAY_MS;
   for (const button of ["#pay", "#back", "#cancel"]) {
-    find(button).toggleAttribute("disabled", isBusy || isTooEarly || find(button).hidden);
+    find(button).toggleAttribute("disabled", ignoresTaps() || find(button).hidden);
   }
 }
 
@@ -124,13 +126,16 @@ function draw() {
 
   const cart = carts.loadCart();
   const isPaying = carts.awaitsPayment(cart, orders);
+  if (isPaying && !wasPaying) buttonsMovedAt = performance.now();
+  wasPaying = isPaying;
+
   find("#checkout").hidden = false;
   drawLines(cart, page, isPaying);
   drawReservation(heldOrder(cart.key), currency, isPaying, now);
 
   const changed = orders.filter((order) => changedOrders.has(order.order_id));
   drawMessages([
-    ...(failure ? [{ text: failure.text }] : []),
+    ...(failure?.text ? [{ text: failure.text }] : []),
     ...cartMessages(cart, products, currency),
     ...changed.flatMap((order) => orderMessages(order, currency)),
   ]);
@@ -268,6 +273,7 @@ function addProduct(sku) {
 async function removeProduct(sku) {
   clearMessages();
   carts.changeCart((cart) => carts.remove(cart, sku));
+  buttonsMovedAt = performance.now();
   draw();
 
   const { key } = carts.loadCart();
@@ -309,6 +315,11 @@ find("#back").addEventListener("click", backToCart);
 find("#pay").addEventListener("click", pay);
 find("#cancel").addEventListener("click", cancel);
 find("#switch").addEventListener("click", () => act({ method: "POST", path: "sign-in" }));
+
+// On a phone, the cart covers the end of the page unless the page leaves room for it.
+new ResizeObserver(() => {
+  document.body.style.setProperty("--dock-height", `${find("#dock").offsetHeight}px`);
+}).observe(find("#dock"));
 
 setInterval(draw, 250);
 for (;;) {

@@ -166,16 +166,21 @@ fn check_out_with_a_double_tap(page: &Browser) {
     page.until(
         "const {x, y, width, height} = find('button', 'Check out').getBoundingClientRect();
         const pay = document.querySelector('#pay');
-        window.secondTap = '';
+        const seen = window.seen = {};
         new MutationObserver(() => {
             if (pay.hidden) return;
-            const target = document.elementFromPoint(x + width / 2, y + height / 2);
-            window.secondTap ||= `meets ${target.id}, and Pay is disabled: ${pay.disabled}`;
+            seen.target ??= document.elementFromPoint(x + width / 2, y + height / 2).id;
+            seen.shownAt ??= performance.now();
+            if (!pay.disabled) seen.delayMs ??= String(Math.round(performance.now() - seen.shownAt));
         }).observe(pay, {attributes: true});
         return true",
     );
     check_out(page, "Reserved for you");
-    assert_eq!(page.until("return window.secondTap"), "meets hint, and Pay is disabled: true");
+    assert_eq!(page.until("return seen.target"), "hint");
+
+    // The observer runs only after the draw that starts the delay, so it measures a little less.
+    let delay_ms: u64 = page.until("return seen.delayMs").parse().expect("a number");
+    assert!(delay_ms >= 500, "Pay was enabled after {delay_ms} ms");
 }
 
 #[test]
@@ -186,6 +191,15 @@ fn on_a_phone_a_buyer_sees_her_cart_her_timer_and_each_order_with_its_refunds() 
 
     page.press("Add for ¥199.00: Wireless earbuds").press("Add for ¥29.00: Charging cable");
     sees_on_screen(page.reload(), "#checkout", "¥228.00");
+
+    // At the end of the page too, the cart stays at the bottom of the screen. The second tap of a
+    // double tap on Remove meets no enabled button.
+    page.press("Add for ¥45.00: Mug").until("scrollTo(0, 1e5); return true");
+    let enabled = page.until(
+        "find('button', 'Remove Mug').click();
+        return `${document.querySelectorAll('#checkout button:enabled').length} enabled`",
+    );
+    assert_eq!(enabled, "0 enabled");
     check_out_with_a_double_tap(&page);
     sees_on_screen(page.reload(), "#reserved", "Reserved for you");
     let (buyer, order) = buyer_and_order(&page);
@@ -235,6 +249,7 @@ fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_anot
     check_out(&page, "Sold out");
     page.until("return window.fetch = window.realFetch");
     page.sees("the price is now ¥399.00, not ¥199.00").sees("Sold out");
+    page.reload().sees("Sold out: Wireless earbuds");
     page.sees("Your cart ¥399.00 1 × Wireless earbuds ¥399.00");
 
     // A removed product leaves her reservation, and does not come back.
@@ -250,6 +265,23 @@ fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_anot
     let (buyer, order) = buyer_and_order(&page);
     shop.call(&buyer, "POST", &format!("{order}/pay?notice=later"));
     page.sees("We have received your payment").sees("Your cart ¥45.00");
+
+    // Staff cancel her order, and the refusal of her next checkout is lost. Her cart stays.
+    check_out(page.press("Add for ¥329.00: Portable speaker"), "Reserved for you");
+    let (buyer, order) = buyer_and_order(page.press("Back to the cart"));
+    let order_id = order.replace("orders/", &format!("{buyer}-"));
+    node.post(&format!("/v1/orders/{order_id}/cancel"), &json!({"reason": "user"})).expect(200);
+    page.until(
+        "const send = fetch;
+        return window.fetch = (url, options) => send(url, options)
+            .then((response) => options?.method === 'PUT' ? Promise.reject() : response)",
+    );
+    page.until(
+        "if (front.innerText.includes('Your order is cancelled')) return true;
+        find('button', 'Check out').click()",
+    );
+    page.reload().sees("Your cart ¥374.00").press("Remove Portable speaker");
+    assert_ne!(buyer_and_order(&page).1, order);
 
     // Removing the last reserved product cancels the order.
     check_out(&page, "Reserved for you");
