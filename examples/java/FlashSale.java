@@ -557,7 +557,7 @@ public final class FlashSale {
         return true;
     }
 
-    /** Moves the sale's stock back. Call it yourself after a discard or an import with `--prune`. */
+    /** Moves the sale's stock back. Call it yourself only for a discarded sale that will not return. */
     public void release(String saleId) throws SQLException {
         db.transaction(tx -> {
             for (Stock left : tx.query("SELECT * FROM sales WHERE sale_id = ? FOR UPDATE", Stock::of, saleId)) {

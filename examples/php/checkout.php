@@ -521,7 +521,7 @@ function find_promotion(string $saleId): ?array
     };
 }
 
-/** Step 10. Moves the sale's stock back. Call it yourself after a discard or an import with `--prune`. */
+/** Step 10. Moves the sale's stock back. Call it yourself only for a discarded sale that will not return. */
 function release(string $saleId): void
 {
     transaction(function () use ($saleId): void {
