@@ -188,6 +188,12 @@ async fn update(
     if change["add_quantity"].as_i64() > Some(0) {
         shown::print_added_units(args.promotion.as_str());
     }
+    if change.get("ends_at").is_some() && !args.ends_in_the_past() {
+        let current: Value = client.get(&path).await?.json()?;
+        if current["state"] == "ended" && current["remaining"].as_u64() > Some(0) {
+            shown::print_reopened_units(args.promotion.as_str());
+        }
+    }
     shown::ask_about(args.promotion.as_str(), &change, Some(&before), prompt)?;
 
     // An omitted price depends on the current ones, which may have changed during the question.

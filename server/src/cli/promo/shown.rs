@@ -196,6 +196,14 @@ pub(super) fn print_added_units(ids: &str) {
     )));
 }
 
+/// Reminds the user that the shop's closing job may have released the units of the ended sale `id`.
+pub(super) fn print_reopened_units(id: &str) {
+    print_stderr(printable(&format!(
+        "note: this reopens {id}. If your shop has taken back the unsold units, set them aside \
+         again first"
+    )));
+}
+
 /// Asks a person to confirm the likely mistakes in a request `body`, and a script only the costly
 /// ones. For an update, `before` is the old promotion, and warnings that already applied to it are
 /// skipped.

@@ -204,3 +204,15 @@ fn an_order_keeps_the_price_of_its_grab() {
         node.restart();
     }
 }
+
+#[test]
+fn the_command_that_reopens_a_sale_says_to_set_its_units_aside() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    let notes = |end: &str| node.cli(&["--yes", "promo", "update", "A", "--ends-at", end]).stderr;
+    assert!(!notes("2099-11-11T00:00:00Z").contains("reopens"));
+
+    sale.call_off(false).expect(200);
+    assert!(notes("2099-11-12T00:00:00Z").contains("note: this reopens A. If your shop has taken"));
+    assert_eq!(sale.state(), "active");
+}
