@@ -96,14 +96,25 @@ const filterOf = ({ promotion, pin, state = "" }) => ({
 
 /** @typedef {{ orders: Order[], next: Maybe<string>, isSortedHere: boolean }} Page */
 
+/** @type {(place: Place, signal: AbortSignal) => Promise<Page>} */
+async function loadPage(place, signal) {
+  try {
+    return await followPages(place, isNewestOfAll(place) ? "newest" : "pay_by", signal);
+  } catch (thrown) {
+    // During a rolling upgrade, a node of 0.8.3 knows no `pay_by`, but has that order by default.
+    if (Problem.of(thrown).told.field !== "sort") throw thrown;
+    return followPages(place, undefined, signal);
+  }
+}
+
 /**
  * Follows `next` until the page is full. A response may be short, and few of its orders may match.
- * @type {(place: Place, signal: AbortSignal) => Promise<Page>}
+ * @type {(place: Place, nodeSort: "newest" | "pay_by" | undefined, signal: AbortSignal) => Promise<Page>}
  */
-async function loadPage(place, signal) {
+async function followPages(place, nodeSort, signal) {
   const { from, to, state = "", sort = "newest" } = place;
-  const isSortedByNode = isNewestOfAll(place);
-  const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: isSortedByNode ? "newest" : "pay_by" };
+  const isSortedByNode = nodeSort === "newest";
+  const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: nodeSort };
   const compare = isSortedByNode || isWaitingList(place) ? undefined : SORTS[sort];
   const isRefined = compare || from || to || CLOSED.includes(state);
   const full = compare ? ROWS_REFINED : ROWS;
