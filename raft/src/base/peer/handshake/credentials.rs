@@ -335,8 +335,10 @@ impl Credentials {
                     return HandshakeResponse::Accepted(local.clone());
                 }
 
-                // A node without history must not get its first entries in such a protocol.
-                if request.protocol.max(state.active) < protocol::PREVIOUS {
+                // A node without history must not get its first entries in such a protocol. It
+                // still calls itself, for example when an operator starts a recovery on it.
+                let is_own_call = request.identity.node_id == local.node_id;
+                if request.protocol.max(state.active) < protocol::PREVIOUS && !is_own_call {
                     let reason = format!(
                         "node {number} cannot run in protocol {}: upgrade the cluster before you add it",
                         request.protocol
