@@ -147,7 +147,9 @@ fn send_probes(reader: &str, node: &Client, probes: &[Value], report: &mut Repor
         let fields = ["outcome", "code", "promotion_id", "remaining", "position", "items"];
         outcomes.insert(id.to_owned(), select(&response, &fields));
     }
-    for mut change in node.changes_after(start, "") {
+    let mut changes = node.changes("");
+    changes.retain(|change| cursor_in(change, "cursor") > start);
+    for mut change in changes {
         remove(&mut change, &["cursor", "at", "pay_by", "ticket"]);
         let outcome = outcomes.entry(change["order_id"].as_str().unwrap_or("other").to_owned());
         outcome.or_default()[text(&change["type"])] = change.clone();
