@@ -290,7 +290,7 @@ pub enum StartError {
     },
     /// The directory has a protocol that this binary does not speak, and may not migrate by itself.
     #[error(
-        "{} needs a migration, because its peer protocol is too old for this binary. The migration rules out a rollback, and has not begun, because {why}. To migrate, stop all nodes, and start each with upgrade.migrate_to = {newest} (QIANG_UPGRADE__MIGRATE_TO={newest}). To upgrade without a pause instead, first upgrade all nodes to 0.8.3, and run `qiang raft finalize-upgrade` there",
+        "{} needs a migration, because its peer protocol is too old for this binary. The migration rules out a rollback, and has not begun, because {why}. To migrate, stop all nodes, and start each with upgrade.migrate_to = {newest} (QIANG_UPGRADE__MIGRATE_TO={newest}). A cluster that can do a rolling upgrade to 0.8.3 needs no pause: do that first, and run `qiang raft finalize-upgrade` there",
         .dir.display()
     )]
     NeedsMigration {
