@@ -75,8 +75,8 @@ impl RowReader<'_> {
             !self.table.id_parts.is_empty() || time::time_of(&sale["starts_at"]) == start
         });
 
-        // A sale that has begun is also ignored if it is old, and may be meant to begin a year later
-        // if it would still end after that.
+        // A sale that has begun is also ignored if it is old, and may be meant to begin a year
+        // later if it would still end after that.
         let has_doubtful_start = start.zip(end).is_some_and(|(start, end)| {
             options.now.duration_since(start) > HALF_YEAR
                 || start <= options.now && end.duration_since(start) > YEAR
