@@ -104,7 +104,7 @@ function move() {
   if (isOtherView) known.loaded = known.problem = undefined;
   draw();
   resetSearch();
-  // Whoever does not see the page hears where they are now.
+  // A screen reader then announces the new page.
   if (isOtherView && before.view) document.querySelector("h1")?.focus();
 
   refresh();
