@@ -1,5 +1,15 @@
-//! One random run: form a cluster, run the workloads while faults are injected, heal everything,
-//! and check the final state.
+//! The default mode. One random run forms a cluster, runs the `workloads` while `faults` are
+//! injected, heals everything, and `checks` the final state.
+//!
+//! The runs differ in these ways:
+//! - Every fifth seed has one node in each of three zones. It begins by losing each site in turn.
+//! - The other seeds have four nodes in two data centres, and one in four of them has a witness. A
+//!   third of them lose a data centre for good.
+//! - Half of the runs that lose no data centre lose a disk.
+//! - One run in five grows by four nodes during the faults, and then shrinks to two per data
+//!   centre.
+//! - One run in three has a rolling upgrade (`faults::upgrade`).
+//! - Half of the runs have short retention periods (`environment::retention`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

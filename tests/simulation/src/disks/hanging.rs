@@ -1,9 +1,12 @@
-//! The disk of one node completes no sync.
+//! The disk of a leader, a follower, a witness or a learner completes no sync. In some cases the
+//! leadership then moves, so that the sick node must store a vote.
 //!
 //! Invariants, however long that lasts:
 //! - It costs the other nodes' buyers at most a failover, and the meta group keeps a leader.
 //! - No node collects waiting tasks, and the other nodes still compact their logs.
 //! - A learner in the same site takes over the node's vote, as it would after its death.
+//!
+//! The constants below have the limits.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Three runs in which disks fail, in every layout: `hanging` stops one disk, `slow` holds
-//! elections on slow ones, and `rolled_back` resets disks to snapshots. Buyers are active
-//! meanwhile.
+//! Three runs in which disks fail: `hanging` stops one disk, `slow` holds elections on slow ones,
+//! and `rolled_back` resets disks to snapshots. Buyers are active meanwhile. Each run covers four
+//! nodes, a primary, a spare learner, five nodes and three nodes.
 //!
 //! Invariant: at most one node has a lease, and after the repair all replicas agree and have every
 //! granted order.

@@ -1,9 +1,17 @@
 //! Machines are rolled back to snapshots of their disks, again and again, while one voter with all
-//! orders stays reachable. That voter is the *keeper*. In some runs the keeper cannot be
-//! elected. Others let a node diverge, and then restart the leader or the whole cluster.
+//! orders stays reachable. That voter is the *keeper*. Any thirty consecutive seeds cover each of
+//! these cases in each layout:
+//! - Some or all other nodes are rolled back. The keeper may restart or have a slow disk, and
+//!   another node may have missed the orders. The snapshots may be older than a move of the
+//!   primary.
+//! - The keeper cannot be elected. While its disk hangs, nothing may be sold. Once it is stopped,
+//!   or if it has been removed, sales must resume.
+//! - A voter has diverged in the sales group or in the meta group, and then all machines lose their
+//!   power.
+//! - The rolled-back nodes repeat an election (`reused_ids`).
 //!
-//! Invariant: no rollback beside a keeper loses an order or a configuration, and sales resume after
-//! every rollback and every power cut.
+//! Invariant: no rollback beside a keeper loses an order or a configuration. After every rollback
+//! and every power cut, sales resume within 15 s of the last start.
 
 mod reused_ids;
 

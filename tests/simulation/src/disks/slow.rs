@@ -1,8 +1,8 @@
-//! Disks take up to a second for each sync. Then the leader dies, its disk hangs, or all disks
-//! pause, again and again.
+//! Disks take up to a second for each sync, on all nodes or in one site. Then the leader dies, its
+//! disk hangs, or all disks pause, again and again.
 //!
-//! Invariant: each time, both groups get a leader and sales resume. With syncs of up to 500 ms,
-//! that takes at most 15 s.
+//! Invariant: each time, both groups get a leader and a grab is granted. With syncs of up to 500
+//! ms, that takes at most 15 s, and otherwise 30 s.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Each layout with short faults. `./dev nightly` runs all cases, with faults of an hour.
+//! Each layout with faults of less than a minute, and single seeds for special cases. `./dev
+//! nightly` runs all cases, and hanging and slow disks also for an hour.
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 //! replace the lost ones.
 //!
 //! Some runs add a variation:
+//! - Two operators run `recover` at once.
 //! - The lost machines are switched on again later.
 //! - A surviving node was down while another node joined.
 //! - The power returns before the recovery, so nothing was lost after all.

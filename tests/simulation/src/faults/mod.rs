@@ -1,5 +1,25 @@
 //! Injects random faults and admin operations.
 //!
+//! Faults come in bursts of one to five. A pause without faults follows, so that the cluster
+//! regains its quorum. It then accepts new writes, which the next burst puts at risk. A third of
+//! the faults last slightly longer than a lease.
+//!
+//! These are the faults, with those that the `environment` and the product's hooks add:
+//! - Processes: one or several are killed, and restarted after 10 ms to 4 s. Others are paused as
+//!   by SIGSTOP, or shut down gracefully as in a rolling restart.
+//! - Disks: a kill keeps a random prefix of the unsynced writes. Syncs are slow. A disk hangs and
+//!   then loses power. A disk is full until space is freed.
+//! - Network: nodes are isolated, data centres are partitioned, or a link fails in one direction.
+//!   Frames are delayed, dropped, duplicated and reordered.
+//! - Clocks: wall clocks are set up to 20 s ahead or behind. Monotonic clocks run up to 15 % fast
+//!   or slow.
+//! - Threads: messages between Raft's tasks are delayed by up to 60 ms. So is the sequencer, before
+//!   and after it decides, and by up to 150 ms if it leads without a lease.
+//! - Capacity: a third of the queues hold only 3 to 8 items instead of a thousand or more.
+//!   Snapshots, flows and log reads arrive in tiny pieces.
+//! - Operators: they transfer the leadership, prefer the other data centre, and drain, add and
+//!   remove nodes.
+//!
 //! Invariant: every fault ends by itself after some time, and `heal` ends them all.
 
 mod lost_data_centre;

@@ -1,7 +1,11 @@
-//! A rolling upgrade during other faults. The operator sometimes rolls a machine back, without
-//! checking whether that is still possible.
+//! A rolling upgrade during other faults. Some machines start with a binary that knows only the
+//! previous protocol. The operator sometimes rolls a machine back, without checking whether that is
+//! still possible.
 //!
-//! Invariant: in the end, all machines run the newer binary and use its protocol.
+//! Invariants:
+//! - The older binary gets nothing that it cannot read (`environment::binaries`).
+//! - The cluster rejects the older binary only after every machine has run the newer one.
+//! - In the end, all machines run the newer binary and use its protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

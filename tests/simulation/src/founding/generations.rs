@@ -1,12 +1,18 @@
-//! One random run in which a cluster gets further generations: by a restore, a rebuild or a
-//! recovery. Meanwhile the old nodes are down, or run on without contact. They return at random
-//! times, among crashes and partitions. Then the winner is lost, or an operator reverses the
-//! verdict. In some runs, the operator takes over on the replacement before the old nodes return,
-//! and in some the old nodes run the previous release.
+//! One random run in which a cluster of four nodes gets a second generation: by a restore, a
+//! rebuild, a forced recovery, or a recovery in both data centres. Some runs add a third
+//! generation, a second node or a wrong clock. Meanwhile the old nodes are down, cut off from each
+//! other, or running without contact. They return at random times, among crashes and partitions. In
+//! some runs they speak only the previous protocol. Finally the winner is lost, or an operator
+//! reverses the verdict.
 //!
-//! Invariant: once the leaders of the generations have been in contact for five seconds, exactly
-//! one generation grants. If the clocks are right, it is the one that the manual names. Three
-//! generations may all stop, and then name the command that resumes one.
+//! Invariants:
+//! - Once the leaders of the generations have been in contact for five seconds, exactly one
+//!   generation grants. If the clocks are right, it is the one that the manual names
+//!   (docs/internals/generations.md#the-verdict).
+//! - Three generations may all stop, and then name the command that resumes one.
+//! - A replacement wins if an operator has taken over there before any contact. An old cluster that
+//!   restarts must then not sell at all.
+//! - The losers do not sell after a restart, even if the winner is lost.
 
 use std::fs::File;
 use std::io::BufReader;

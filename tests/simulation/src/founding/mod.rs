@@ -1,7 +1,10 @@
 //! One random run of automatic founding. Three to seven empty hosts start in any order with the
-//! same settings, among crashes, partitions, late DNS and a lost volume. Then they must form one
-//! cluster, repair it without an operator, withstand an operator's mistake, and found no other
-//! after losing most of their volumes.
+//! same `--peers` and `--expect`, among crashes, partitions, late DNS and a lost volume. Then they
+//! must:
+//! - form one cluster;
+//! - repair it without an operator, after a volume is lost or all addresses change;
+//! - withstand one of an operator's `mistakes`;
+//! - found no other cluster after losing most of their volumes.
 //!
 //! Invariant: two clusters are never founded (`host.rs` checks it). The faults stay within the
 //! assumptions in docs/internals/decisions.md#automatic-founding.

@@ -1,11 +1,17 @@
 //! A random run in which nodes are sick rather than dead: disks hang or are slow, links fail in one
-//! direction, and shards stop. After 15 s, an `operator` looks at the cluster.
+//! direction, and shards stop. Some nodes are also down or drained. Any eight consecutive seeds
+//! cover four nodes, a primary, five nodes and three nodes, each idle and under load.
+//!
+//! After 15 s, an `operator` asks every node for the status and the check `nodes`, and applies the
+//! rule of `raft wait`. A quarter of the runs then repair the faults, and the cluster must become
+//! safe to restart. The modules named `*_tests` script faults that the random run does not have.
 //!
 //! Invariants:
-//! - If grabs cannot be granted for 15 s, the status, `check`, the metrics and the log say so, with
-//!   the cause. They do not say so while grabs are granted promptly.
-//! - If `raft wait` calls a restart safe, stopping any one node costs at most a failover, or the
-//!   primary's timeout.
+//! - If grabs cannot be granted for 15 s, every node's status and check say so, and show each
+//!   fault. The log gives the cause, and the metrics fire `QiangNotSelling`. None of them reports a
+//!   stop while grabs are granted promptly.
+//! - If `raft wait` calls a restart safe, the run stops each node in turn. Sales then resume within
+//!   4 s plus the primary's timeout.
 //! - A stalled node says so, gives up the leadership, and is unready beside a healthy node.
 //! - Expiry is held if sales have stopped, and not merely because a disk is stalled.
 

@@ -1,5 +1,5 @@
 //! A starved leader: it pauses again and again, each time for longer than its lease, but too
-//! briefly for an election.
+//! briefly for an election. Every grab must still be granted.
 
 use std::time::Duration;
 

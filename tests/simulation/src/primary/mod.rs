@@ -1,10 +1,12 @@
-//! A random run of a cluster with a primary data centre (site). A few `outages` follow each other
-//! while `buyers` send grabs. In the end, half of the runs lose the primary and recover in the
-//! other site.
+//! A random run of a cluster with a primary data centre (site). Two `outages` follow each other
+//! while `buyers` send grabs. In the end, half of the runs lose the primary and force a recovery in
+//! the other site. In some of those, the primary has started again behind a cut link.
 //!
 //! Invariants:
 //! - Every grab that is acknowledged while both sites are required is on a disk in each (`disks`).
 //! - No acknowledged grab is lost, even by that recovery.
+//! - A primary that has started behind a cut link neither sells nor wins against the recovered
+//!   site.
 //! - In the audit trail, the switches to one site and back alternate.
 
 mod buyers;

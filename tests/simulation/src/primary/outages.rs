@@ -1,5 +1,14 @@
-//! The outages of a run, and what each must and must not do to sales. Every outage starts in a
-//! healthy cluster that requires both sites.
+//! The outages of a run, and what each must and must not do to sales:
+//! - The other site loses its power or its link, or its disks hang. Sales must resume within the
+//!   timeout plus two seconds.
+//! - The link flaps around the timeout.
+//! - The leader crashes or is cut off during either switch.
+//! - All machines lose their power, and one site starts first.
+//! - Any one node fails.
+//! - The primary is moved or cleared, and a fault interrupts that.
+//!
+//! Every outage starts in a healthy cluster that requires both sites. Before a quarter of them, the
+//! leadership moves to the other site.
 
 use std::time::Duration;
 

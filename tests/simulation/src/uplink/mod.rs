@@ -1,6 +1,12 @@
 //! A random run in which site a loses its uplink, and its machines keep running. The seed selects
 //! the layout, the side of the cut that has the buyers, and whether an operator recovers in site b.
-//! Payments fall due during the cut, and a node may restart. Then the link returns.
+//! Any twelve consecutive seeds cover all combinations.
+//!
+//! Payments fall due during the cut, and the site's own servers keep sending reads and cancels. In
+//! half of the runs without a witness, a node restarts. Then the link returns.
+//!
+//! If the buyers reach only a site without a quorum while the other one sells, they pay before the
+//! cut. A running cluster that is restored elsewhere is covered by `founding::generations`.
 //!
 //! Invariants:
 //! - No order that the buyers have paid expires or is lost.

@@ -1,4 +1,7 @@
 //! Simulated clients. Each workload sends requests to random nodes and checks the responses.
+//!
+//! They buy, pay, cancel, exchange, join lists and draws, edit promotions, erase buyers, read the
+//! feed and take backups. Sale requests are either pipelined on the fast path or sent as batches.
 
 pub mod arrivals;
 pub mod backups;

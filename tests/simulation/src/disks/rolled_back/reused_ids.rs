@@ -1,9 +1,10 @@
 //! Rolled-back nodes elect a node in a term that it has led before. Their new entries then have the
-//! ids of the entries that a returning voter still has.
+//! ids of the entries that a returning voter still has. Its log is shorter or longer than theirs.
 //!
-//! Invariant: that voter never passes as healthy. It is marked as diverged, or the replicas are
-//! reported to differ once sales are quiet. Sales resume after a restart of the leader. If the
-//! voter is still marked then, no order since the rollback is lost.
+//! Invariant: that voter never passes as healthy. It is marked as diverged, and the leader then
+//! restarts. If both logs are equally long at that election, the replicas are reported to differ
+//! once sales are quiet. Sales resume after the restart. If the voter is still marked then, no
+//! order since the rollback is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
