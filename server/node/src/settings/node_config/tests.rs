@@ -346,7 +346,6 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
         let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
 
         for release in releases {
-            // An older release has two rows, and the second one lists the settings.
             let cell = format!("| {release} | ");
             let row = manual.lines().rfind(|line| line.contains(&cell));
             let listed = row.expect("a row").split('`').skip(1).step_by(2);
