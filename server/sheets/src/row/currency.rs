@@ -70,19 +70,9 @@ impl RowReader<'_> {
     /// The currency of the sale that the row corrects. Of several slots, that is the next one.
     fn sale_currency(&mut self, schedule: &Schedule) -> Option<String> {
         let now = self.table.options.now;
-        let start = match schedule {
-            Schedule::Once(start) => start.as_ref(),
-            Schedule::Slots(slots) => {
-                let next = slots.iter().find(|slot| slot.end.timestamp() > now);
-                next.or(slots.last()).map(|slot| &slot.start)
-            }
-        };
-
-        let id = if self.table.id_parts.is_empty() {
-            self.row.promotion_id.clone()
-        } else {
-            self.id_at(start, "")
-        };
-        self.table.existing(&id?)?["price"]["currency"].as_str().map(str::to_owned)
+        let next = schedule.slots.iter().find(|slot| slot.end.timestamp() > now);
+        let start = next.map(|slot| &slot.start).or(schedule.starts().last().flatten());
+        let id = self.id_at(start, "")?;
+        self.table.existing(&id)?["price"]["currency"].as_str().map(str::to_owned)
     }
 }

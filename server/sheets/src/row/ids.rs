@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
-use super::times::Schedule;
+use super::slots::Slot;
 use crate::Row;
 use crate::cell::time::time_of;
 use crate::cell::{self, CellError, trimmed};
@@ -23,19 +23,13 @@ pub(super) const HALF_YEAR: SignedDuration = SignedDuration::from_hours(183 * 24
 const PLAN_LOOK_BACK: SignedDuration = SignedDuration::from_hours(273 * 24);
 
 impl RowReader<'_> {
-    /// Replaces the id with one that is built from its parts, if the table has any.
-    pub(super) fn build_id(&mut self, start: Option<&Zoned>) {
-        if let Some(id) = self.id_at(start, "") {
-            self.promotion["promotion_id"] = id.clone().into();
-            self.row.promotion_id = Some(id);
-        }
-    }
-
-    /// The id of the row's sale that starts at `start`, followed by `suffix`. `None` if ids are not
-    /// built, or if the row has a problem.
+    /// The id of the row's sale that starts at `start`. An id that is built from parts ends with
+    /// `suffix`, and is `None` if the row has a problem.
     pub(super) fn id_at(&mut self, start: Option<&Zoned>, suffix: &str) -> Option<String> {
         let table = self.table;
-        if table.id_parts.is_empty() || !self.row.problems.is_empty() {
+        if table.id_parts.is_empty() {
+            return self.row.promotion_id.clone();
+        } else if !self.row.problems.is_empty() {
             return None;
         }
 
@@ -90,15 +84,8 @@ impl RowReader<'_> {
     pub(super) fn recall_year(&mut self) {
         let options = self.table.options;
 
-        let mut slots = Vec::new();
-        self.row.earlier_id.clone_from(&self.row.promotion_id);
-        if !self.table.id_parts.is_empty() {
-            let (id, schedule) = self.recent_sale().unzip();
-            self.row.earlier_id = id;
-            if let Some(Schedule::Slots(recent_slots)) = schedule {
-                slots = recent_slots;
-            }
-        }
+        let (earlier_id, slots) = self.recent_sale();
+        self.row.earlier_id = earlier_id;
 
         let existing = self.row.earlier_id.as_ref().and_then(|id| options.existing.get(id));
         let time = |name| time_of(&existing?[name]);
@@ -115,19 +102,20 @@ impl RowReader<'_> {
         self.today = from.unwrap_or(latest).min(latest);
     }
 
-    /// The id and the times of the row, if a date without a year may lie in the recent past. Of
+    /// The id and the slots of the row, if a date without a year may lie in the recent past. Of
     /// several slots, the id is the last one's, because an import leaves out those that are over.
-    fn recent_sale(&self) -> Option<(String, Schedule)> {
-        let mut reader = RowReader::new(self.table, self.row.number);
-        reader.today = self.today.checked_sub(HALF_YEAR).ok()?;
-        let schedule = reader.times().ok()?;
+    fn recent_sale(&self) -> (Option<String>, Vec<Slot>) {
+        if self.table.id_parts.is_empty() {
+            return (self.row.promotion_id.clone(), Vec::new());
+        }
 
-        let start = match &schedule {
-            Schedule::Once(start) => start.as_ref(),
-            Schedule::Slots(slots) => slots.last().map(|slot| &slot.start),
-        };
-        let id = reader.id_at(start, "")?;
-        Some((id, schedule))
+        let mut reader = RowReader::new(self.table, self.row.number);
+        reader.today = self.today.checked_sub(HALF_YEAR).unwrap_or(self.today);
+        let schedule = reader.times();
+        match reader.id_at(schedule.starts().last().flatten(), "") {
+            Some(id) => (Some(id), schedule.slots),
+            None => (None, Vec::new()),
+        }
     }
 }
 

@@ -4,14 +4,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use jiff::{Timestamp, Zoned};
-use serde_json::json;
 
 use super::ids::HALF_YEAR;
-use super::slots::POOL_SUFFIX;
-use super::times::Schedule;
 use super::{PAST_SLOTS_PER_ROW, RowReader, without_start};
 use crate::Result;
-use crate::cell::time::time_of;
 use crate::headings::Table;
 
 /// What a row's id and times say, whatever its other cells hold.
@@ -64,36 +60,22 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
 
 impl RowReader<'_> {
     fn mention(mut self) -> Mention {
-        self.promotion = json!({});
-        let name = self.id();
-        self.row.promotion_id.clone_from(&name);
-        self.recall_year();
+        self.read_id();
+        let schedule = self.checked_times();
 
-        let whole_id = if self.table.id_parts.is_empty() { name.clone() } else { None };
-        let mut ids = Vec::from_iter(whole_id);
-
-        let (starts, end) = match self.checked_times() {
-            Ok(Schedule::Once(start)) => (vec![start], time_of(&self.promotion["ends_at"])),
-            Ok(Schedule::Slots(slots)) => {
-                let first = slots.first().map(|slot| &slot.start);
-                ids.extend(self.id_at(first, POOL_SUFFIX));
-                let end = slots.iter().map(|slot| slot.end.timestamp()).max();
-                (slots.into_iter().map(|slot| Some(slot.start)).collect(), end)
-            }
-            Err(_) => (Vec::new(), None),
-        };
-
-        ids.extend(starts.iter().filter_map(|at| self.id_at(at.as_ref(), "")));
+        let mut ids = Vec::from_iter(self.pool_id(&schedule));
+        ids.extend(schedule.starts().filter_map(|at| self.id_at(at, "")));
 
         let now = self.table.options.now;
+        let end = schedule.end.as_ref().map(Zoned::timestamp);
         let has_ended = end.is_some_and(|end| end <= now);
-        let starts: Vec<Timestamp> = starts.iter().flatten().map(Zoned::timestamp).collect();
+        let starts: Vec<Timestamp> = schedule.starts().flatten().map(Zoned::timestamp).collect();
         let first = starts.first().copied().or(end);
         let is_old = !self.year_marks.is_empty()
             && first.is_some_and(|at| now.duration_since(at) > HALF_YEAR);
 
         Mention {
-            name,
+            name: self.row.promotion_id,
             ids,
             starts,
             year_marks: self.year_marks,

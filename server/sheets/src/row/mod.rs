@@ -83,44 +83,34 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
 
     for &number in &table.rows {
         let mut reader = RowReader::new(table, number);
-        let id = reader.id();
+        reader.read_id();
         let quantity = reader.quantity();
 
         if totals.skip(&reader, quantity) {
             result.total_rows.push(number);
             continue;
         }
-        if id.is_some() && totals.add(&reader, quantity) {
+        if reader.row.promotion_id.is_some() && totals.add(&reader, quantity) {
             reader.row.warn(Warning::LooksLikeTotal);
         }
 
-        reader.promotion = json!({"promotion_id": id, "quantity": quantity});
-        reader.row.promotion_id = id;
+        reader.promotion = json!({"promotion_id": reader.row.promotion_id, "quantity": quantity});
         let schedule = reader.terms()?;
 
-        if let (Some(_), Schedule::Slots(slots)) = (table.options.plan(), &schedule)
-            && !slots.is_empty()
-            && slots.iter().all(is_past)
-        {
+        let slots = &schedule.slots;
+        if table.options.plan().is_some() && !slots.is_empty() && slots.iter().all(is_past) {
             result.past_slots += slots.len();
             bounds.check_rows(result.past_slots / PAST_SLOTS_PER_ROW)?;
             continue;
         }
 
-        sales += schedule.len();
-        skus += schedule.len() * reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
+        let count = schedule.starts().count();
+        sales += count;
+        skus += count * reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         bounds.check_rows(sales)?;
         check_count(skus, bounds.bytes / SKU_BYTES, "SKUs")?;
 
-        let rows = match schedule {
-            Schedule::Once(start) => {
-                reader.build_id(start.as_ref());
-                vec![reader.finish()]
-            }
-            Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut result.past_slots),
-        };
-
-        for mut row in rows {
+        for mut row in reader.into_rows(schedule, &mut result.past_slots) {
             if !mentions.get(&number).is_some_and(|mention| mention.frees_id) {
                 used_ids.claim(&mut row, table);
             }
@@ -150,12 +140,12 @@ struct RowReader<'a> {
     promotion: Value,
     /// The time zone in the row's own column.
     zone: Option<TimeZone>,
+    /// The error for the first time that has no zone. It concerns the whole file.
+    missing_zone: Option<SheetError>,
     /// A date without a year means its next occurrence after this time.
     today: Timestamp,
     /// In a plan: the marks of the years that were chosen for such dates.
     year_marks: Vec<String>,
-    /// One of those years is a guess, because the plan has no mark for it yet.
-    has_new_year: bool,
     row: Row,
 }
 
@@ -164,11 +154,11 @@ impl<'a> RowReader<'a> {
         RowReader {
             cells: &table.grid.rows[&number],
             table,
-            promotion: Value::Null,
+            promotion: json!({}),
             zone: None,
+            missing_zone: None,
             today: table.options.now,
             year_marks: Vec::new(),
-            has_new_year: false,
             row: Row { number, ..Row::default() },
         }
     }
@@ -176,12 +166,11 @@ impl<'a> RowReader<'a> {
     /// Reads everything but the id and the quantity.
     fn terms(&mut self) -> Result<Schedule> {
         self.check_appearance();
-        self.recall_year();
-        let schedule = self.checked_times()?;
+        let schedule = self.checked_times();
         self.price(&schedule);
         self.other_terms();
         self.list_unread();
-        Ok(schedule)
+        self.missing_zone.take().map_or(Ok(schedule), Err)
     }
 
     /// The row with its promotion, unless it has a problem.
@@ -190,7 +179,7 @@ impl<'a> RowReader<'a> {
         self.row
     }
 
-    fn id(&mut self) -> Option<String> {
+    fn read_id(&mut self) {
         self.require(Field::Id, "the promotion id");
         let id = self.read(Field::Id, |cell, _| match trimmed(cell) {
             "." | ".." => Err(CellError::new("not_an_id", "cannot be used in a URL path")),
@@ -200,8 +189,8 @@ impl<'a> RowReader<'a> {
                 Err(CellError::new("not_an_id", reason))
             }
             _ => cell::id(cell),
-        })?;
-        Some(self.unprotected(id))
+        });
+        self.row.promotion_id = id.map(|id| self.unprotected(id));
     }
 
     fn quantity(&mut self) -> Option<u64> {

@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 
 use super::RowReader;
 use super::ids::without_start;
-use super::times::api_time;
+use super::times::{Schedule, api_time};
 use crate::cell::time::{Span, Written};
 use crate::cell::{CellError, Parsed};
-use crate::{Result, Row, SlotQuantity, Warning};
+use crate::{Row, SlotQuantity, Warning};
 
 /// The most days that one row covers. A longer range is probably a mistyped year.
 const DAYS_MAX: usize = 366;
@@ -27,8 +27,12 @@ const SLOTS_MAX: usize = 96;
 
 pub(super) const DAY: SignedDuration = SignedDuration::from_hours(24);
 
+/// The time at which a date is looked up. Some zones skip midnight when the clocks change, but none
+/// skips noon.
+pub(super) const NOON: SignedDuration = SignedDuration::from_hours(12);
+
 /// The id of a row's pool is the id of its first slot with this suffix.
-pub(super) const POOL_SUFFIX: &str = "-pool";
+const POOL_SUFFIX: &str = "-pool";
 
 /// Whether `id` has the form of the pool that the slots of a row share, such as
 /// `MILK-20271111-1000-pool`.
@@ -60,40 +64,39 @@ impl RowReader<'_> {
         daily.len() > 1 || has_range || has_period && has_last_day
     }
 
-    /// Lists the slots of all days, sorted by their start. The list is empty if the row is refused.
-    pub(super) fn slots(&mut self, daily: Vec<Span>) -> Result<Vec<Slot>> {
-        let zone = self.zone_of(Field::Start, None)?;
-        let daily = self.with_ends(daily);
+    /// Lists the slots of all days, sorted by their start.
+    pub(super) fn slots(&mut self, daily: Vec<Span>) -> Option<Schedule> {
+        let (zone, daily) = self.zone_of(Field::Start, None).zip(self.with_ends(daily))?;
+        let dates = self.dates(&zone)?;
 
-        let slots = zone.zip(daily).and_then(|(zone, daily)| {
-            let mut slots = Vec::new();
-            let dates = self.dates(&zone)?;
-            for &date in &dates {
-                for (start, end) in &daily {
-                    let slot = slot_on(date, start, *end, &zone);
-                    slots.push(slot.map_err(|error| self.refuse(Field::Start, &error)).ok()?);
-                }
+        let mut slots = Vec::new();
+        for &date in &dates {
+            for (start, end) in &daily {
+                let slot = slot_on(date, start, *end, &zone);
+                slots.push(slot.map_err(|error| self.refuse(Field::Start, &error)).ok()?);
             }
+        }
 
-            // "Friday 20:00 to Saturday 2:00" has the same cells as two nights.
-            let is_like_one_sale = dates.len() == 2 || self.given(Field::End).is_some();
-            if let ([(start, end)], [_, .., last]) = (&daily[..], &slots[..])
-                && end.clock <= start.clock
-                && last.end.date() > last.start.date()
-                && is_like_one_sale
-            {
-                self.row.warn(Warning::NightAfterEndDate);
-            }
+        // "Friday 20:00 to Saturday 2:00" has the same cells as two nights.
+        let is_like_one_sale = dates.len() == 2 || self.given(Field::End).is_some();
+        if let ([(start, end)], [_, .., last]) = (&daily[..], &slots[..])
+            && end.clock <= start.clock
+            && last.end.date() > last.start.date()
+            && is_like_one_sale
+        {
+            self.row.warn(Warning::NightAfterEndDate);
+        }
 
-            // A change of the clocks can skip a whole slot.
-            slots.retain(|slot| slot.start < slot.end);
-            if slots.is_empty() {
-                let reason = "is skipped when the clocks change: choose another time";
-                self.refuse(Field::Start, &CellError::new("not_a_time", reason));
-            }
-            Some(slots)
-        });
-        Ok(slots.unwrap_or_default())
+        // A change of the clocks can skip a whole slot.
+        slots.retain(|slot| slot.start < slot.end);
+        if slots.is_empty() {
+            let reason = "is skipped when the clocks change: choose another time";
+            self.refuse(Field::Start, &CellError::new("not_a_time", reason));
+        }
+
+        let start = slots.first().map(|slot| slot.start.clone());
+        let end = slots.iter().map(|slot| &slot.end).max().cloned();
+        Some(Schedule { start, end, slots })
     }
 
     /// Sorts the slots, and gives each its end. That comes from the slot itself or from the column
@@ -134,9 +137,8 @@ impl RowReader<'_> {
 
         daily.sort_by_key(|(start, _)| start.clock);
         let with_end = |(at, (start, end)): (usize, &Span)| {
-            let mut next = *start;
-            next.clock = daily.get(at + 1).map_or(Some(DAY), |(next, _)| next.clock);
-            (*start, end.unwrap_or(next))
+            let next = daily.get(at + 1).and_then(|(next, _)| next.clock).unwrap_or(DAY);
+            (*start, end.unwrap_or(start.at(next)))
         };
         Some(daily.iter().enumerate().map(with_end).collect())
     }
@@ -147,8 +149,7 @@ impl RowReader<'_> {
         let parse = |cell: &str, _: &_| -> Parsed<Span> {
             let reason = "is not a date such as 2027-11-11, or a range of dates";
             let days = Written::days(cell).ok_or_else(|| CellError::new("not_a_time", reason))?;
-            let last = days.1.map(|last| orders.resolve(last)).transpose()?;
-            Ok((orders.resolve(days.0)?, last))
+            orders.resolve_span(days)
         };
 
         let (first, last) = self.read(Field::StartDay, parse)?;
@@ -157,13 +158,8 @@ impl RowReader<'_> {
             None => (Field::StartDay, last.unwrap_or(first)),
         };
 
-        // Some zones skip midnight when the clocks change, but none skips noon.
-        let at_noon = |mut day: Written| {
-            day.clock = Some(DAY / 2);
-            day
-        };
-        let first = self.instant(Field::StartDay, &at_noon(first), zone, None)?;
-        let last = self.instant(field, &at_noon(last), zone, Some(&first))?;
+        let first = self.instant(Field::StartDay, &first.at(NOON), zone, None)?;
+        let last = self.instant(field, &last.at(NOON), zone, Some(&first))?;
 
         let dates: Vec<Date> = first
             .date()
@@ -181,23 +177,24 @@ impl RowReader<'_> {
         None
     }
 
-    /// One row for each slot, after the row of their pool if they share one. Slots that are over
-    /// are left out and counted in `past`, so that a sheet can be corrected in the middle of its
-    /// week. If all are over, they are kept, and get the usual warning. A plan keeps them too,
+    /// One row for each promotion, after the row of the pool if the slots share one. Slots that are
+    /// over are left out and counted in `past`, so that a sheet can be corrected in the middle of
+    /// its week. If all are over, they are kept, and get the usual warning. A plan keeps them too,
     /// because staff may have extended one.
-    pub(super) fn into_slot_rows(mut self, slots: Vec<Slot>, past: &mut usize) -> Vec<Row> {
+    pub(super) fn into_rows(mut self, schedule: Schedule, past: &mut usize) -> Vec<Row> {
         let is_shared = self.table.slots() == Some(SlotQuantity::Shared);
-        let first = if is_shared { slots.first() } else { None };
-        let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), POOL_SUFFIX));
-        let pool = pool_id.as_ref().map(|id| self.pool_row(id, &slots));
-
-        let ids: Vec<String> =
-            slots.iter().filter_map(|slot| self.id_at(Some(&slot.start), "")).collect();
+        let pool_id = if is_shared { self.pool_id(&schedule) } else { None };
+        let pool = pool_id.as_ref().map(|id| self.pool_row(id, &schedule));
+        let ids: Vec<String> = schedule.starts().filter_map(|at| self.id_at(at, "")).collect();
 
         let now = self.table.options.now;
         let is_plan = self.table.options.plan().is_some();
         let mut model = self.finish();
-        let Some(promotion) = &mut model.promotion else {
+        let slots = schedule.slots;
+        let (Some(promotion), [_, ..]) = (&mut model.promotion, &slots[..]) else {
+            if let Some(id) = ids.first() {
+                model.rename(id);
+            }
             return vec![model];
         };
 
@@ -229,13 +226,18 @@ impl RowReader<'_> {
         rows
     }
 
+    /// The id that a pool of the row's slots would have.
+    pub(super) fn pool_id(&mut self, schedule: &Schedule) -> Option<String> {
+        self.id_at(Some(&schedule.slots.first()?.start), POOL_SUFFIX)
+    }
+
     /// The pool has no SKU, so a product page finds only the slots.
-    fn pool_row(&self, id: &str, slots: &[Slot]) -> Row {
+    fn pool_row(&self, id: &str, schedule: &Schedule) -> Row {
         let mut pool = json!({
             "promotion_id": id,
             "quantity": self.promotion["quantity"],
-            "starts_at": slots.first().map(|slot| api_time(&slot.start)),
-            "ends_at": slots.iter().map(|slot| &slot.end).max().map(api_time),
+            "starts_at": schedule.start.as_ref().map(api_time),
+            "ends_at": schedule.end.as_ref().map(api_time),
         });
 
         if let Some(title @ Value::String(_)) = self.promotion.get("title") {

@@ -4,6 +4,8 @@
 //! Invariant: the time zone is never guessed. It comes from the cell, the row, the column heading
 //! or the user's options.
 
+use std::iter;
+
 use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp, Zoned};
@@ -11,41 +13,34 @@ use qiang_api::fields::Field;
 
 use super::RowReader;
 use super::ids::HALF_YEAR;
-use super::slots::{DAY, Slot};
+use super::slots::{DAY, NOON, Slot};
 use crate::cell::time::{self, Written};
 use crate::cell::{CellError, shortened, trimmed};
 use crate::file::cell_name;
 use crate::headings::PERIODS;
 use crate::plan::YearKey;
-use crate::{Result, SheetError, Warning};
+use crate::{SheetError, Warning};
 
 const YEAR: SignedDuration = SignedDuration::from_hours(365 * 24);
 
 /// A time, with the field under which its errors are reported.
 type FieldAndTime = Option<(Field, Written)>;
 
-/// When the promotions of a row start.
-#[derive(Debug)]
-pub(super) enum Schedule {
-    /// The row is one promotion, with this start.
-    Once(Option<Zoned>),
-    Slots(Vec<Slot>),
+/// When the promotions of a row run.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// The first start and the last end.
+    pub start: Option<Zoned>,
+    pub end: Option<Zoned>,
+    /// Empty if the row is one promotion, or if its times are refused.
+    pub slots: Vec<Slot>,
 }
 
 impl Schedule {
-    /// The number of promotions. A refused row counts as one.
-    pub(super) fn len(&self) -> usize {
-        match self {
-            Schedule::Once(_) => 1,
-            Schedule::Slots(slots) => slots.len().max(1),
-        }
-    }
-
-    pub(super) fn first_start(&self) -> Option<&Zoned> {
-        match self {
-            Schedule::Once(start) => start.as_ref(),
-            Schedule::Slots(slots) => slots.first().map(|slot| &slot.start),
-        }
+    /// The start of each promotion.
+    pub(super) fn starts(&self) -> impl Iterator<Item = Option<&Zoned>> {
+        let later = self.slots.iter().skip(1).map(|slot| Some(&slot.start));
+        iter::once(self.start.as_ref()).chain(later)
     }
 }
 
@@ -57,16 +52,14 @@ pub(super) fn api_time(at: &Zoned) -> String {
 impl RowReader<'_> {
     /// Reads the times, and refuses a new row of a plan that is past only by a guessed year. The
     /// plan would ignore it, or sell it at once, although it may be a coming sale.
-    pub(super) fn checked_times(&mut self) -> Result<Schedule> {
-        let schedule = self.times()?;
+    pub(super) fn checked_times(&mut self) -> Schedule {
+        self.recall_year();
+        let schedule = self.times();
         let options = self.table.options;
-        let start = schedule.first_start().map(Zoned::timestamp);
+        let start = schedule.start.as_ref().map(Zoned::timestamp);
 
         // A row without an end is past once its first day is.
-        let end = match &schedule {
-            Schedule::Once(_) => time::time_of(&self.promotion["ends_at"]),
-            Schedule::Slots(slots) => slots.iter().map(|slot| slot.end.timestamp()).max(),
-        };
+        let end = schedule.end.as_ref().map(Zoned::timestamp);
         let end = end.or_else(|| start?.checked_add(DAY).ok());
 
         // An id without a start may also be that of an earlier sale of the same goods.
@@ -82,8 +75,9 @@ impl RowReader<'_> {
                 || start <= options.now && end.duration_since(start) > YEAR
         });
         let is_past = has_doubtful_start || end.is_some_and(|end| end <= options.now);
-        if !self.has_new_year || has_sale || !is_past {
-            return Ok(schedule);
+        let has_new_year = self.year_marks.iter().any(|id| !options.planned.contains_key(id));
+        if !has_new_year || has_sale || !is_past {
+            return schedule;
         }
 
         let dates = [Field::StartDay, Field::Start, Field::EndDay];
@@ -91,35 +85,35 @@ impl RowReader<'_> {
         let reason = "has no year, and may be past or coming: write the year";
         self.refuse(field.unwrap_or(Field::End), &CellError::new("unclear_year", reason));
         self.year_marks.clear();
-        Ok(Schedule::Once(None))
+        Schedule::default()
     }
 
     /// Sets `draw`. For a row that is one promotion, it also sets `starts_at` and `ends_at`.
-    pub(super) fn times(&mut self) -> Result<Schedule> {
+    pub(super) fn times(&mut self) -> Schedule {
         self.zone = self.read(Field::Zone, |cell, _| {
             let reason = "is not a time zone such as Asia/Shanghai";
             time::zone(trimmed(cell)).map_err(|_| CellError::new("unknown_zone", reason))
         });
 
         let schedule = match self.daily_slots() {
-            Some(daily) if self.table.slots().is_some() => Schedule::Slots(self.slots(daily)?),
+            Some(daily) if self.table.slots().is_some() => self.slots(daily).unwrap_or_default(),
             Some(daily) if self.needs_slots(&daily) => {
                 let reason =
                     "means a sale for each day and time slot, but slots were not requested";
                 self.refuse(Field::Start, &CellError::new("slots_needed", reason));
-                Schedule::Once(None)
+                Schedule::default()
             }
-            _ => Schedule::Once(self.start_and_end()?),
+            _ => self.start_and_end(),
         };
 
         let (draw, _) = self.written(Field::DrawAt, false);
-        let draw_at = self.moment(draw, schedule.first_start())?;
+        let draw_at = self.moment(draw, schedule.start.as_ref());
         self.set(Field::DrawAt, draw_at.as_ref().map(api_time));
-        Ok(schedule)
+        schedule
     }
 
-    /// Sets `starts_at` and `ends_at`, and returns the start.
-    fn start_and_end(&mut self) -> Result<Option<Zoned>> {
+    /// Sets `starts_at` and `ends_at`.
+    fn start_and_end(&mut self) -> Schedule {
         let has_end_time = self.given(Field::End).is_some();
         // If the first and the last day are the same, a slot such as 10:00-12:00 has the end.
         let is_slot = self.daily_slots().is_some_and(|daily| daily[0].1.is_some());
@@ -128,16 +122,16 @@ impl RowReader<'_> {
 
         let (start, period_end) = self.written(Field::Start, !has_end_time && !has_end_day);
         let mut end = period_end.or_else(|| self.written(Field::End, false).0);
-        let starts_at = self.moment(start, None)?;
+        let starts_at = self.moment(start, None);
 
         if let (Some((_, end)), Some((_, start)), Some(at)) = (&mut end, &start, &starts_at) {
             end.follow(start, at.date());
         }
         let ends_at = match end {
             Some((field, day)) if day.clock.is_none() => {
-                self.end_on_day(field, day, starts_at.as_ref())?
+                self.end_on_day(field, day, starts_at.as_ref())
             }
-            _ => self.moment(end, starts_at.as_ref())?,
+            _ => self.moment(end, starts_at.as_ref()),
         };
 
         if let Some((field, _)) = end
@@ -150,16 +144,11 @@ impl RowReader<'_> {
 
         self.set(Field::Start, starts_at.as_ref().map(api_time));
         self.set(Field::End, ends_at.as_ref().map(api_time));
-        Ok(starts_at)
+        Schedule { start: starts_at, end: ends_at, slots: Vec::new() }
     }
 
     /// The end for a date without a time: the end of that day, unless its cell shows 0:00.
-    fn end_on_day(
-        &mut self,
-        field: Field,
-        mut day: Written,
-        start: Option<&Zoned>,
-    ) -> Result<Option<Zoned>> {
+    fn end_on_day(&mut self, field: Field, day: Written, start: Option<&Zoned>) -> Option<Zoned> {
         let table = self.table;
         let style = table.column(field).map(|column| table.grid.style(self.row.number, column.at));
         if style.is_some_and(|style| style.shows_midnight) {
@@ -167,18 +156,12 @@ impl RowReader<'_> {
             return self.moment(Some((field, day)), start);
         }
 
-        // Some zones skip midnight when the clocks change, but none skips noon.
-        day.clock = Some(DAY / 2);
-        let Some(noon) = self.moment(Some((field, day)), start)? else {
-            return Ok(None);
-        };
-
+        let noon = self.moment(Some((field, day.at(NOON))), start)?;
         let literal = noon.start_of_day().ok().as_ref().map(api_time);
         self.row.literal_terms.push(("/ends_at", literal.into()));
 
-        day.clock = Some(DAY);
-        let end = day.on(noon.date()).first_instant(noon.time_zone());
-        Ok(end.map_err(|error| self.refuse(field, &error)).ok())
+        let end = day.on(noon.date()).at(DAY).first_instant(noon.time_zone());
+        end.map_err(|error| self.refuse(field, &error)).ok()
     }
 
     /// Whether the start and the end have their own date columns, which hold the same date.
@@ -200,7 +183,7 @@ impl RowReader<'_> {
 
         let orders = &self.table.date_orders;
         let times = self.read(field, |cell, _| {
-            let (from, until) = if may_end {
+            let span = if may_end {
                 Written::time_or_period(cell)?
             } else {
                 (Written::parse(cell)?, None)
@@ -215,8 +198,7 @@ impl RowReader<'_> {
                 return Err(CellError::new("unclear_time", reason));
             }
 
-            let from = orders.resolve(from)?;
-            let until = until.map(|until| orders.resolve(until)).transpose()?;
+            let (from, until) = orders.resolve_span(span)?;
             let day = day.map(|(day, _)| Written::parse(day).and_then(|day| orders.resolve(day)));
             Ok((day.map_or(Ok(from), |day| from.on_day(day))?, until))
         });
@@ -225,39 +207,32 @@ impl RowReader<'_> {
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    fn moment(&mut self, time: FieldAndTime, start: Option<&Zoned>) -> Result<Option<Zoned>> {
-        let Some((field, written)) = time else {
-            return Ok(None);
-        };
+    fn moment(&mut self, time: FieldAndTime, start: Option<&Zoned>) -> Option<Zoned> {
+        let (field, written) = time?;
         let zone = self.zone_of(field, written.offset)?;
-        Ok(zone.and_then(|zone| self.instant(field, &written, &zone, start)))
+        self.instant(field, &written, &zone, start)
     }
 
     /// The zone of a field's time. `offset` is the one in its cell. Refuses the row if the heading
-    /// names a zone that is not known.
-    pub(super) fn zone_of(
-        &mut self,
-        field: Field,
-        offset: Option<Offset>,
-    ) -> Result<Option<TimeZone>> {
+    /// names a zone that is not known, and sets `missing_zone` if nothing names one.
+    pub(super) fn zone_of(&mut self, field: Field, offset: Option<Offset>) -> Option<TimeZone> {
         if let Some(zone) = offset.map(TimeZone::fixed).or(self.zone.clone()) {
-            return Ok(Some(zone));
+            return Some(zone);
         }
 
         let default = self.table.options.time_zone.clone();
-        let mut units = [field, field.day()]
-            .map(|field| self.given(field).map(|(_, unit)| unit))
+        let unit = [field, field.day()]
             .into_iter()
-            .flatten();
-
-        let Some(unit) = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some())
-        else {
-            return default.map(Some).ok_or_else(|| {
+            .filter_map(|field| Some(self.given(field)?.1))
+            .find(|unit| unit.zone.is_some() || unit.unknown_name.is_some());
+        let Some(unit) = unit else {
+            if default.is_none() && self.missing_zone.is_none() {
                 let at = self.table.column(field).map_or(0, |column| column.at);
                 let cell = cell_name(at, self.row.number);
                 let text = shortened(self.cells.at(at));
-                SheetError::ZoneNeeded { cell, text }
-            });
+                self.missing_zone = Some(SheetError::ZoneNeeded { cell, text });
+            }
+            return default;
         };
 
         let name = unit.unknown_name.as_deref().unwrap_or_default();
@@ -266,7 +241,7 @@ impl RowReader<'_> {
             let reason = "is in an unknown time zone: write a heading such as Start (UTC+8)";
             self.refuse(field, &CellError::new("unknown_zone", reason));
         }
-        Ok(zone)
+        zone
     }
 
     /// Converts a written time to an instant. A date without a year means its next occurrence,
@@ -298,7 +273,6 @@ impl RowReader<'_> {
                 self.refuse(field, &CellError::new("unclear_year", reason));
             } else {
                 self.year_marks.push(key.mark(date.year()));
-                self.has_new_year |= stored_year.is_none();
             }
         }
         Some(at)

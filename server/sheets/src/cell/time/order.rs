@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::Written;
+use super::{Span, Written};
 use crate::cell::{CellError, Parsed};
 
 /// Whether the month or the day comes first.
@@ -80,6 +80,10 @@ impl DateOrders {
             .map(|(_, order)| *order);
         let first = orders.next()?;
         orders.all(|order| order == first).then_some(first)
+    }
+
+    pub(crate) fn resolve_span(&self, (from, until): Span) -> Parsed<Span> {
+        Ok((self.resolve(from)?, until.map(|until| self.resolve(until)).transpose()?))
     }
 
     /// Decides which number of a date is the month.

@@ -80,7 +80,7 @@ impl Written {
         {
             let length = length.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
             let clock = from.clock.unwrap_or_default().checked_add(length)?;
-            return Some((from, Written { clock: Some(clock), ..from }));
+            return Some((from, from.at(clock)));
         }
 
         let mut until = Self::parse(end).ok()?;
@@ -146,6 +146,11 @@ impl Written {
         self
     }
 
+    /// The same date at another time of day.
+    pub(crate) fn at(self, clock: SignedDuration) -> Self {
+        Written { clock: Some(clock), ..self }
+    }
+
     /// Detects an ambiguous cell such as `2027-11-11 10:00:00-12:00`. Its `-12:00` could be the end
     /// of a period or a UTC offset. Returns the hour after the hyphen.
     pub(crate) fn end_or_offset(cell: &str) -> Option<i64> {
@@ -165,8 +170,7 @@ impl Written {
 
     /// Whether the cell is a time such as `20:00` or a period such as `20:00-22:00`, with no date.
     pub(crate) fn is_clock(cell: &str) -> bool {
-        let start = Self::period(cell).map_or_else(|| Self::parse(cell), |(start, _)| Ok(start));
-        start.is_ok_and(|start| start.day.is_none())
+        Self::time_or_period(cell).is_ok_and(|(start, _)| start.day.is_none())
     }
 
     /// Adds the date from a separate cell, which was parsed into `other`.
