@@ -23,13 +23,6 @@ pub enum SkuCorrection {
     UpdateAndRestore,
 }
 
-/// A leftover's possible repetition under another SKU.
-pub(super) struct Repetition<'a> {
-    pub correction: SkuCorrection,
-    /// The id of the new sale. `None` if several are equally likely.
-    pub new_id: Option<&'a str>,
-}
-
 /// A sale's start, quantity and price.
 type Offer = (Option<Timestamp>, u64, u64);
 
@@ -83,12 +76,13 @@ impl<'a> NewSales<'a> {
     }
 
     /// Finds out whether a new sale resembles a leftover whose quantity pruning cannot take back.
+    /// Returns the advice, and the id of the new sale unless several are equally likely.
     pub(super) fn repetition(
         &self,
         sale: &'a PlannedJson,
         obstacle: Option<Obstacle>,
         planned: &Planned,
-    ) -> Option<Repetition<'a>> {
+    ) -> Option<(SkuCorrection, Option<&'a str>)> {
         let slot_pool = sale.pools.iter().find(|id| is_pool_of_slots(id));
         let has_used_pool =
             slot_pool.and_then(|id| planned.get(id)).is_some_and(|pool| pool.has_orders);
@@ -121,6 +115,6 @@ impl<'a> NewSales<'a> {
         let is_found = self.is_identified_by_sku_and_start && !is_moved && slot_pool.is_none();
         let correction =
             if is_found { SkuCorrection::Update } else { SkuCorrection::UpdateAndRestore };
-        Some(Repetition { correction, new_id })
+        Some((correction, new_id))
     }
 }

@@ -225,13 +225,14 @@ impl Sheet {
                     used_pools.extend(&sale.pools);
                 }
 
-                let repetition = new_sales.repetition(sale, obstacle, &options.planned);
+                let (sku_correction, new_id) =
+                    new_sales.repetition(sale, obstacle, &options.planned).unzip();
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
                     obstacle,
-                    sku_correction: repetition.as_ref().map(|found| found.correction),
-                    corrected_id: repetition.and_then(|found| found.new_id).map(str::to_owned),
+                    sku_correction,
+                    corrected_id: new_id.flatten().map(str::to_owned),
                 });
             } else if obstacle != Some(Obstacle::UnreadRow) {
                 plan.obsolete.push(id.clone());

@@ -13,9 +13,6 @@ use crate::file::{Grid, Oddity, Strike, parse_cell_name};
 const ROWS_MAX: u32 = 1 << 20;
 const COLUMNS_MAX: u32 = 1 << 14;
 
-/// Days from 1900 to the year 10000, which is the end of the calendar in spreadsheets.
-const DAYS_MAX: f64 = 2_958_466.0;
-
 /// What a spreadsheet shows for a date outside its calendar.
 const OUT_OF_CALENDAR: &str = "########";
 
@@ -142,19 +139,15 @@ impl Book {
 
     /// Formats a number of days as a date, a time of day, or both.
     fn time_text(&self, days: f64) -> String {
-        if !(0.0..DAYS_MAX).contains(&days) {
-            return OUT_OF_CALENDAR.to_owned();
-        }
-
         let epoch = self.epoch.unwrap_or(date(1899, 12, 30));
         let since = SignedDuration::from_millis((days * 86_400_000.0).round() as i64);
-        match epoch.at(0, 0, 0, 0).checked_add(since).ok() {
-            None => OUT_OF_CALENDAR.to_owned(),
+        match epoch.at(0, 0, 0, 0).checked_add(since) {
             // A time typed as 24:00 is stored as one whole day.
-            Some(_) if since == SignedDuration::from_hours(24) => "24:00:00".to_owned(),
-            Some(time) if days < 1.0 => time.time().to_string(),
-            Some(time) if time.time() == Time::MIN => time.date().to_string(),
-            Some(time) => format!("{} {}", time.date(), time.time()),
+            Ok(_) if since == SignedDuration::from_hours(24) => "24:00:00".to_owned(),
+            Ok(time) if (0.0..1.0).contains(&days) => time.time().to_string(),
+            Ok(time) if days > 1.0 && time.time() == Time::MIN => time.date().to_string(),
+            Ok(time) if days > 1.0 => format!("{} {}", time.date(), time.time()),
+            _ => OUT_OF_CALENDAR.to_owned(),
         }
     }
 }
