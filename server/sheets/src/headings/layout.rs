@@ -80,30 +80,15 @@ pub enum ColumnProblem {
 }
 
 impl Layout {
-    /// One sentence for each column that looks like a term of the sale but is not read. A missed
-    /// start comes first, because it puts the goods on sale at once.
+    /// One sentence for each column that looks like a term of the sale but is not read.
     pub fn missed_terms(&self) -> Vec<String> {
-        let is_start = |field| [Field::Start.name(), Field::StartDay.name()].contains(&field);
-        let has_start = self.columns.iter().any(|column| column.field.is_some_and(is_start));
-
-        let mut missed: Vec<_> = self
-            .columns
-            .iter()
-            .filter(|column| column.field.is_none())
-            .filter_map(|column| Some((column, column.suggestion?.field)))
-            .collect();
-        missed.sort_by_key(|(_, field)| !is_start(*field));
-
-        let sentence = |(column, field): (&ColumnReport, &'static str)| {
+        let sentence = |column: &ColumnReport| {
+            let field = column.suggestion?.field;
             let name = format!("column {} ({})", column.letters, column.heading);
             let example = column.example.as_deref().unwrap_or_default();
-            if is_start(field) && !has_start {
-                format!("the sale starts now, but {name} has the start {example:?}")
-            } else {
-                format!("{name} looks like {field}, with {example:?}, but is not read")
-            }
+            Some(format!("{name} looks like {field}, with {example:?}, but is not read"))
         };
-        missed.into_iter().map(sentence).collect()
+        self.columns.iter().filter(|column| column.field.is_none()).filter_map(sentence).collect()
     }
 
     /// One sentence for each column and note that stops the import.

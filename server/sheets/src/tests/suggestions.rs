@@ -101,12 +101,15 @@ fn an_article_number_is_preferred_to_a_barcode() {
 }
 
 #[test]
-fn a_start_that_is_not_read_leads_the_warnings() {
+fn each_term_that_is_not_read_is_named() {
     let file = "SKU,qty,Item name,Promo Start Date\nM,5,Milk,2127-11-11 20:00\n";
     assert_eq!(first(file, &[])["starts_at"], json!(null));
     assert!(warnings(file).contains(&Warning::UnreadTerm));
     let missed = sheet(file, &[]).unwrap().layout.missed_terms();
-    assert!(missed[0].starts_with("the sale starts now, but column D"), "{missed:?}");
+    assert!(
+        missed[1].starts_with("column D (Promo Start Date) looks like starts_at"),
+        "{missed:?}"
+    );
     assert_eq!(missed.len(), 2);
     let ignored = sheet(file, &["-C", "-D"]).unwrap();
     assert_eq!(ignored.layout.missed_terms(), [""; 0]);

@@ -98,7 +98,7 @@ fn the_slots_of_a_row_share_its_quantity_through_a_pool() {
 fn a_sale_that_started_by_mistake_is_moved_or_discarded_until_it_has_an_order() {
     let mut node = Node::start();
     let sheet = "SKU,qty,Promo Start Date\nA,5,2127-11-11\nB,5,2127-11-11\nC,5,2127-11-11\n";
-    let lead = "the sale starts now, but column C (Promo Start Date)";
+    let lead = "column C (Promo Start Date) looks like start_date";
     import(&node, sheet, "").fails_naming(2, &[lead, "--accept-suggestions"]);
     import(&node, sheet, "--ignore-column C").ok();
     node.grab("o-1", "ann").of("C", 1).granted();
