@@ -35,7 +35,8 @@ impl Table<'_> {
             self.columns.push(Column { at, meaning });
             self.columns.sort_by_key(|column| column.at);
         } else if !self.options.id_from().is_empty() {
-            return Err(invalid("an id needs more than the start: write sku,start".to_owned()));
+            let reason = "an id needs more than the start: write sku,start".to_owned();
+            return Err(SheetError::InvalidMapping("id_from", reason));
         }
 
         self.id_parts = parts;
@@ -51,11 +52,7 @@ impl Table<'_> {
         if let Some(column) = field.and_then(|field| self.column(field)) {
             return Ok(IdPart::Column(column.at));
         }
-
-        match self.named(name, "id_from")?[..] {
-            [at] => Ok(IdPart::Column(at)),
-            _ => Err(invalid(format!("several columns are named {name:?}: use a letter"))),
-        }
+        self.only_named(name, "id_from").map(IdPart::Column)
     }
 
     /// Whether the SKU and the start alone identify a promotion. A row is then the existing
@@ -67,8 +64,4 @@ impl Table<'_> {
             && parts.contains(&IdPart::Start)
             && sku.is_some_and(|sku| parts.contains(&sku))
     }
-}
-
-fn invalid(reason: String) -> SheetError {
-    SheetError::InvalidMapping("id_from", reason)
 }

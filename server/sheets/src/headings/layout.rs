@@ -108,9 +108,11 @@ impl Layout {
 impl Table<'_> {
     /// Fails if the id or the quantity has no column, or if there are `ties` between columns.
     pub(super) fn check_required(&self, ties: &[[u32; 2]]) -> Result<()> {
-        let is_tied = |heading: &Heading| ties.concat().contains(&heading.at);
-        let mut layout =
-            Box::new(self.report(|heading| is_tied(heading).then_some(ColumnProblem::Duplicate)));
+        let mut layout = Box::new(self.report());
+        for (column, heading) in layout.columns.iter_mut().zip(&self.headings) {
+            let is_tied = ties.as_flattened().contains(&heading.at);
+            column.problem = is_tied.then_some(ColumnProblem::Duplicate);
+        }
 
         // A row of units under the headings can hide the quantity, if its unit is not known.
         let has_quantity_above = |heading: &Heading| {
@@ -152,14 +154,20 @@ impl Table<'_> {
     /// that the `rows` were read.
     pub fn layout(&self, rows: &[Row]) -> Result<Layout> {
         let applied = Applied::new(self, rows);
-        let mut layout = self.report(|heading| {
-            let example = self.values(heading.at).next();
-            match self.columns.iter().find(|column| column.at == heading.at) {
-                Some(column) => example.and_then(|_| self.problem_of(column)),
-                None if !self.may_be_note(heading) => None,
-                None => applied.lacks_column(heading).then_some(ColumnProblem::Unread),
+        let mut layout = self.report();
+        for (report, heading) in layout.columns.iter_mut().zip(&self.headings) {
+            if let Some(column) = self.column_at(heading.at) {
+                report.problem = report.example.as_ref().and_then(|_| self.problem_of(column));
+                if report.problem == Some(ColumnProblem::UnknownWords) {
+                    report.unknown_words = Some(column.meaning.unknown.join(", "));
+                }
+            } else if self.is_unread(heading.at)
+                && !self.ignores_note(&report.cell, &heading.text)
+                && applied.lacks_column(heading)
+            {
+                report.problem = Some(ColumnProblem::Unread);
             }
-        });
+        }
 
         let title_row = self.grid.rows.keys().next().filter(|row| **row < self.first_row);
         for (code, (row, at), text) in self.notes() {
@@ -178,22 +186,10 @@ impl Table<'_> {
         Err(SheetError::MappingNeeded(Box::new(layout)))
     }
 
-    /// Whether a column is unread, and the user has excluded it neither as a column nor as a note.
-    fn may_be_note(&self, heading: &Heading) -> bool {
-        let cell = cell_name(heading.at, self.heading_row);
-        self.is_unread(heading.at) && !self.ignores_note(&cell, &heading.text)
-    }
-
-    fn report(&self, problem_of: impl Fn(&Heading) -> Option<ColumnProblem>) -> Layout {
+    /// The report on the columns, without their problems.
+    fn report(&self) -> Layout {
         let report = |heading: &Heading| {
-            let column = self.columns.iter().find(|column| column.at == heading.at);
-            let problem = problem_of(heading);
-            let unknown_words = match (column, problem) {
-                (Some(column), Some(ColumnProblem::UnknownWords)) => {
-                    Some(column.meaning.unknown.join(", "))
-                }
-                _ => None,
-            };
+            let column = self.column_at(heading.at);
 
             // A column that a filter uses needs no other answer.
             let is_filter = column.is_none() && self.ignored.contains(&heading.at);
@@ -207,8 +203,8 @@ impl Table<'_> {
                 field: column
                     .map(|column| column.meaning.field.name())
                     .or(self.is_id_part(heading.at).then_some(Field::Id.name())),
-                problem,
-                unknown_words,
+                problem: None,
+                unknown_words: None,
                 suggestion: suggestion.map(|suggestion| SuggestionReport {
                     field: suggestion.field.name(),
                     needs_review: suggestion.needs_review,
@@ -280,7 +276,7 @@ impl Table<'_> {
             // In a shop's export, a product may have extra rows that fill only ignored columns.
             let is_ignored = self.ignored.contains(&at) && self.grid.rows[&row].filled.len() > 1;
             !is_leftover && !is_ignored && self.grid.at(self.heading_row, at) != text
-        } else if let Some(column) = self.columns.iter().find(|column| column.at == at) {
+        } else if let Some(column) = self.column_at(at) {
             !column.meaning.unknown.is_empty() && self.problem_of(column).is_none()
         } else {
             // A remark beside the headings has no values below it.

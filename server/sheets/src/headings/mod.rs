@@ -245,7 +245,7 @@ impl<'a> Table<'a> {
         let flags = &self.options.mapping;
         let saved = &self.options.saved;
         for name in &saved.fill_down {
-            self.fill_down.extend(self.find(name, |name, heading| is_same(name, &heading.text)));
+            self.fill_down.extend(self.find(name));
         }
 
         let mut filters = Vec::new();
@@ -261,10 +261,7 @@ impl<'a> Table<'a> {
                 return Err(invalid(format!("{filter:?} may be compared with garbled text")));
             }
 
-            let [at] = self.named(name.trim_end_matches(['!', '！']), "where")?[..] else {
-                return Err(invalid(format!("several columns match {filter:?}")));
-            };
-
+            let at = self.only_named(name.trim_end_matches(['!', '！']), "where")?;
             self.ignored.push(at);
             self.filter_heading_cells.push(cell_name(at, self.heading_row));
             filters.push((at, values, is_negated));
@@ -327,8 +324,12 @@ impl<'a> Table<'a> {
         &self.headings[self.headings.partition_point(|heading| heading.at < at)]
     }
 
+    fn column_at(&self, at: u32) -> Option<&Column> {
+        self.columns.iter().find(|column| column.at == at)
+    }
+
     fn reads(&self, at: u32) -> bool {
-        self.columns.iter().any(|column| column.at == at)
+        self.column_at(at).is_some()
     }
 
     pub(super) fn is_id_part(&self, at: u32) -> bool {
@@ -381,8 +382,7 @@ impl<'a> Table<'a> {
 
         let name = |at: u32| {
             let text = &self.heading(at).text;
-            let same_columns = self.find(text, |name, heading| is_same(name, &heading.text));
-            if same_columns == [at] { text.clone() } else { column_letters(at) }
+            if self.find(text) == [at] { text.clone() } else { column_letters(at) }
         };
         let assignment = |column: &Column| {
             let field = column.meaning.assigned.as_deref().unwrap_or(column.meaning.field.name());

@@ -35,37 +35,36 @@ const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|sec
 /// The units, currencies and discounts that the import uses for a table.
 pub(super) struct Applied<'a> {
     table: &'a Table<'a>,
-    currencies: HashSet<&'a str>,
     /// The currencies of the prices that name none themselves.
     implied_currencies: HashSet<&'a str>,
     /// The sale prices as whole percentages of the original prices.
     percentages: HashSet<u64>,
-    /// The differences between the two prices, in minor units.
+    /// The differences between the two prices, in thousandths of a major unit.
     savings: HashSet<u64>,
 }
 
 impl<'a> Applied<'a> {
     pub(super) fn new(table: &'a Table<'a>, rows: &'a [Row]) -> Self {
-        let prices = rows.iter().filter_map(|row| row.promotion.as_ref()?.get("price"));
-        let amounts = prices.clone().filter_map(|price| {
-            let sale = price["promotion_cents"].as_u64()?;
-            Some((sale, price["original_cents"].as_u64().unwrap_or(sale)))
-        });
+        let mut implied_currencies = HashSet::new();
+        let mut percentages = HashSet::new();
+        let mut savings = HashSet::new();
+        for row in rows {
+            let price = row.term("price");
+            let (Some(sale), Some(currency)) =
+                (price["promotion_cents"].as_u64(), price["currency"].as_str())
+            else {
+                continue;
+            };
+            if row.has_implied_currency {
+                implied_currencies.insert(currency);
+            }
 
-        Applied {
-            table,
-            currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
-            implied_currencies: rows
-                .iter()
-                .filter(|row| row.has_implied_currency)
-                .filter_map(|row| row.term("price")["currency"].as_str())
-                .collect(),
-            percentages: amounts
-                .clone()
-                .map(|(sale, original)| sale * 100 / original.max(1))
-                .collect(),
-            savings: amounts.map(|(sale, original)| original.abs_diff(sale)).collect(),
+            let original = price["original_cents"].as_u64().unwrap_or(sale);
+            let minor_units = 10_u64.pow(money::decimals(currency));
+            percentages.insert(sale * 100 / original.max(1));
+            savings.insert(original.abs_diff(sale).saturating_mul(1000) / minor_units);
         }
+        Applied { table, implied_currencies, percentages, savings }
     }
 
     /// Whether a note states a unit, currency, discount or time zone that the import does not use.
@@ -151,12 +150,7 @@ impl<'a> Applied<'a> {
                 .any(|near| near >= 0.0 && self.percentages.contains(&(near.round() as u64)))
         };
 
-        // A stated saving is in major units. Most currencies have 100 minor units to each.
-        let minor_units =
-            |currency: &&str| figure * f64::from(10_u32.pow(money::decimals(currency)));
-        let mut stated_savings = self.currencies.iter().map(minor_units).chain([paid[0]]);
-        let is_saving =
-            stated_savings.any(|saving| self.savings.contains(&(saving.round() as u64)));
+        let is_saving = self.savings.contains(&((figure * 1000.0).round() as u64));
         let is_reduced = self.savings.iter().any(|saving| *saving > 0);
         let is_applied = is_reduced && (is_saving || percentages.any(is_near));
         !self.savings.is_empty() && !is_applied

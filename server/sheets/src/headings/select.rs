@@ -28,9 +28,7 @@ impl Table<'_> {
         for assignment in from_flags {
             let name = &assignment.column;
             let field = assignment.meaning.field;
-            let [at] = self.named(name, "column")?[..] else {
-                return invalid(format!("several columns are named {name:?}: use a letter"));
-            };
+            let at = self.only_named(name, "column")?;
 
             if self.ignored.contains(&at) {
                 return invalid(format!("the column {name:?} is both mapped and ignored"));
@@ -43,9 +41,8 @@ impl Table<'_> {
         // The saved mapping describes its own quantity column, not another that a flag has chosen.
         let is_saved = |column: &Column| {
             from_saved.iter().any(|assignment| {
-                let columns =
-                    self.find(&assignment.column, |name, heading| is_same(name, &heading.text));
-                assignment.meaning.field == Field::Quantity && columns == [column.at]
+                assignment.field() == Field::Quantity
+                    && self.find(&assignment.column) == [column.at]
             })
         };
         let is_saved_quantity = self.column(Field::Quantity).is_none_or(is_saved);
@@ -53,11 +50,7 @@ impl Table<'_> {
 
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
         for assignment in from_saved {
-            // Match the full heading, including its upper cells. A cell that was added above the
-            // heading since the mapping was saved may state another unit.
-            let columns =
-                self.find(&assignment.column, |name, heading| is_same(name, &heading.text));
-            if let [at] = columns[..]
+            if let [at] = self.find(&assignment.column)[..]
                 && !taken.contains(&at)
                 && !self.ignored.contains(&at)
                 && self.column(assignment.meaning.field).is_none()
@@ -67,7 +60,7 @@ impl Table<'_> {
         }
 
         for name in &saved.ignore_columns {
-            self.ignored.extend(self.find(name, |name, heading| matches(name, &heading.text)));
+            self.ignored.extend(self.find_by(name, |heading| matches(name, &heading.text)));
         }
         Ok(())
     }
@@ -190,32 +183,36 @@ impl Table<'_> {
         }
     }
 
-    /// Finds the columns whose headings match `name` according to `test`. If there are none, `name`
-    /// is read as a column letter or a cell name, such as `C` or `C1`.
-    pub(super) fn find(&self, name: &str, test: fn(&str, &Heading) -> bool) -> Vec<u32> {
+    /// Finds the columns whose headings pass `test`. If there are none, `name` is read as a column
+    /// letter or a cell name, such as `C` or `C1`.
+    fn find_by(&self, name: &str, test: impl Fn(&Heading) -> bool) -> Vec<u32> {
         let mut columns: Vec<u32> = self
             .headings
             .iter()
-            .filter(|heading| !heading.text.is_empty() && test(name, heading))
+            .filter(|heading| !heading.text.is_empty() && test(heading))
             .map(|heading| heading.at)
             .collect();
 
         if columns.is_empty()
             && let Some((at, _)) = parse_cell_name(name.trim())
+            && self.headings.iter().any(|heading| heading.at == at)
         {
-            columns.extend(
-                self.headings.iter().map(|heading| heading.at).find(|column| *column == at),
-            );
+            columns.push(at);
         }
         columns
     }
 
+    /// The columns that a saved mapping names. It matches the full heading, because a cell that was
+    /// added above the heading since the mapping was saved may state another unit.
+    pub(super) fn find(&self, name: &str) -> Vec<u32> {
+        self.find_by(name, |heading| is_same(name, &heading.text))
+    }
+
     /// The columns that a flag names. Fails if there are none.
-    pub(super) fn named(&self, name: &str, flag: &'static str) -> Result<Vec<u32>> {
-        let test = |name: &str, heading: &Heading| {
+    fn named(&self, name: &str, flag: &'static str) -> Result<Vec<u32>> {
+        let columns = self.find_by(name, |heading| {
             matches(name, &heading.text) || is_same(name, &heading.own_text)
-        };
-        let columns = self.find(name, test);
+        });
 
         if columns.is_empty() {
             let label =
@@ -226,6 +223,15 @@ impl Table<'_> {
             return Err(SheetError::InvalidMapping(flag, reason));
         }
         Ok(columns)
+    }
+
+    /// The column that a flag names. Fails unless there is exactly one.
+    pub(super) fn only_named(&self, name: &str, flag: &'static str) -> Result<u32> {
+        let [at] = self.named(name, flag)?[..] else {
+            let reason = format!("several columns are named {name:?}: use a letter");
+            return Err(SheetError::InvalidMapping(flag, reason));
+        };
+        Ok(at)
     }
 }
 

@@ -29,7 +29,7 @@ fn a_note_with_a_unit_currency_discount_or_zone_that_is_not_applied_stops_the_im
 fn any_other_note_gets_a_warning_with_its_text() {
     let notes = "Week 46 deals|小米14新品首发秒杀|3C数码专场|周五会员日秒杀|千元机专场|Made in Japan|\
         双十一秒杀（单位：元）|时间均为北京时间（UTC+8）|填报单位：华东分公司|11月11日 20点场 目标100万元|\
-        每人限购2件|活动截止：2127-11-11 22:00|全场6.6折|Up to 70% off|5折起|满100减30|双11折扣活动|\
+        每人限购2件|活动截止：2127-11-11 22:00|全场6.6折|立减20|Up to 70% off|5折起|满100减30|双11折扣活动|\
         三折叠手机专场|Kick-off for 2 offices|Free shipping over 99 USD|All prices are in CNY";
     for note in notes.split('|') {
         for (file, cell) in placed(note) {
