@@ -262,9 +262,8 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
     let plan = SheetPlan::read(&mut rows, &table, mentions);
 
     let mut lookups = table.lookups.take();
-    let with_assumed_year =
-        rows.iter().filter(|row| row.cell_warnings.contains(&Warning::YearAssumed));
-    lookups.extend(with_assumed_year.filter_map(|row| row.earlier_id.clone()));
+    let with_assumed_year = rows.iter().filter_map(Row::id_if_year_is_assumed);
+    lookups.extend(with_assumed_year.map(str::to_owned));
 
     let ignored = layout
         .columns

@@ -273,6 +273,14 @@ impl Row {
         });
     }
 
+    /// The id to look up, if one of the row's dates has no year. See [`SheetOptions::existing`].
+    ///
+    /// [`SheetOptions::existing`]: super::SheetOptions::existing
+    pub(super) fn id_if_year_is_assumed(&self) -> Option<&str> {
+        let is_assumed = self.cell_warnings.contains(&Warning::YearAssumed);
+        if is_assumed { self.earlier_id.as_deref() } else { None }
+    }
+
     pub(super) fn warn(&mut self, warning: Warning) {
         if !self.cell_warnings.contains(&warning) {
             self.cell_warnings.push(warning);
