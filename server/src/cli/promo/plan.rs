@@ -94,8 +94,8 @@ impl LeftoverArgs {
     pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
         if !plan.old_rows.is_empty() {
             print_stderr(format_args!(
-                "warning: rows without a year that are read as past and ignored: {}. If one is a \
-                 coming sale, write its year",
+                "warning: the rows with these numbers have no year, and are read as past and \
+                 ignored: {}. If one is a coming sale, write its year",
                 plan.old_rows.join(", ")
             ));
         }
