@@ -29,7 +29,7 @@ use crate::replication::snapshot::{self, ReplayState, replay_start};
 
 const NOT_ALONE: &str = "the shards of this cluster are spread over several logs, and it has other nodes: \
     use the previous binary to remove all nodes but one; then start that node with \
-    this binary, and add the others again (docs/operations/upgrade.md)";
+    this binary, and add the others again (docs/reference/older-releases.md)";
 
 const NOT_BEGUN: &str = "the shards of this cluster were spread over several logs, and some of them are \
     empty on this node: if nothing was sold on this node yet, start it with an empty data directory; \
