@@ -4,6 +4,7 @@
 pub mod early_response;
 pub mod forwarding;
 pub mod messages;
+mod pool_index;
 pub mod proposal;
 pub mod read_view;
 pub mod relay;

@@ -15,6 +15,7 @@ use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
+use super::pool_index::PoolIndex;
 use super::sku_index::{Indexed, SkuIndex, SkuSelection};
 
 /// How many recently closed promotions are remembered. An event subscriber that reconnects to
@@ -47,6 +48,7 @@ pub struct ReadView {
     /// The promotions that keep units for waiting entries. A snapshot may leave outdated ids.
     keeping: Arc<Mutex<BTreeSet<PromotionId>>>,
     by_sku: Arc<SkuIndex>,
+    by_pool: Arc<PoolIndex>,
     changes: Arc<Changes>,
 }
 
@@ -101,6 +103,7 @@ impl Default for ReadView {
             closed_last: Arc::default(),
             keeping: Arc::default(),
             by_sku: Arc::default(),
+            by_pool: Arc::default(),
             changes: Arc::default(),
         }
     }
@@ -147,6 +150,7 @@ impl ReadView {
 
         self.count.store(0, Ordering::Relaxed);
         self.by_sku.clear();
+        self.by_pool.clear();
         lock(&self.closed_last).clear();
         lock(&self.keeping).clear();
 
@@ -201,6 +205,16 @@ impl ReadView {
         visit: impl FnMut(&PromotionId),
     ) {
         self.by_sku.find(sku_id, selection, visit);
+    }
+
+    /// The first `limit` members of any of these pools whose ids follow `after`, sorted by id.
+    pub fn members_of(
+        &self,
+        pools: &BTreeSet<PromotionId>,
+        after: Option<&PromotionId>,
+        limit: usize,
+    ) -> Vec<PromotionId> {
+        self.by_pool.find(pools, after, limit)
     }
 
     /// Adds the pools' stock to a view. It must not be called inside [`ReadView::with_promotion`],
@@ -271,6 +285,9 @@ impl ReadView {
 
         let old = before.as_deref().map(indexed);
         self.by_sku.replace(id, old, Some(indexed(published)));
+        let old_pools = old.map_or(&[][..], |old| &old.terms.pools);
+        self.by_pool.replace(id, old_pools, &published.terms().pools);
+
         let added = usize::from(before.is_none());
         self.count.fetch_add(added, Ordering::Relaxed);
 
@@ -304,6 +321,7 @@ impl ReadView {
         drop(bucket);
 
         self.by_sku.replace(id, Some(indexed(published)), None);
+        self.by_pool.replace(id, &published.terms().pools, &[]);
         self.count.fetch_sub(1, Ordering::Relaxed);
         lock(&self.open).remove(id);
         if let Some((_, at)) = published.closed() {

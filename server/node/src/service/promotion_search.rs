@@ -1,14 +1,16 @@
-//! Finds promotions by id, SKU, state, time and text.
+//! Finds promotions by id, pool, SKU, state, time and text.
 //!
 //! Invariant: every read is linearizable, and one search for a page does a bounded amount of work.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_engine::command::{Code, PromotionSearch};
 use qiang_engine::promotion::{Promotion, PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Refusal};
 use qiang_raft::{SkuLookup, SkuSelection};
+use tokio::time::{Instant, sleep};
 
 use super::{LIST_CHUNK_MAX, Service, as_read};
 
@@ -18,21 +20,30 @@ const EXAMINED_MAX: usize = 4096;
 /// The most SKUs in one request to the leader's index.
 const LOOKUP_SKUS_MAX: usize = 64;
 
+/// How long a search waits for the replica to reach the leader's commit index, before it scans.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How often a waiting search checks whether the replica has caught up.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
 /// The conditions that a promotion must all meet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PromotionFilter {
     /// If empty, any id matches.
     pub(crate) ids: BTreeSet<PromotionId>,
+    /// Unless empty, only the members of any of these pools match.
+    pub(crate) pools: BTreeSet<PromotionId>,
     pub(crate) sku_id: Option<String>,
     pub(crate) state: Option<PromotionState>,
     pub(crate) search: Option<PromotionSearch>,
 }
 
 impl PromotionFilter {
-    /// Checks the SKU, the time and the text.
+    /// Checks the pools, the SKU, the time and the text.
     fn matches_terms(&self, view: &PromotionView) -> bool {
-        let sku_ids = &view.promotion.terms.sku_ids;
-        self.sku_id.as_ref().is_none_or(|id| sku_ids.contains(id))
+        let terms = &view.promotion.terms;
+        (self.pools.is_empty() || terms.pools.iter().any(|pool| self.pools.contains(pool)))
+            && self.sku_id.as_ref().is_none_or(|id| terms.sku_ids.contains(id))
             && self.search.as_ref().is_none_or(|search| search.matches(&view.promotion))
     }
 }
@@ -58,8 +69,12 @@ impl Service {
         let views = if !filter.ids.is_empty() {
             let ids = filter.ids.iter().filter(|id| Some(*id) > after.as_ref());
             self.read_matching(filter, &ids.cloned().collect::<Vec<_>>()).await?
+        } else if !filter.pools.is_empty() {
+            let ids = self.ids_of_members(&filter.pools, after.as_ref()).await;
+            return self.find_among(filter, ids, after, wanted).await;
         } else if let Some(sku_id) = &filter.sku_id {
-            return self.find_by_sku(filter, sku_id, after, wanted).await;
+            let ids = self.ids_of_sku(sku_id, after.clone()).await;
+            return self.find_among(filter, ids, after, wanted).await;
         } else if filter.search.is_some() {
             return self.scan(filter, after, wanted).await;
         } else {
@@ -159,24 +174,58 @@ impl Service {
         Ok(views)
     }
 
-    async fn find_by_sku(
+    /// The next promotions of a SKU, from the leader's index. `None` if it does not answer.
+    async fn ids_of_sku(
+        &self,
+        sku_id: &str,
+        after: Option<PromotionId>,
+    ) -> Option<Vec<PromotionId>> {
+        let lookup = SkuLookup {
+            sku_ids: vec![sku_id.to_owned()],
+            selection: SkuSelection::All { after, limit: EXAMINED_MAX },
+        };
+        self.node.leader_reads().find_by_sku(lookup).await?.pop()
+    }
+
+    /// The next members of these pools, from this node's index. The replica must first reach the
+    /// leader's commit index, so that it has every acknowledged member. `None` if it does not.
+    async fn ids_of_members(
+        &self,
+        pools: &BTreeSet<PromotionId>,
+        after: Option<&PromotionId>,
+    ) -> Option<Vec<PromotionId>> {
+        let commit_index = self.node.leader_reads().commit_index().await?;
+        let replica = self.node.replica();
+
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        while replica.read(|_| ())?.1 < commit_index {
+            if Instant::now() >= deadline {
+                return None;
+            }
+            sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+
+        // The replica may have been reset since.
+        let (ids, index) = replica.read(|view| view.members_of(pools, after, EXAMINED_MAX))?;
+        (index >= commit_index).then_some(ids)
+    }
+
+    /// Searches among the `ids` that an index has returned. Scans if the index was unavailable.
+    async fn find_among(
         &self,
         filter: &PromotionFilter,
-        sku_id: &str,
+        ids: Option<Vec<PromotionId>>,
         after: Option<PromotionId>,
         wanted: usize,
     ) -> Result<FoundPromotions, Refusal> {
-        let lookup = SkuLookup {
-            sku_ids: vec![sku_id.to_owned()],
-            selection: SkuSelection::All { after: after.clone(), limit: EXAMINED_MAX },
-        };
-        let matches = self.node.leader_reads().find_by_sku(lookup).await;
-        let Some(ids) = matches.and_then(|mut matches| matches.pop()) else {
+        let Some(ids) = ids else {
             return self.scan(filter, after, wanted).await;
         };
 
+        // Without other filters, all ids match. So a short page starts with a short chunk.
+        let (first, rest) = ids.split_at(ids.len().min(wanted).min(LIST_CHUNK_MAX));
         let mut found = FoundPromotions::default();
-        for chunk in ids.chunks(LIST_CHUNK_MAX) {
+        for chunk in std::iter::once(first).chain(rest.chunks(LIST_CHUNK_MAX)) {
             found.views.extend(self.read_matching(filter, chunk).await?);
             if found.views.len() >= wanted {
                 return Ok(found);
@@ -186,7 +235,7 @@ impl Service {
         Ok(found)
     }
 
-    /// Searches without the leader's index. Unlike a lookup in the index, the commands of a scan
+    /// Searches without an index. Unlike a lookup in an index, the commands of a scan
     /// wait for an election, and can be relayed.
     async fn scan(
         &self,

@@ -24,6 +24,7 @@ mod node_ids;
 mod operators;
 mod peer_port;
 mod peer_tls;
+mod pool_members;
 mod primary;
 mod redundancy;
 mod restored;

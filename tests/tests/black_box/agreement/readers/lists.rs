@@ -74,6 +74,7 @@ impl Filter {
     pub fn promotions(&self, state: &State) -> ById {
         self.matching(&state.promotions, |promotion, name, value| match name {
             "sku_id" => list(&promotion["sku_ids"]).iter().any(|id| id == value),
+            "pool" => list(&promotion["pools"]).iter().any(|id| id == value),
             _ => promotion[name] == value,
         })
     }
@@ -111,6 +112,9 @@ pub fn check_promotions(reader: &str, node: &Client, state: &State, report: &mut
     filters.push(Filter::of(&[("sku_id", "sku-0")]));
     filters.push(Filter::of(&[("sku_id", "sku-1"), ("state", "active")]));
     filters.push(Filter::of(&[("promotion_id", "sale-1")]));
+    for pool in state.promotions.keys().filter(|id| id.starts_with("pool")) {
+        filters.push(Filter::of(&[("pool", pool)]));
+    }
     for filter in filters {
         let found = all_pages(node, "promotion", &filter);
         let path = format!("promotions?{}", filter.query());

@@ -334,7 +334,7 @@ pub(super) fn take_state(query: &mut Query<'_>) -> Result<Option<PromotionState>
 }
 
 fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
-    let mut query = Query::parse_with_repeats(query, &["promotion_id"])?;
+    let mut query = Query::parse_with_repeats(query, &["promotion_id", "pool"])?;
     let (from, to) = query.take_period()?;
     let text = query.take("search").unwrap_or_default().to_lowercase();
     let search = PromotionSearch { from, to, text };
@@ -342,6 +342,7 @@ fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
         search: (search != PromotionSearch::default()).then_some(search),
         state: take_state(&mut query)?,
         ids: query.take_ids("promotion_id")?,
+        pools: query.take_ids("pool")?,
         sku_id: query.take("sku_id"),
     };
 
@@ -394,6 +395,7 @@ mod tests {
             ("limit", "limit=many"),
             ("from", "from=Monday"),
             ("after", "after=a%0Ab"),
+            ("pool", "pool="),
             ("colour", "colour=red"),
         ] {
             assert_eq!(parse_list(Some(query)).unwrap_err().field(), field, "{query}");
