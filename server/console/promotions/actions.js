@@ -12,19 +12,19 @@ import { sentences, t } from "../texts/language.js";
 import { statusText } from "./cells.js";
 import { callOff, deletePromotion, discard, stop } from "./closing.js";
 import { withWarnings } from "./doubts.js";
-import { isOpen, isUnused } from "./find.js";
+import { isOpen } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 import { questionsAboutOverlaps } from "./overlaps.js";
 import { reasonsOnceOpen, standingOf } from "./standing.js";
 
-/** @param {Editable} promotion */
-export const actions = (promotion) => [
+/** @type {(promotion: Editable, mayDiscard: boolean) => Child[]} */
+export const actions = (promotion, mayDiscard) => [
   may("find_orders") && link(t("orders.title"), "orders", { promotion: promotion.promotion_id }, "button"),
   may("find_orders") &&
     promotion.waiting_list &&
     link(t("order.waiting_list"), "orders", { promotion: promotion.promotion_id, state: "waiting" }, "button"),
   may("change_promotions") && changes(promotion),
-  may("change_promotions") && isUnused(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
+  mayDiscard && button(t("discard.button"), () => discard(promotion), "danger"),
   may("administer") &&
     promotion.state !== "deleted" && [
       button(t("call_off.button"), () => callOff(promotion), "danger"),

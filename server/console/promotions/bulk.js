@@ -16,7 +16,7 @@ import { names } from "./cells.js";
 import { questionsAboutChanges } from "./doubts.js";
 import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
-import { findAllMembers, findSellingMembers, remarkOnMembers } from "./pools.js";
+import { findMembers } from "./pools.js";
 
 /** @type {Set<string>} */
 const selected = new Set();
@@ -50,14 +50,20 @@ export const selectable = (promotion, name) =>
     element("div", {}, name),
   );
 
-/** @param {Promotion[]} shown */
-export function bulkActions(shown) {
+/**
+ * Reads the members that `bulkActions` needs: those of the promotions that it might discard.
+ * @type {(shown: Promotion[], signal: AbortSignal) => Promise<Promotion[]>}
+ */
+export const loadMembers = (shown, signal) => findMembers(shown.filter(isOpen).filter(isUnused), signal);
+
+/** @type {(shown: Promotion[], members: Promotion[]) => Node} */
+export function bulkActions(shown, members) {
   const open = shown.filter(isOpen);
   const chosen = open.filter(isSelected);
   const { stopped = [], others = [] } = Object.groupBy(chosen, ({ state }) =>
     state === "stopped" ? "stopped" : "others",
   );
-  const unused = discardable(chosen, shown);
+  const unused = discardable(chosen, members);
   return element(
     "div",
     { class: "bulk" },
@@ -82,18 +88,17 @@ export function stopSeveral(sales, pending, finish) {
   const batch = new Batch(pending);
   const ids = new Set(idsOf(sales));
 
-  /** @param {AbortSignal} signal */
-  async function aboutOtherMembers(signal) {
-    const pools = await readPromotions([...ids], signal);
-    const members = await findSellingMembers([...pools.values()], signal);
-    const others = members.filter(({ promotion_id, state }) => !ids.has(promotion_id) && state !== "stopped");
-    return others.length > 0 ? [strong(t("stop.other_members", { count: others.length })), names(others)] : [];
-  }
+  const readOtherMembers = async () =>
+    (await findMembers(sales)).filter((one) => isOpen(one) && one.state !== "stopped" && !ids.has(one.promotion_id));
 
   return openDialog({
     title: t("stop.several", { count: sales.length }),
-    about: [names(sales), t("stop.about")],
-    remark: remarkOnMembers(sales, aboutOtherMembers),
+    subject: { read: readOtherMembers, essence: idsOf },
+    about: (others) => [
+      names(sales),
+      t("stop.about"),
+      others.length > 0 && [strong(t("stop.other_members", { count: others.length })), names(others)],
+    ],
     action: t("stop.button"),
     danger: true,
     send: async (_, tell) => {
@@ -127,14 +132,14 @@ function resume(promotions) {
 }
 
 /**
- * Those of `chosen` that have had no order, without the pools whose members in `others` would stay. The
+ * Those of `chosen` that have had no order, without the pools whose `members` would stay. The
  * members come first, because a pool can be discarded only after them.
- * @type {(chosen: Promotion[], others: Promotion[]) => Promotion[]}
+ * @type {(chosen: Promotion[], members: Promotion[]) => Promotion[]}
  */
-function discardable(chosen, others) {
+function discardable(chosen, members) {
   const unused = chosen.filter(isUnused);
   const ids = new Set(idsOf(unused));
-  const needed = new Set(others.filter((one) => !ids.has(one.promotion_id)).flatMap(({ pools = [] }) => pools));
+  const needed = new Set(members.filter((one) => !ids.has(one.promotion_id)).flatMap(({ pools = [] }) => pools));
 
   return unused
     .filter(({ promotion_id }) => !needed.has(promotion_id))
@@ -144,19 +149,15 @@ function discardable(chosen, others) {
 /** @type {(chosen: Promotion[], unused: Promotion[]) => void} */
 function discard(chosen, unused) {
   const batch = new Batch(selected);
-  /** @param {Promotion[]} [shown] */
-  const read = async (shown) => {
-    // The node refuses a promotion that has got an order or a member since the search.
-    if (shown) return shown;
-
-    const promotions = discardable(chosen, await findAllMembers(chosen));
+  const read = async () => {
+    const promotions = discardable(chosen, await findMembers(chosen.filter(isUnused)));
     if (promotions.length === 0) throw objection(t("discard.staying", { count: chosen.length }));
     return promotions;
   };
 
   openDialog({
     title: t("discard.several", { count: unused.length }),
-    subject: { read, essence: idsOf },
+    subject: { shown: unused, read, essence: idsOf },
     about: (promotions) => [
       t("discard.about_several", { count: promotions.length }),
       names(promotions),

@@ -1,7 +1,6 @@
 // The dialogs that take a promotion off sale: stop, call off, delete and discard.
 //
-// Invariant: a dialog names all that it takes away, also from the members of a pool. Stop ends a
-// mistake that is still selling, so it never waits for the search for members.
+// Invariant: a dialog names all that it takes away, also from the members of a pool.
 
 import { api } from "../base/api.js";
 import { sum } from "../base/format.js";
@@ -11,39 +10,28 @@ import { paragraph, strong } from "../parts/parts.js";
 import { objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { names, statusText } from "./cells.js";
-import { hasPendingDraw, isOpen, readPromotions, startOf } from "./find.js";
-import { findAllMembers, findMembers, findOpenMembers, findSellingMembers, remarkOnMembers } from "./pools.js";
+import { hasPendingDraw, isOpen } from "./find.js";
+import { findMembers } from "./pools.js";
 import { availableOf } from "./standing.js";
 
 /** @typedef {{ promotion: Promotion, members: Promotion[] }} Sale A promotion, and its members if it is a pool. */
 
 /**
- * Throws if the promotion has reached one of the states in which there is nothing to do.
- * @type {(id: string, excluded: string[]) => Promise<Promotion>}
+ * Reads a promotion and the members that an action affects. Throws if the promotion has reached one of
+ * the states in which there is nothing to do.
+ * @type {(id: string, excluded: string[], isAffected: (member: Promotion) => boolean) => Promise<Sale>}
  */
-async function readPromotion(id, excluded) {
+async function readSale(id, excluded, isAffected) {
   const promotion = await api.promotion(id);
   if (excluded.includes(promotion.state)) throw objection(sentences(statusText(promotion), t("dialog.not_done")));
-  return promotion;
-}
 
-/**
- * Only the first reading searches for members. A later one reads those that the dialog shows.
- * @type {(id: string, shown: Sale | undefined, find: (pools: Promotion[]) => Promise<Promotion[]>) => Promise<Sale>}
- */
-async function readSale(id, shown, find) {
-  const promotion = await readPromotion(id, ["deleted"]);
-  if (!shown) return { promotion, members: await find([promotion]) };
-
-  const found = await readPromotions(memberIds(shown));
-  const members = shown.members.flatMap(({ promotion_id }) => found.get(promotion_id) ?? []);
-  return { promotion, members: members.filter(({ pools }) => pools?.includes(id)) };
+  return { promotion, members: (await findMembers([promotion])).filter(isAffected) };
 }
 
 /** @param {Sale} sale */
 const memberIds = ({ members }) => members.map(({ promotion_id }) => promotion_id);
 
-/** @type {(members: Promotion[], deed: "stop" | "call_off" | "delete" | "discard") => Child[]} */
+/** @type {(members: Promotion[], deed: "stop" | "call_off" | "delete") => Child[]} */
 const aboutMembers = (members, deed) =>
   members.length > 0 ? [strong(t(`${deed}.members`, { count: members.length })), names(members)] : [];
 
@@ -80,29 +68,23 @@ function kindsOfOrders(sale) {
 }
 
 /** @param {Promotion} promotion */
-export function stop(promotion) {
-  const id = promotion.promotion_id;
-
+export const stop = ({ promotion_id: id }) =>
   openDialog({
     title: t("stop.title", { id }),
-    subject: { shown: promotion, read: () => readPromotion(id, ["stopped", "ended", "deleted"]), essence: () => null },
-    about: [t("stop.about")],
-    remark: remarkOnMembers([promotion], async (signal) =>
-      aboutMembers(await findSellingMembers([promotion], signal), "stop"),
-    ),
+    subject: { read: () => readSale(id, ["stopped", "ended", "deleted"], isOpen), essence: memberIds },
+    about: ({ members }) => [t("stop.about"), ...aboutMembers(members, "stop")],
     action: t("stop.action"),
     danger: true,
     send: () => api.stopPromotion(id),
     done: () => t("stop.done", { id }),
   });
-}
 
 /** @param {Promotion} promotion */
 export const deletePromotion = ({ promotion_id: id }) =>
   openDialog({
     title: t("delete.title", { id }),
     subject: {
-      read: (shown) => readSale(id, shown, findOpenMembers),
+      read: () => readSale(id, ["deleted"], isOpen),
       essence: (sale) => [memberIds(sale), kindsOfOrders(sale)],
     },
     about: (sale) => [
@@ -117,17 +99,10 @@ export const deletePromotion = ({ promotion_id: id }) =>
   });
 
 /**
- * The members that still sell, and those whose orders a call-off releases.
- * @param {Promotion[]} pools
+ * The call-off of a pool also releases the orders of members that have ended.
+ * @param {Promotion} member
  */
-async function findAffectedMembers(pools) {
-  const [pool] = pools;
-  const hasOrders = pool.held + pool.confirmed > 0;
-  if (!hasOrders) return findSellingMembers(pools);
-
-  const members = await findMembers(pools, { from: startOf(pool), to: pool.ends_at });
-  return members.filter((member) => isOpen(member) || member.held + member.confirmed > 0);
-}
+const isAffectedByCallOff = (member) => isOpen(member) || member.held + member.confirmed > 0;
 
 /**
  * @param {Promotion} promotion
@@ -150,7 +125,7 @@ export function callOff({ promotion_id: id }, notice) {
   openDialog({
     title: t("call_off.title", { id }),
     subject: {
-      read: (shown) => readSale(id, shown, findAffectedMembers),
+      read: () => readSale(id, ["deleted"], isAffectedByCallOff),
       // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
       essence: (sale, { refund, meant }) => [
         memberIds(sale),
@@ -209,7 +184,7 @@ async function release(id, refund, tell) {
 }
 
 /**
- * The node refuses to discard a pool, so the dialog need not wait for the search for members.
+ * The node refuses to discard a pool, so the dialog need not look for a new member.
  * @param {Promotion} promotion
  */
 export function discard(promotion) {
@@ -218,9 +193,6 @@ export function discard(promotion) {
   openDialog({
     title: t("discard.title", { id }),
     about: [t("discard.about")],
-    remark: remarkOnMembers([promotion], async (signal) =>
-      aboutMembers(await findAllMembers([promotion], signal), "discard"),
-    ),
     action: t("discard.action"),
     danger: true,
     send: () => api.discardPromotion(id),

@@ -12,16 +12,16 @@ const IDS_AT_ONCE = 100;
 
 /**
  * Those that match, in the order of their ids, until there are `enough`.
- * @param {{ ids?: string[], state?: string, search?: string, from?: string, to?: string, after?: string | null,
- *   enough?: number }} asked
+ * @param {{ ids?: string[], pools?: string[], state?: string, search?: string, from?: string, to?: string,
+ *   after?: string | null, enough?: number }} asked
  * @param {(promotion: Promotion) => boolean} matches
  * @param {AbortSignal} [signal]
  */
-export async function findPromotions({ ids, state, search, from, to, after, enough = Infinity }, matches, signal) {
+export async function findPromotions({ ids, pools, after, enough = Infinity, ...filters }, matches, signal) {
   const found = [];
   let limit = Math.min(enough, AT_ONCE);
   do {
-    const page = await api.promotions({ promotion_id: ids, state, search, from, to, after, limit }, signal);
+    const page = await api.promotions({ promotion_id: ids, pool: pools, ...filters, after, limit }, signal);
     found.push(...page.promotions.filter(matches));
     after = page.next;
     limit = AT_ONCE;
@@ -30,18 +30,24 @@ export async function findPromotions({ ids, state, search, from, to, after, enou
 }
 
 /**
- * Those of these promotions that exist, by ID.
- * @type {(ids: string[], signal?: AbortSignal) => Promise<Map<string, Promotion>>}
+ * The promotions that match a filter with any number of IDs, by their own ID.
+ * @type {(filter: "ids" | "pools", ids: string[], signal?: AbortSignal) => Promise<Map<string, Promotion>>}
  */
-export async function readPromotions(ids, signal) {
+export async function readByIds(filter, ids, signal) {
   const unique = [...new Set(ids)];
   const found = [];
 
   for (let at = 0; at < unique.length; at += IDS_AT_ONCE) {
-    found.push(...(await findPromotions({ ids: unique.slice(at, at + IDS_AT_ONCE) }, () => true, signal)));
+    found.push(...(await findPromotions({ [filter]: unique.slice(at, at + IDS_AT_ONCE) }, () => true, signal)));
   }
   return new Map(found.map((promotion) => [promotion.promotion_id, promotion]));
 }
+
+/**
+ * Those of these promotions that exist, by ID.
+ * @type {(ids: string[], signal?: AbortSignal) => Promise<Map<string, Promotion>>}
+ */
+export const readPromotions = (ids, signal) => readByIds("ids", ids, signal);
 
 /**
  * When it went on sale or will: never before it was there.

@@ -22,7 +22,7 @@ import {
   table,
 } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { bulkActions, selectable } from "./bulk.js";
+import { bulkActions, loadMembers, selectable } from "./bulk.js";
 import { named, prices, stock, stockNotes } from "./cells.js";
 import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
@@ -42,8 +42,12 @@ export const title = () => t("promotions.title");
  */
 export async function load(place, signal) {
   const { rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
-  await Promise.all([loadExchanged(rows, signal), loadStandings(rows, signal)]);
-  return { promotions: rows, next, readings, asked: place };
+  const [members] = await Promise.all([
+    may("change_promotions") ? loadMembers(rows, signal) : [],
+    loadExchanged(rows, signal),
+    loadStandings(rows, signal),
+  ]);
+  return { promotions: rows, members, next, readings, asked: place };
 }
 
 /** @type {(place: Place) => (promotion: Promotion) => boolean} */
@@ -96,7 +100,7 @@ async function findPage(place, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export function show({ promotions, next, readings, asked }, place) {
+export function show({ promotions, members, next, readings, asked }, place) {
   const figures = [
     t("counter.remaining"),
     t("counter.held"),
@@ -132,7 +136,7 @@ export function show({ promotions, next, readings, asked }, place) {
       ],
     ),
     filters(place, asked !== place),
-    rows.length > 0 && may("change_promotions") && bulkActions(promotions),
+    rows.length > 0 && may("change_promotions") && bulkActions(promotions, members),
     rows.length ? table(title(), columns, rows) : paragraph("empty", t(none)),
     pages(place, next),
   ];

@@ -13,7 +13,8 @@ import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
 import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
-import { startOf } from "./find.js";
+import { isUnused, startOf } from "./find.js";
+import { hasMembers } from "./pools.js";
 import { loadExchanged, revenueTiles } from "./revenue.js";
 import { loadStandings, standingOf } from "./standing.js";
 
@@ -35,9 +36,10 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  const [pools, hasOriginalPrice] = await Promise.all([
+  const [pools, hasOriginalPrice, mayDiscard] = await Promise.all([
     timeline && loadPoolPictures(promotion, place, signal),
     may("change_promotions") && findOriginalPrice(promotion, signal),
+    may("change_promotions") && isDiscardable(promotion, signal),
     loadExchanged([promotion], signal),
     loadStandings([promotion], signal),
   ]);
@@ -46,8 +48,11 @@ export async function load(place, signal) {
   const filter = { promotion_id: id, action: may("read_audit") ? null : "promotion" };
   const audit =
     (may("read_audit") || may("change_promotions")) && (await loadAudit(filter, promotion.version, place, signal));
-  return { promotion: { ...promotion, hasOriginalPrice }, timeline, pools: pools || [], audit };
+  return { promotion: { ...promotion, hasOriginalPrice }, mayDiscard, timeline, pools: pools || [], audit };
 }
+
+/** @type {(promotion: Promotion, signal: AbortSignal) => Promise<boolean>} */
+const isDiscardable = async (promotion, signal) => isUnused(promotion) && !(await hasMembers(promotion, signal));
 
 /**
  * Whether the price has an original price. The node reports a single price as its own original price, so
@@ -71,8 +76,8 @@ async function findOriginalPrice({ promotion_id, price, version }, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ promotion, timeline, pools, audit }, place) => [
-  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion)),
+export const show = ({ promotion, mayDiscard, timeline, pools, audit }, place) => [
+  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion, mayDiscard)),
   standing(promotion),
   tiles([
     [t("counter.remaining"), stock(promotion)],

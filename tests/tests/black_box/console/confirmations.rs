@@ -20,7 +20,9 @@ fn a_confirmed_action_is_the_one_that_the_dialog_showed() {
     an_edit_shows_its_amounts(&page, &node);
     a_pool_names_its_members_and_their_entries(&page, &node);
     a_call_off_refunds_only_the_units_that_it_showed(&page, &node);
-    only_a_dialog_searches_for_members_and_stop_does_not_wait(&page, &node);
+    a_new_member_makes_a_dialog_ask_again(&page, &node);
+    a_pool_is_discarded_only_with_its_members(&page, &node);
+    a_dialog_does_not_act_without_the_members(&page, &node);
 }
 
 fn buy(node: &Node, order: &str, units: u64) {
@@ -92,27 +94,72 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
     page.open(node, "orders?order=o-3").sees("Not selected, or the sale was closed first");
 }
 
-fn only_a_dialog_searches_for_members_and_stop_does_not_wait(page: &Browser, node: &Node) {
+fn a_new_member_makes_a_dialog_ask_again(page: &Browser, node: &Node) {
+    for (pool, view, buttons, action, state) in [
+        ("arena", "promotion?id=arena", &["Stop"][..], "Stop sale", "stopped"),
+        ("barn", "promotion?id=barn", &["Call off"], "Call off sale", "ended"),
+        ("club", "promotion?id=club", &["Delete"], "Delete promotion", "deleted"),
+        ("dome", "promotions?search=dome", &["Select all", "Stop"], "Stop", "stopped"),
+    ] {
+        let sale = node.promotion(pool).create();
+        page.open(node, view).sees(pool);
+        for button in buttons {
+            page.press(button);
+        }
+        page.until("return document.querySelector('dialog button.danger')?.disabled === false");
+
+        let member = format!("late-{}", &pool[..1]);
+        node.promotion(&member).pools(&[pool]).create();
+        page.press(action).sees(CHANGED).sees("stock pool").sees(&member);
+        assert_eq!(sale.state(), "active");
+
+        page.press(CONFIRMATION).press(action).until("return !document.querySelector('dialog')");
+        assert_eq!(sale.state(), state);
+    }
+}
+
+fn a_pool_is_discarded_only_with_its_members(page: &Browser, node: &Node) {
+    let pool = node.promotion("new-pool").create();
+    let other = node.promotion("new-sale").create();
+    page.open(node, "promotions?search=new-").sees("new-pool").press("Select all");
+    page.press("Discard").sees("2 promotions have no orders");
+
+    // The list does not show this member.
+    let member = node.promotion("hidden").pools(&["new-pool"]).create();
+    page.press("Discard").sees(CHANGED).sees("1 selected promotion has orders or members");
+    page.press(CONFIRMATION).press("Discard").sees("1 promotion discarded");
+    other.response().refused(404, "promotion_not_found");
+
+    page.open(node, "promotions?search=new-pool").reload().sees("new-pool").press("Select all");
+    page.sees("Reschedule").does_not_see("Discard");
+
+    // A deleted member still refers to its pool.
+    member.delete().expect(200);
+    page.open(node, "promotion?id=new-pool").sees("Call off").does_not_see("Discard");
+
+    page.open(node, "promotion?id=hidden").press("Discard").press("Discard promotion");
+    page.sees("hidden discarded");
+    page.open(node, "promotion?id=new-pool").press("Discard").press("Discard promotion");
+    page.sees("new-pool discarded");
+    pool.response().refused(404, "promotion_not_found");
+}
+
+fn a_dialog_does_not_act_without_the_members(page: &Browser, node: &Node) {
     let sale = node.promotion("plain").create();
+    page.open(node, "promotion?id=plain").sees("Discard");
     page.until(
         "const real = fetch;
-        window.searches = 0;
-        return window.fetch = (url, options) => {
-            if (!url.pathname.endsWith('/promotions') || !url.searchParams.has('from')) {
-                return real(url, options);
-            }
-            window.searches++;
-            return window.isRestored ? real(url, options) : Promise.reject();
-        }",
+        return window.fetch = (url, options) =>
+            url.searchParams.has('pool') && !window.isRestored
+                ? Promise.reject()
+                : real(url, options)",
     );
 
-    page.until("return location.hash = '#promotion?id=plain'");
-    page.sees("Discard").press("Stop").sees("could not check whether other promotions use");
-    page.press("Stop sale").sees("plain stopped");
-    assert_eq!(sale.state(), "stopped");
+    page.press("Call off").sees("Try again");
+    page.until("return document.querySelector('dialog button.danger').disabled");
 
-    page.press("Call off").sees("Try again").until("return window.isRestored = true");
+    page.until("return window.isRestored = true");
     page.press("Try again").sees("This ends the sale").press("Call off sale");
     page.sees("plain called off");
-    assert_eq!(page.until("return String(window.searches)"), "3");
+    assert_eq!(sale.state(), "ended");
 }

@@ -12,8 +12,7 @@ fn a_sale_that_nobody_can_buy_from_says_why() {
     let hall = node.promotion("hall").quantity(1).create();
     node.promotion("seat").quantity(5).with("pools", json!(["hall"])).create();
 
-    page.open(&node, "promotion?id=hall").press("Discard");
-    page.sees("cannot be discarded before its 1 member: seat").press("Close");
+    page.open(&node, "promotion?id=hall").sees("Call off").does_not_see("Discard");
 
     hall.stop().expect(200);
     page.press("Promotions").sees("seat Blocked").press("seat");
