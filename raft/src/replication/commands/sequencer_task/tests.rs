@@ -82,11 +82,17 @@ fn sequencer_with_a_pending_change_set(task: &mut SequencerTask) -> Sequencer<Re
 
 /// Like `sequencer_with_a_pending_change_set`, with `records` records in the pending change set.
 fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
+    sequencer_with_creates(task, (0..records).map(|record| create(&format!("A{record}"))).collect())
+}
+
+fn sequencer_with_creates(
+    task: &mut SequencerTask,
+    creates: Vec<Command>,
+) -> Sequencer<ReplySender> {
     let mut sequencer =
         Sequencer::new(Replica::new(1, 0), 0, KnownKeys::new(1, 0), Arc::new(SingleThread));
     task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1))).expect("a blank");
     sequencer.begin_batch(DecisionContext::at(UnixMs(1)));
-    let creates: Vec<Command> = (0..records).map(|record| create(&format!("A{record}"))).collect();
     for (chunk, reply) in chunks_of(&CommandList::new(creates), Some(ShardIndex(0)), |_, _| true) {
         sequencer.submit(chunk, reply);
     }
@@ -430,6 +436,44 @@ async fn readers_keep_the_old_state_while_the_shards_make_room_for_a_snapshot() 
     task.run_iteration().await;
     assert_eq!(task.context.read_view.count(), 0);
     assert_eq!(*group.applied.borrow(), 9);
+}
+
+/// A task that has applied the pools `hall` and `yard`, and these members with one pool each.
+async fn task_with_members(members: &[(&str, &str)]) -> SequencerTask {
+    let mut creates = vec![create("hall"), create("yard")];
+    creates.extend(members.iter().map(|(id, pool)| Command::CreatePromotion {
+        promotion_id: id.parse().unwrap(),
+        quantity: 1,
+        terms: Box::new(Terms { pools: vec![pool.parse().unwrap()], ..Terms::default() }),
+    }));
+    let bytes = proposed(&mut sequencer_with_creates(&mut task(), creates));
+
+    let mut task = task();
+    task.group.mailbox.push_log(LogEvent::ChangeSet { index: 1, bytes });
+    task.run_iteration().await;
+    task
+}
+
+#[tokio::test]
+async fn a_snapshot_replaces_the_members_of_pools_and_a_reset_removes_them() {
+    let mut task = task_with_members(&[("gone", "hall"), ("moved", "hall")]).await;
+    let read_view = task.context.read_view.clone();
+    let members = |pool: &str| -> Vec<String> {
+        let ids = read_view.members_of(&[pool.parse().unwrap()].into(), None, 9);
+        ids.iter().map(ToString::to_string).collect()
+    };
+    assert_eq!(members("hall"), ["gone", "moved"]);
+
+    let later = task_with_members(&[("moved", "yard"), ("new", "hall")]).await;
+    let replica = Box::new(later.sequencer.as_ref().unwrap().replica().clone());
+    task.group.mailbox.push_log(LogEvent::Snapshot { index: 9, replica });
+    task.run_iteration().await;
+    assert_eq!(members("hall"), ["new"]);
+    assert_eq!(members("yard"), ["moved"]);
+
+    task.group.mailbox.push_log(LogEvent::Reset);
+    task.run_iteration().await;
+    assert!(members("hall").is_empty());
 }
 
 #[tokio::test]
