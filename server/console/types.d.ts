@@ -101,6 +101,15 @@ interface Subject<State> {
   essence(state: State, values: Values): unknown;
 }
 
+/** A part of a dialog's text that takes long to read. The action does not wait for it. */
+interface Remark {
+  /** The text while it is read. */
+  pending: string;
+  /** The text if it cannot be read. */
+  failed: string;
+  read(signal: AbortSignal): Promise<Child[]>;
+}
+
 /** A warning that needs a confirmation, or a field that is shown with the warnings. */
 type Question = string | Node | Field;
 

@@ -20,6 +20,7 @@ import { explain, pathOf } from "./refusal.js";
  * @param {Subject<State>} [asked.subject]
  * @param {Child[] | ((shown: State, values: Values) => Child[])} [asked.about] Texts become paragraphs. A function is
  *   called again whenever the subject or a field changes.
+ * @param {Remark | false} [asked.remark]
  * @param {(Field | Fieldset)[]} [asked.fields]
  * @param {string | false | ((values: Values) => string)} asked.action Without one there is nothing to do but to read.
  * @param {boolean} [asked.danger]
@@ -29,7 +30,19 @@ import { explain, pathOf } from "./refusal.js";
  *   Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
  */
-export function openDialog({ title, subject, about = [], fields = [], action, danger, isGlobal, doubts, send, done }) {
+export function openDialog({
+  title,
+  subject,
+  about = [],
+  remark,
+  fields = [],
+  action,
+  danger,
+  isGlobal,
+  doubts,
+  send,
+  done,
+}) {
   const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
   const description = element("div", { class: "about" }, Array.isArray(about) && paragraphs(about));
   const question = element("div", { role: "alert" });
@@ -147,9 +160,23 @@ export function openDialog({ title, subject, about = [], fields = [], action, da
   dialog.addEventListener("cancel", (event) => close.disabled && event.preventDefault());
 
   describe();
+  if (remark) description.after(drawRemark(remark, dialog));
   if (subject && !subject.shown) void readFirst(subject);
   present(dialog);
   return dialog;
+}
+
+/** @type {(remark: Remark, dialog: HTMLDialogElement) => Node} */
+function drawRemark({ pending, failed, read }, dialog) {
+  const reading = new AbortController();
+  dialog.addEventListener("close", () => reading.abort());
+
+  const place = element("div", { class: "about", role: "status" }, paragraph("note", pending));
+  read(reading.signal).then(
+    (texts) => show(place, paragraphs(texts)),
+    () => show(place, paragraph("notice warning", failed)),
+  );
+  return place;
 }
 
 /** Closes the dialogs of the page that the user has left. */

@@ -16,7 +16,7 @@ import { names } from "./cells.js";
 import { questionsAboutChanges } from "./doubts.js";
 import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
-import { findMembers } from "./pools.js";
+import { findMembers, remarkOnMembers } from "./pools.js";
 
 /** @type {Set<string>} */
 const selected = new Set();
@@ -50,20 +50,14 @@ export const selectable = (promotion, name) =>
     element("div", {}, name),
   );
 
-/**
- * Reads the members that `bulkActions` needs: those of the promotions that it might discard.
- * @type {(shown: Promotion[], signal: AbortSignal) => Promise<Promotion[]>}
- */
-export const loadMembers = (shown, signal) => findMembers(shown.filter(isOpen).filter(isUnused), signal);
-
-/** @type {(shown: Promotion[], members: Promotion[]) => Node} */
+/** @type {(shown: Promotion[], members: Promotion[] | null) => Node} */
 export function bulkActions(shown, members) {
   const open = shown.filter(isOpen);
   const chosen = open.filter(isSelected);
   const { stopped = [], others = [] } = Object.groupBy(chosen, ({ state }) =>
     state === "stopped" ? "stopped" : "others",
   );
-  const unused = discardable(chosen, members);
+  const unused = members ? discardable(chosen, members) : [];
   return element(
     "div",
     { class: "bulk" },
@@ -88,17 +82,16 @@ export function stopSeveral(sales, pending, finish) {
   const batch = new Batch(pending);
   const ids = new Set(idsOf(sales));
 
-  const readOtherMembers = async () =>
-    (await findMembers(sales)).filter((one) => isOpen(one) && one.state !== "stopped" && !ids.has(one.promotion_id));
+  /** @param {Promotion[]} members */
+  function aboutOtherMembers(members) {
+    const others = members.filter(({ promotion_id, state }) => !ids.has(promotion_id) && state !== "stopped");
+    return others.length > 0 ? [strong(t("stop.other_members", { count: others.length })), names(others)] : [];
+  }
 
   return openDialog({
     title: t("stop.several", { count: sales.length }),
-    subject: { read: readOtherMembers, essence: idsOf },
-    about: (others) => [
-      names(sales),
-      t("stop.about"),
-      others.length > 0 && [strong(t("stop.other_members", { count: others.length })), names(others)],
-    ],
+    about: [names(sales), t("stop.about")],
+    remark: remarkOnMembers(sales, aboutOtherMembers),
     action: t("stop.button"),
     danger: true,
     send: async (_, tell) => {

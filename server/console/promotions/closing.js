@@ -1,6 +1,7 @@
 // The dialogs that take a promotion off sale: stop, call off, delete and discard.
 //
-// Invariant: a dialog names all that it takes away, also from the members of a pool.
+// Invariant: a dialog names all that it takes away, also from the members of a pool. Stop ends a
+// mistake that is still selling, so it never waits for the members.
 
 import { api } from "../base/api.js";
 import { sum } from "../base/format.js";
@@ -11,20 +12,27 @@ import { objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { names, statusText } from "./cells.js";
 import { hasPendingDraw, isOpen } from "./find.js";
-import { findMembers } from "./pools.js";
+import { findMembers, remarkOnMembers } from "./pools.js";
 import { availableOf } from "./standing.js";
 
 /** @typedef {{ promotion: Promotion, members: Promotion[] }} Sale A promotion, and its members if it is a pool. */
 
 /**
- * Reads a promotion and the members that an action affects. Throws if the promotion has reached one of
- * the states in which there is nothing to do.
- * @type {(id: string, excluded: string[], isAffected: (member: Promotion) => boolean) => Promise<Sale>}
+ * Throws if the promotion has reached one of the states in which there is nothing to do.
+ * @type {(id: string, excluded: string[]) => Promise<Promotion>}
  */
-async function readSale(id, excluded, isAffected) {
+async function readPromotion(id, excluded) {
   const promotion = await api.promotion(id);
   if (excluded.includes(promotion.state)) throw objection(sentences(statusText(promotion), t("dialog.not_done")));
+  return promotion;
+}
 
+/**
+ * Reads a promotion, and the members that an action affects.
+ * @type {(id: string, isAffected: (member: Promotion) => boolean) => Promise<Sale>}
+ */
+async function readSale(id, isAffected) {
+  const promotion = await readPromotion(id, ["deleted"]);
   return { promotion, members: (await findMembers([promotion])).filter(isAffected) };
 }
 
@@ -68,23 +76,27 @@ function kindsOfOrders(sale) {
 }
 
 /** @param {Promotion} promotion */
-export const stop = ({ promotion_id: id }) =>
+export function stop(promotion) {
+  const id = promotion.promotion_id;
+
   openDialog({
     title: t("stop.title", { id }),
-    subject: { read: () => readSale(id, ["stopped", "ended", "deleted"], isOpen), essence: memberIds },
-    about: ({ members }) => [t("stop.about"), ...aboutMembers(members, "stop")],
+    subject: { shown: promotion, read: () => readPromotion(id, ["stopped", "ended", "deleted"]), essence: () => null },
+    about: [t("stop.about")],
+    remark: remarkOnMembers([promotion], (members) => aboutMembers(members, "stop")),
     action: t("stop.action"),
     danger: true,
     send: () => api.stopPromotion(id),
     done: () => t("stop.done", { id }),
   });
+}
 
 /** @param {Promotion} promotion */
 export const deletePromotion = ({ promotion_id: id }) =>
   openDialog({
     title: t("delete.title", { id }),
     subject: {
-      read: () => readSale(id, ["deleted"], isOpen),
+      read: () => readSale(id, isOpen),
       essence: (sale) => [memberIds(sale), kindsOfOrders(sale)],
     },
     about: (sale) => [
@@ -125,7 +137,7 @@ export function callOff({ promotion_id: id }, notice) {
   openDialog({
     title: t("call_off.title", { id }),
     subject: {
-      read: () => readSale(id, ["deleted"], isAffectedByCallOff),
+      read: () => readSale(id, isAffectedByCallOff),
       // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
       essence: (sale, { refund, meant }) => [
         memberIds(sale),

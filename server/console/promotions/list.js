@@ -22,11 +22,12 @@ import {
   table,
 } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { bulkActions, loadMembers, selectable } from "./bulk.js";
+import { bulkActions, selectable } from "./bulk.js";
 import { named, prices, stock, stockNotes } from "./cells.js";
 import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
+import { loadMembers } from "./pools.js";
 import { loadExchanged, revenueCells } from "./revenue.js";
 import { loadStandings, standingOf } from "./standing.js";
 

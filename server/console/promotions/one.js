@@ -13,8 +13,8 @@ import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
 import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
-import { isUnused, startOf } from "./find.js";
-import { hasMembers } from "./pools.js";
+import { startOf } from "./find.js";
+import { isDiscardable } from "./pools.js";
 import { loadExchanged, revenueTiles } from "./revenue.js";
 import { loadStandings, standingOf } from "./standing.js";
 
@@ -50,9 +50,6 @@ export async function load(place, signal) {
     (may("read_audit") || may("change_promotions")) && (await loadAudit(filter, promotion.version, place, signal));
   return { promotion: { ...promotion, hasOriginalPrice }, mayDiscard, timeline, pools: pools || [], audit };
 }
-
-/** @type {(promotion: Promotion, signal: AbortSignal) => Promise<boolean>} */
-const isDiscardable = async (promotion, signal) => isUnused(promotion) && !(await hasMembers(promotion, signal));
 
 /**
  * Whether the price has an original price. The node reports a single price as its own original price, so

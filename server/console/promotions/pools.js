@@ -1,6 +1,10 @@
 // Finds the members of pools. A promotion does not show whether it has any, so the node is asked.
 
-import { findPromotions, readByIds } from "./find.js";
+import { t } from "../texts/language.js";
+import { findPromotions, isOpen, isUnused, readByIds } from "./find.js";
+
+/** How long a page waits for members. It needs them only for its Discard button, and offers none without them. */
+const PAGE_WAIT_MS = 1000;
 
 /** @typedef {{ promotion_id: string, pools?: string[] }} Candidate */
 
@@ -19,7 +23,37 @@ export async function findMembers(promotions, signal) {
   return [...(await readByIds("pools", ids, signal)).values()];
 }
 
-/** @type {(promotion: Candidate, signal: AbortSignal) => Promise<boolean>} */
-export const hasMembers = async (promotion, signal) =>
-  mayBePool(promotion) &&
-  (await findPromotions({ pools: [promotion.promotion_id], enough: 1 }, () => true, signal)).length > 0;
+/** @param {AbortSignal} signal */
+const withPageDeadline = (signal) => AbortSignal.any([signal, AbortSignal.timeout(PAGE_WAIT_MS)]);
+
+/**
+ * Whether a promotion is known to have neither orders nor members.
+ * @type {(promotion: Promotion, signal: AbortSignal) => Promise<boolean>}
+ */
+export async function isDiscardable(promotion, signal) {
+  if (!isUnused(promotion)) return false;
+  if (!mayBePool(promotion)) return true;
+
+  return findPromotions({ pools: [promotion.promotion_id], enough: 1 }, () => true, withPageDeadline(signal)).then(
+    (members) => members.length === 0,
+    () => false,
+  );
+}
+
+/**
+ * The members of those promotions that a list might discard, or `null` if they cannot be read.
+ * @type {(shown: Promotion[], signal: AbortSignal) => Promise<Promotion[] | null>}
+ */
+export const loadMembers = (shown, signal) =>
+  findMembers(shown.filter(isOpen).filter(isUnused), withPageDeadline(signal)).catch(() => null);
+
+/**
+ * A dialog's remark about the open members of these promotions, if one of them may be a pool.
+ * @type {(promotions: Candidate[], describe: (members: Promotion[]) => Child[]) => Remark | false}
+ */
+export const remarkOnMembers = (promotions, describe) =>
+  promotions.some(mayBePool) && {
+    pending: t("members.searching"),
+    failed: t("members.unknown"),
+    read: async (signal) => describe((await findMembers(promotions, signal)).filter(isOpen)),
+  };

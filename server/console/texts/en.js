@@ -377,6 +377,8 @@ export const en = {
   "stop.done": "Promotion {id} stopped.",
   "stop.several": "Stop {count|promotion|promotions}?",
   "stop.done_several": "{count|sale|sales} stopped.",
+  "members.searching": "Checking whether other promotions use this stock. You need not wait.",
+  "members.unknown": "The console could not check whether other promotions use this stock.",
   "resume.button": "Resume",
   "resume.title": "Resume {id}?",
   "resume.about": "Customers can place orders again immediately.",

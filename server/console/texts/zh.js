@@ -368,6 +368,8 @@ export const zh = {
   "stop.done": "{id} 已暂停。",
   "stop.several": "暂停 {count} 个活动？",
   "stop.done_several": "已暂停 {count} 个活动。",
+  "members.searching": "正在检查是否有其他活动共用此库存，无需等待。",
+  "members.unknown": "未能查明是否有其他活动共用此库存。",
   "resume.button": "恢复",
   "resume.title": "恢复 {id}？",
   "resume.about": "确认后立即恢复抢购。",

@@ -22,7 +22,7 @@ fn a_confirmed_action_is_the_one_that_the_dialog_showed() {
     a_call_off_refunds_only_the_units_that_it_showed(&page, &node);
     a_new_member_makes_a_dialog_ask_again(&page, &node);
     a_pool_is_discarded_only_with_its_members(&page, &node);
-    a_dialog_does_not_act_without_the_members(&page, &node);
+    only_stop_works_without_the_members(&page, &node);
 }
 
 fn buy(node: &Node, order: &str, units: u64) {
@@ -95,17 +95,12 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
 }
 
 fn a_new_member_makes_a_dialog_ask_again(page: &Browser, node: &Node) {
-    for (pool, view, buttons, action, state) in [
-        ("arena", "promotion?id=arena", &["Stop"][..], "Stop sale", "stopped"),
-        ("barn", "promotion?id=barn", &["Call off"], "Call off sale", "ended"),
-        ("club", "promotion?id=club", &["Delete"], "Delete promotion", "deleted"),
-        ("dome", "promotions?search=dome", &["Select all", "Stop"], "Stop", "stopped"),
+    for (pool, button, action, state) in [
+        ("barn", "Call off", "Call off sale", "ended"),
+        ("club", "Delete", "Delete promotion", "deleted"),
     ] {
         let sale = node.promotion(pool).create();
-        page.open(node, view).sees(pool);
-        for button in buttons {
-            page.press(button);
-        }
+        page.open(node, &format!("promotion?id={pool}")).sees(pool).press(button);
         page.until("return document.querySelector('dialog button.danger')?.disabled === false");
 
         let member = format!("late-{}", &pool[..1]);
@@ -144,7 +139,7 @@ fn a_pool_is_discarded_only_with_its_members(page: &Browser, node: &Node) {
     pool.response().refused(404, "promotion_not_found");
 }
 
-fn a_dialog_does_not_act_without_the_members(page: &Browser, node: &Node) {
+fn only_stop_works_without_the_members(page: &Browser, node: &Node) {
     let sale = node.promotion("plain").create();
     page.open(node, "promotion?id=plain").sees("Discard");
     page.until(
@@ -154,6 +149,11 @@ fn a_dialog_does_not_act_without_the_members(page: &Browser, node: &Node) {
                 ? Promise.reject()
                 : real(url, options)",
     );
+
+    page.press("Promotions").sees("plain").press("plain").sees("Call off").does_not_see("Discard");
+    page.press("Stop").sees("could not check whether other promotions use");
+    page.press("Stop sale").sees("plain stopped");
+    assert_eq!(sale.state(), "stopped");
 
     page.press("Call off").sees("Try again");
     page.until("return document.querySelector('dialog button.danger').disabled");
