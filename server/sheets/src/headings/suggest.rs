@@ -33,9 +33,9 @@ const END_WORDS: &str = "end|ending|until|till|close|deadline|bis|fin|结束|截
 
 const PRICE_WORDS: &str = "price|preis|prix|precio|价|価格";
 
-/// Parts of the headings of what the goods cost the shop, also within a word such as `UnitCost`.
-const COSTS: &str = "cost|wholesale|supply|supplier|vendor|buying|purchas|einkauf|einstand|ekpreis|\
-    preisek|nettoek|achat|compra|成本|进价|进货|拿货|采购|供货|结算|批发|仕入|原価";
+/// Words in the headings of what the goods cost the shop.
+const COSTS: &str = "cost|unitcost|wholesale|supply|supplier|vendor|buying|purchase|purchasing|ek|\
+    ekpreis|einstandspreis|achat|compra|costo|coste|成本|进价|进货|拿货|采购|供货|结算|批发|仕入|原価";
 
 /// Words in the headings of other amounts that no buyer pays for the goods.
 const OTHER_AMOUNTS: &str = "commission|shipping|tax|fee|margin|weight|length|width|height|佣金|运费|\
@@ -262,9 +262,8 @@ impl<'a> Search<'a> {
 
     /// Rules out a cost, and a column of zeros.
     fn may_be_price(&self, at: u32) -> bool {
-        let name = normalized(&self.table.heading(at).text);
-        // As a part of a word, the German abbreviation EK would also match "week".
-        let is_cost = COSTS.split('|').any(|part| name.contains(part)) || mentions(&name, "ek");
+        let name = normalized(&split_camel_case(&self.table.heading(at).text));
+        let is_cost = mentions(&name, COSTS) || name.contains("einkauf");
         !is_cost && self.table.values(at).any(|cell| amount(cell) != Some(0))
     }
 
@@ -366,4 +365,16 @@ fn is_period(cell: &str) -> bool {
 fn amount(cell: &str) -> Option<u64> {
     let currency = money::codes_in(cell).and_then(|codes| codes.split('|').next());
     money::cents(cell, currency.unwrap_or(money::NO_CURRENCY)).ok()
+}
+
+/// Turns `UnitCost` into `Unit Cost`.
+fn split_camel_case(heading: &str) -> String {
+    let mut words = String::new();
+    for c in heading.chars() {
+        if c.is_uppercase() && words.ends_with(char::is_lowercase) {
+            words.push(' ');
+        }
+        words.push(c);
+    }
+    words
 }
