@@ -50,14 +50,17 @@ export const selectable = (promotion, name) =>
     element("div", {}, name),
   );
 
-/** @type {(shown: Promotion[], members: Promotion[] | null) => Node} */
-export function bulkActions(shown, members) {
+/** @param {Promotion[]} shown */
+export const chosenOf = (shown) => shown.filter(isOpen).filter(isSelected);
+
+/** @type {(shown: Promotion[], known: import("./pools.js").KnownMembers) => Node} */
+export function bulkActions(shown, { checked, members }) {
   const open = shown.filter(isOpen);
-  const chosen = open.filter(isSelected);
+  const chosen = chosenOf(shown);
   const { stopped = [], others = [] } = Object.groupBy(chosen, ({ state }) =>
     state === "stopped" ? "stopped" : "others",
   );
-  const unused = members ? discardable(chosen, members) : [];
+  const unused = idsOf(chosen).every((id) => checked.has(id)) ? discardable(chosen, members) : [];
   return element(
     "div",
     { class: "bulk" },

@@ -22,7 +22,7 @@ import {
   table,
 } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { bulkActions, selectable } from "./bulk.js";
+import { bulkActions, chosenOf, selectable } from "./bulk.js";
 import { named, prices, stock, stockNotes } from "./cells.js";
 import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
@@ -44,7 +44,7 @@ export const title = () => t("promotions.title");
 export async function load(place, signal) {
   const { rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
   const [members] = await Promise.all([
-    may("change_promotions") ? loadMembers(rows, signal) : [],
+    loadMembers(chosenOf(rows), signal),
     loadExchanged(rows, signal),
     loadStandings(rows, signal),
   ]);

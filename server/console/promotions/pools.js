@@ -7,6 +7,7 @@ import { findPromotions, isOpen, isUnused, readByIds } from "./find.js";
 const PAGE_WAIT_MS = 1000;
 
 /** @typedef {{ promotion_id: string, pools?: string[] }} Candidate */
+/** @typedef {{ checked: Set<string>, members: Promotion[] }} KnownMembers The members of the `checked` promotions. */
 
 /**
  * A member cannot be a pool itself.
@@ -41,11 +42,14 @@ export async function isDiscardable(promotion, signal) {
 }
 
 /**
- * The members of those promotions that a list might discard, or `null` if they cannot be read.
- * @type {(shown: Promotion[], signal: AbortSignal) => Promise<Promotion[] | null>}
+ * The members of those promotions that a list might discard. `checked` is empty if they cannot be read.
+ * @type {(chosen: Promotion[], signal: AbortSignal) => Promise<KnownMembers>}
  */
-export const loadMembers = (shown, signal) =>
-  findMembers(shown.filter(isOpen).filter(isUnused), withPageDeadline(signal)).catch(() => null);
+export const loadMembers = (chosen, signal) =>
+  findMembers(chosen.filter(isUnused), withPageDeadline(signal)).then(
+    (members) => ({ checked: new Set(chosen.map(({ promotion_id }) => promotion_id)), members }),
+    () => ({ checked: new Set(), members: [] }),
+  );
 
 /**
  * A dialog's remark about the open members of these promotions, if one of them may be a pool.

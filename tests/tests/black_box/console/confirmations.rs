@@ -126,6 +126,11 @@ fn a_pool_is_discarded_only_with_its_members(page: &Browser, node: &Node) {
     other.response().refused(404, "promotion_not_found");
 
     page.open(node, "promotions?search=new-pool").reload().sees("new-pool").press("Select all");
+    // The second read of the members starts after the first has been drawn.
+    page.until(
+        "return performance.getEntriesByType('resource')
+            .filter(({ name }) => name.includes('pool=new-pool')).length > 1",
+    );
     page.sees("Reschedule").does_not_see("Discard");
 
     // A deleted member still refers to its pool.
