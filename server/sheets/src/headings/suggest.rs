@@ -34,8 +34,9 @@ const END_WORDS: &str = "end|ending|until|till|close|deadline|bis|fin|结束|截
 const PRICE_WORDS: &str = "price|preis|prix|precio|价|価格";
 
 /// Words in the headings of what the goods cost the shop.
-const COSTS: &str = "cost|unitcost|wholesale|supply|supplier|vendor|buying|purchase|purchasing|ek|\
-    ekpreis|einstandspreis|achat|compra|costo|coste|成本|进价|进货|拿货|采购|供货|结算|批发|仕入|原価";
+const COSTS: &str = "cost|unitcost|landedcost|costprice|wholesale|supply|supplier|vendor|buying|\
+    purchase|purchaseprice|purchasing|ek|ekpreis|preisek|eknetto|nettoek|letzterek|einstand|\
+    einstandspreis|achat|compra|costo|coste|成本|进价|进货|拿货|采购|供货|结算|批发|仕入|原価";
 
 /// Words in the headings of other amounts that no buyer pays for the goods.
 const OTHER_AMOUNTS: &str = "commission|shipping|tax|fee|margin|weight|length|width|height|佣金|运费|\

@@ -86,6 +86,7 @@ fn a_price_that_only_its_values_suggest_is_never_accepted() {
         ("Price,EKPreis,UnitCost,Preis (EK)\na,5,99.00,20.00,20.00,20.00", ""),
         ("Price,unitcost,PreisEK,Week price\na,5,99.00,20.00,20.00,49.00", "F=promotion_price?"),
         ("Price,LetzterEK,Costco price\na,5,99.00,20.00,49.00", "E=promotion_price?"),
+        ("Price,COSTPRICE,EKNetto,NETTOEK,Einstand\na,5,99.00,20.00,20.00,20.00,20.00", ""),
         ("Price,Supplier price,Buying price,Nettoeinkaufspreis,拿货价\na,5,99,20,20,20,20", ""),
         ("Price,Special price,Our price\na,5,99.00,0.00,0.00", ""),
     ] {
