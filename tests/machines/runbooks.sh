@@ -756,7 +756,7 @@ restore() {
     await_archive
     page 'backup#Verify an archive'
     page 'restore#Stop the old cluster'
-    prints 'then start it: systemctl start qiang$' page 'restore#From an archive'
+    prints 'Then start this node: systemctl start qiang$' page 'restore#From an archive'
     start_restored
 }
 

@@ -172,7 +172,8 @@ pub(super) async fn run(
         return out.json(&summary.to_string());
     }
 
-    let next_step = if node.is_copy() { "Start it" } else { "Stop the old cluster, then start it" };
+    let next_step =
+        if node.is_copy() { "Start it" } else { "Stop the old cluster. Then start this node" };
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
          Promotions: {}. Held orders: {}, of which {} are overdue\n\
