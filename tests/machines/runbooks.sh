@@ -307,8 +307,12 @@ reinstallation() {
 start_restored() {
     page 'restore#Start the nodes'
     eventually prints 'sales have not begun' qiang status
+    take_over
+}
+
+take_over() {
     page 'restore#Take over, and let buyers in' 's/$/ --yes/'
-    fails prints 'sales have not begun' qiang status --server "https://$archiver:7400" 2>/dev/null
+    fails prints 'sales have not begun|can still win' qiang status --server "https://$archiver:7400" 2>/dev/null
     eventually is_whole
     cluster/install.sh --restart "$archiver"
     sell
@@ -644,7 +648,9 @@ primary() {
     eventually page 'primary#A lone primary loses a node' 's/$/ --yes/'
     sell
     machines='10.0.0.2 10.1.0.1 10.1.0.2' page 'restore#Stop the old cluster'
-    start_restored
+    page 'restore#Start the nodes'
+    eventually prints 'can still win' qiang status
+    take_over
 }
 
 # Usage: uplink add|del. Data centre a drops its packets to b, and its responses to clients. SSH still works.
