@@ -89,6 +89,10 @@ pub const LISTS_SCAN_BUDGET: usize = 512;
 /// Order slots that the purge scans in one tick. Skipping a chunk of slots counts as one.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
 
+/// After this many pools in a row that still have members, the purge of a shard's promotions waits
+/// for the next tick. Each pool costs a lookup on every shard.
+pub const KEPT_POOLS_SCAN_BUDGET: usize = 32;
+
 /// A limit period can be set only while the promotion has at most this many orders. Setting it
 /// indexes the orders by time, which stalls every replica. This bound also applies to a change that
 /// recounts waiting orders. A new IPv6 prefix is refused only if the promotion's orders and the

@@ -5,10 +5,11 @@ use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
 use qiang_engine::codec::Since;
-use qiang_engine::command::Code;
-use qiang_engine::limits::{PURGE_BUDGET, PURGE_SCAN_BUDGET};
+use qiang_engine::command::{Code, CommandResult, Refusal};
+use qiang_engine::limits::{KEPT_POOLS_SCAN_BUDGET, PURGE_BUDGET, PURGE_SCAN_BUDGET};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
+use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
 use qiang_engine::{Command, Replica, Shard, ShardIndex, UnixMs};
 
@@ -290,4 +291,60 @@ fn a_statement_is_purged_with_its_promotion_only_if_its_end_has_passed() {
         leader.driver.begin_write_session();
         assert!(*leader.shard() == Shard::new(1));
     }
+}
+
+fn create_member(member: &str, pool: &str) -> Command {
+    let mut command = create(member, 5);
+    if let Command::CreatePromotion { terms, .. } = &mut command {
+        terms.pools = vec![promotion_id(pool)].into();
+    }
+    command
+}
+
+/// Runs and commits one batch that ends with a purge.
+fn decide_and_purge(leader: &mut Driver, commands: &[Command]) -> Vec<CommandResult> {
+    leader.propose(commands, DecisionContext::at(UnixMs(1_000)), Retention::of(0));
+    leader.commit()
+}
+
+#[test]
+fn a_pool_is_kept_until_its_last_member_is_purged() {
+    assert_ne!(shard_of(&promotion_id("hall")), shard_of(&promotion_id("adult")));
+    let mut leader = Driver::leader(Schedule::Serial);
+    let sale = [create("hall", 5), create_member("adult", "hall"), create_member("child", "hall")];
+    decide_and_purge(&mut leader, &sale);
+    decide_and_purge(&mut leader, &[delete("hall"), delete("child")]);
+
+    // The member must not sell the stock of another promotion with the pool's id.
+    let results = decide_and_purge(&mut leader, &[create("hall", 9), buy("o-1", "adult")]);
+    let code_of = |result| match result {
+        Err(Refusal::Rejected(rejection)) => rejection.code,
+        other => panic!("{other:?}"),
+    };
+    let codes: Vec<_> = results.into_iter().map(code_of).collect();
+    assert_eq!(codes, [Code::Deleted, Code::Deleted]);
+
+    decide_and_purge(&mut leader, &[delete("adult")]);
+    decide_and_purge(&mut leader, &[]);
+    assert!(leader.published.is_empty());
+}
+
+#[test]
+fn the_purge_passes_many_kept_pools_in_several_batches() {
+    let mut host = Host::leader();
+    for number in 0..2 * KEPT_POOLS_SCAN_BUDGET {
+        let pool = format!("pool-{number}");
+        let member = create_member(&format!("member-{number}"), &pool);
+        host.batch([create(&pool, 5), member, delete(&pool)].map(Some));
+        assert!(host.driver.commit().iter().all(Result::is_ok));
+    }
+    host.batch([Some(create("A", 5)), Some(delete("A"))]);
+
+    let has_a_after_purge = |_| {
+        host.batch([None]);
+        host.driver.commit();
+        host.shard().promotion(&promotion_id("A")).is_some()
+    };
+    assert_eq!([1, 2, 3].map(has_a_after_purge), [true, true, false]);
+    assert_eq!(host.shard().promotion_count(), 4 * KEPT_POOLS_SCAN_BUDGET);
 }

@@ -13,7 +13,7 @@ use qiang_engine::command::{
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::{Item, Items, ReturnReason, SubOrder};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
-use qiang_engine::shard::{DecisionContext, Retention, ScheduleRules};
+use qiang_engine::shard::{DecisionContext, PromotionCursor, Retention, ScheduleRules};
 use qiang_engine::{
     Answer, Command, FlowRecord, OrderId, PromotionId, Rejection, Shard, ShardIndex, UnixMs,
 };
@@ -268,8 +268,9 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         }
         self.listener.on_orders_purged(purged, now);
         let mut ids = Vec::new();
+        let mut cursor = PromotionCursor::default();
         while let Some(record) =
-            ScheduleRules::of(&self.driven.shard).promotion_purge_record(now, retention)
+            self.driven.alone().promotion_purge_record(ShardIndex(0), &mut cursor, now, retention)
         {
             if let FlowRecord::PromotionForgotten { promotion, .. } = &record {
                 ids.push(promotion.id.clone());

@@ -23,7 +23,7 @@ use crate::log::change_set::EncodedRecords;
 use crate::log::details::NewDetails;
 use crate::log::record::FlowRecord;
 use crate::model::command::{ChangeSetSize, CommandResult};
-use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, Shard, ViewUpdate};
+use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, PromotionCursor, Shard, ViewUpdate};
 
 /// The actors of a replica, in the order of their shards. They are boxed, so that handing one to a
 /// thread moves only a pointer.
@@ -52,6 +52,8 @@ pub(crate) struct ShardActor {
     records_since_checkpoint: u64,
     /// The order slot at which the scan for orders past their retention continues.
     pub(crate) purge_cursor: u32,
+    /// Where the scan for promotions past their retention continues.
+    pub(crate) promotion_cursor: PromotionCursor,
     /// The number of commands decided since this counter was last read.
     pub(crate) decisions: u64,
 }
@@ -82,6 +84,7 @@ impl ShardActor {
             failure: None,
             records_since_checkpoint: 0,
             purge_cursor: 0,
+            promotion_cursor: PromotionCursor::default(),
             decisions: 0,
         })
     }

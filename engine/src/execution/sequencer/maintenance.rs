@@ -190,10 +190,11 @@ impl<R> Sequencer<R> {
         retention: Retention,
     ) -> Result<usize, Fatal> {
         let now = self.batch.context.now;
+        let mut cursor = self.replica.actors[shard.index()].promotion_cursor;
         let mut promotions = 0;
         while !self.batch_full()
             && let Some(record) =
-                ScheduleRules::of(self.replica.shard(shard)).promotion_purge_record(now, retention)
+                self.shard_set().promotion_purge_record(shard, &mut cursor, now, retention)
         {
             let statement = statement_purge(self.replica.shard(shard), &record);
             let records: Records =
@@ -205,6 +206,8 @@ impl<R> Sequencer<R> {
             self.accept(&records)?;
             promotions += 1;
         }
+
+        self.replica.actors[shard.index()].promotion_cursor = cursor;
         Ok(promotions)
     }
 

@@ -1,18 +1,20 @@
 //! Decides what to purge once its retention period has passed. Closed orders are purged first, and
 //! then their closed promotions.
 //!
-//! Invariant: a promotion is kept as long as any order refers to it.
+//! Invariant: a promotion is kept as long as any order refers to it, and a pool as long as it has a
+//! member. A member names its pool by id, so it would sell the stock of the id's next promotion.
 
 use smallvec::{SmallVec, smallvec};
 
 use super::shard_set::{Records, ShardSet};
+use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
-use crate::limits::PURGE_SCAN_BUDGET;
+use crate::limits::{KEPT_POOLS_SCAN_BUDGET, PURGE_SCAN_BUDGET};
 use crate::log::record::FlowRecord;
 use crate::model::order::SubOrder;
 use crate::model::promotion::CloseReason;
-use crate::shard::state::numbers::OrderSlot;
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 
 /// How long closed orders and promotions are kept, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +34,38 @@ impl Retention {
     }
 }
 
+/// The promotion of a shard that the purge has examined last. The default is before the first.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PromotionCursor(Option<(UnixMs, PromotionNumber)>);
+
 impl ShardSet<'_> {
+    /// The record that purges a shard's next promotion after `cursor`, which is advanced. `None` if
+    /// the scan has passed its budget of pools that must stay, or has reached its end. In that case
+    /// the next call starts over. It needs all shards.
+    pub fn promotion_purge_record(
+        &self,
+        shard_index: ShardIndex,
+        cursor: &mut PromotionCursor,
+        now: UnixMs,
+        retention: Retention,
+    ) -> Option<FlowRecord> {
+        let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
+        let promotions = &self.shard(shard_index).promotions;
+
+        for _ in 0..KEPT_POOLS_SCAN_BUDGET {
+            let next = promotions.next_closed_without_orders(cursor.0);
+            cursor.0 = next.filter(|(closed_at, _)| *closed_at <= closed_by);
+            let (_, number) = cursor.0?;
+
+            let promotion = &promotions[number];
+            if !PoolRules::of(self).is_pool(&promotion.id) {
+                let promotion = Box::new(promotion.clone());
+                return Some(FlowRecord::PromotionForgotten { promotion, at: now });
+            }
+        }
+        None
+    }
+
     /// One step of the purge. Scans a limited number of a shard's order slots, starting at
     /// `cursor`, and skips chunks in which nothing is due. Returns the records that purge the
     /// orders whose retention has passed, and the next cursor. The scan stops early once the

@@ -1,14 +1,13 @@
-//! Time-driven changes of promotions: their draws, their ends, and their purge.
+//! Time-driven changes of promotions: their draws and their ends.
 
 use std::sync::Arc;
 
-use super::retention::Retention;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::log::record::{FlowRecord, PromotionChanged};
 use crate::model::promotion::{CloseReason, Terms};
 use crate::shard::Shard;
-use crate::shard::state::promotions::{PromotionStage, Promotions};
+use crate::shard::state::promotions::Promotions;
 
 /// The records that become due for a shard's promotions as time passes.
 pub struct ScheduleRules<'a> {
@@ -29,11 +28,7 @@ impl<'a> ScheduleRules<'a> {
             before: None,
             at: now,
         };
-        self.promotions
-            .due(PromotionStage::Open, now)
-            .take(limit)
-            .map(|promotion| close(&promotion.id))
-            .collect()
+        self.promotions.ending_by(now).take(limit).map(|promotion| close(&promotion.id)).collect()
     }
 
     /// The record that performs one draw whose time has come. After the record is applied, the next
@@ -76,14 +71,5 @@ impl<'a> ScheduleRules<'a> {
             changed: Box::new(changed),
             ended_at: promotion.closed?.1,
         })
-    }
-
-    /// The record that purges one promotion. That promotion has no orders and is past its
-    /// retention. After the record is applied, the next call finds the next such promotion.
-    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<FlowRecord> {
-        let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
-        let first = |stage| self.promotions.due(stage, closed_by).next();
-        let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
-        Some(FlowRecord::PromotionForgotten { promotion: Box::new(promotion.clone()), at: now })
     }
 }

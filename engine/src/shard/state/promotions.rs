@@ -295,17 +295,24 @@ impl Promotions {
         by_id.range::<PromotionId, _>((from, Bound::Unbounded)).map(|(_, number)| *number)
     }
 
-    /// For the open stage, the promotions that end at or before `by`. For a closed stage, the
-    /// promotions without orders that were closed by then.
-    pub(crate) fn due(
-        &self,
-        stage: PromotionStage,
-        by: UnixMs,
-    ) -> impl Iterator<Item = &Promotion> {
-        self.lists[stage as usize]
+    /// The open promotions that end at or before `time`.
+    pub(crate) fn ending_by(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
+        self.lists[PromotionStage::Open as usize]
             .by_time
-            .range(..=(by, PromotionNumber::MAX))
+            .range(..=(time, PromotionNumber::MAX))
             .map(|(_, number)| &self[*number])
+    }
+
+    /// The closing time and the number of the next closed promotion that has no orders.
+    pub(crate) fn next_closed_without_orders(
+        &self,
+        after: Option<(UnixMs, PromotionNumber)>,
+    ) -> Option<(UnixMs, PromotionNumber)> {
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        [PromotionStage::Ended, PromotionStage::Deleted]
+            .into_iter()
+            .filter_map(|stage| self.lists[stage as usize].by_time.range(range).next().copied())
+            .min()
     }
 
     /// The promotions whose end time is after `time`, but that were already closed for reaching it.

@@ -206,10 +206,10 @@ impl Scenario<'_> {
         self.model.forget_attempts();
     }
 
-    /// A scan continues where the last one stopped, and a promotion is purged after its last order.
-    /// So three batches are needed to purge everything that is due.
+    /// A scan continues where the last one stopped. A promotion is purged after its last order, and
+    /// a pool after its last member. So four batches are needed to purge everything that is due.
     fn purge(&mut self) {
-        for _ in 0..3 {
+        for _ in 0..4 {
             self.batch(&[], false, RETENTION_MS);
         }
         self.model.purge(self.context.now, RETENTION_MS);

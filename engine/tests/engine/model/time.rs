@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use qiang_engine::order::{OrderState, ReturnReason, SubOrder};
 use qiang_engine::{OrderId, PromotionId, UnixMs};
 
-use super::{Model, live, open, requested};
+use super::{Model, Sale, live, open, requested};
 
 impl Model {
     /// An order expires.
@@ -60,14 +60,19 @@ impl Model {
         orders
     }
 
-    /// Purges the promotions that are past their retention and have no orders.
+    /// Purges the promotions that are past their retention, and have no orders and no members.
     pub fn purge_promotions(&mut self, now: UnixMs, retention_ms: u64) -> Vec<PromotionId> {
         let orders = self.orders.values();
         let used: BTreeSet<_> = orders.flat_map(|order| self.promotions_of(order)).collect();
+        let is_due = |id: &PromotionId, sale: &Sale| {
+            sale.closed.is_some_and(|(_, at)| now.0 >= at.0 + retention_ms) && !used.contains(id)
+        };
+        let staying = self.sales.iter().filter(|(id, sale)| !is_due(id, sale));
+        let pools: BTreeSet<_> = staying.flat_map(|(_, sale)| sale.terms.pools.clone()).collect();
+
         let mut purged = Vec::new();
         self.sales.retain(|id, sale| {
-            let stays =
-                sale.closed.is_none_or(|(_, at)| now.0 < at.0 + retention_ms) || used.contains(id);
+            let stays = !is_due(id, sale) || pools.contains(id);
             if !stays {
                 purged.push(id.clone());
             }
