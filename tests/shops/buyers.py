@@ -369,10 +369,14 @@ class OscarBuyer(Buyer):
             return "shown_again"
         if "no longer available to buy" in page:
             return "out_of_stock"
-        self._number = find(r"Order (\d+)", page)
-        self._paid |= {sku: (self._number, position) for position, sku in enumerate(self._cart)}
-        self._cart = {}
+        self.note_order(find(r"Order (\d+)", page))
         return None
+
+    def note_order(self, number: str) -> None:
+        """Her cart has become the order with this number."""
+        self._number = number
+        self._paid |= {sku: (number, position) for position, sku in enumerate(self._cart)}
+        self._cart = {}
 
     async def cancel(self) -> None:
         # Oscar has an order only once it is paid.

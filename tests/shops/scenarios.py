@@ -927,6 +927,11 @@ async def an_unsold_line_without_units_is_refunded_as_an_overpayment(s: Stage) -
     async with s.dies_after_the_next_refund():
         assert await ann.pay() is None
     await s.gets(ann, 1_600, mug=2)
+    if isinstance(ann, OscarBuyer):
+        # The crash may have cost her the page with her order's number.
+        [number] = [row[1] for row in s.query(ann.ORDERS) if row[0] == ann.name]
+        ann.note_order(number)
+
     # The return refunds only the rest.
     await ann.get_refund("mug")
     await s.gets(ann, 0)
