@@ -246,9 +246,13 @@ fn the_archiver_is_on_a_witness_only_on_request() {
 /// that wrote the same files share a folder, whose name is their range.
 #[test]
 fn a_directory_of_an_earlier_release_is_refreshed() {
-    for (release, has_script) in
-        [("0.3.0", false), ("0.4.0", false), ("0.5.0", true), ("0.6.0-0.8.2", true)]
-    {
+    for (release, has_script) in [
+        ("0.3.0", false),
+        ("0.4.0", false),
+        ("0.5.0", true),
+        ("0.6.0-0.8.3", true),
+        ("0.9.0", true),
+    ] {
         let home = tempfile::tempdir().expect("a temporary directory");
         let dir = home.path().join("cluster");
         init(&dir, "--node a=10.0.0.1 --node b=10.1.0.2 --sink mysql://q@db/q").ok();

@@ -11,11 +11,7 @@ use serde_json::{Value, json};
 
 /// The breaks since the last release. Each needs an upgrade step in the changelog. A release
 /// replaces the stored document, and empties this list.
-const INTENDED_BREAKS: &[&str] = &[
-    "POST /v1/grabs/batch is gone",
-    "POST /v1/sheets/preview: parameter default_currency is gone",
-    "Token.roles[] loses client",
-];
+const INTENDED_BREAKS: &[&str] = &[];
 
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];

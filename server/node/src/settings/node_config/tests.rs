@@ -330,7 +330,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let manual = read("docs/operations/upgrade.md") + &read("docs/reference/older-releases.md");
 
     // Releases with the same settings share the file of the first one.
-    let same_settings: [&[&str]; 5] = [
+    let same_settings: [&[&str]; 6] = [
         &["b78fc2d"],
         &["5f2d23d"],
         &["29ca5d2"],
@@ -339,6 +339,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
             "3429df9", "e18f3b3", "05fbf36", "54e2d21", "ae94f2d", "413a682", "62132d6", "ea86465",
             "a024ef1",
         ],
+        &["5ed098e"],
     ];
     for releases in same_settings {
         let released = read(&format!("tests/upgrade/settings-{}.toml", releases[0]));
