@@ -296,7 +296,7 @@ fn a_statement_is_purged_with_its_promotion_only_if_its_end_has_passed() {
 fn create_member(member: &str, pool: &str) -> Command {
     let mut command = create(member, 5);
     if let Command::CreatePromotion { terms, .. } = &mut command {
-        terms.pools = vec![promotion_id(pool)].into();
+        terms.pools = vec![promotion_id(pool)];
     }
     command
 }
