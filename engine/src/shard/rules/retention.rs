@@ -39,9 +39,9 @@ impl Retention {
 pub struct PromotionCursor(Option<(UnixMs, PromotionNumber)>);
 
 impl ShardSet<'_> {
-    /// The record that purges a shard's next promotion after `cursor`, which is advanced. `None` if
-    /// the scan has passed its budget of pools that must stay, or has reached its end. In that case
-    /// the next call starts over. It needs all shards.
+    /// The record that purges a shard's next promotion after `cursor`, which is advanced. It needs
+    /// all shards. `None` if the scan has used up its budget on pools that must stay, or if nothing
+    /// more is due. Only in the second case does the next call start over.
     pub fn promotion_purge_record(
         &self,
         shard_index: ShardIndex,
