@@ -13,7 +13,7 @@ pub const OLDEST: u16 = 12;
 pub const PREVIOUS: u16 = NEWEST - 1;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 20;
+pub const NEWEST: u16 = 21;
 
 // Each of the following is the first protocol with one feature. Up to `PREVIOUS`, they only select
 // an encoding or a migration, because every cluster has those features.

@@ -15,7 +15,7 @@ use crate::{OldLogs, OpenError, node_number};
 ///
 /// A version above [`FIRST_START_FORMAT`] is also a peer protocol number. The directory may then
 /// contain the records and fields of that protocol. Only [`crate::Store::raise_format`] sets it.
-pub const FORMAT_VERSION: u64 = 20;
+pub const FORMAT_VERSION: u64 = 21;
 
 /// The format of a new directory, and of an older directory after its first start. Opening never
 /// raises the format further, so a rollback to the previous binary stays possible.

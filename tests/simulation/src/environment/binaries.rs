@@ -28,8 +28,8 @@ pub struct Release {
 
 /// The last release with the previous protocol. The tags are from its source.
 pub const PREVIOUS_RELEASE: Release = Release {
-    name: "0.7.1",
-    protocol: 19,
+    name: "0.9.0",
+    protocol: 20,
     last_kind: 17,
     last_query: 13,
     last_meta_request: 5,

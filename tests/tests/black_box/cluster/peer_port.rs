@@ -163,8 +163,8 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
     let known = own().cluster_id;
     let cases = [
         (Hello { cluster_id: "another".to_owned(), ..own() }, known.as_str()),
-        (Hello { protocol: 21, ..own() }, "protocol 20, not 21"),
-        (Hello { protocol: 11, ..own() }, "protocol 20, not 11"),
+        (Hello { protocol: 22, ..own() }, "protocol 21, not 22"),
+        (Hello { protocol: 11, ..own() }, "protocol 21, not 11"),
         (Hello { to: Some(2), ..own() }, "this is node 1"),
         (Hello { incarnation: 0, ..own() }, "incarnation 1"),
         (

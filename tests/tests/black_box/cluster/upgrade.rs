@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
-const PROTOCOL: u64 = 20;
+const PROTOCOL: u64 = 21;
 
 fn old_binary() -> PathBuf {
     PathBuf::from(std::env::var_os("OLD_QIANG").expect("OLD_QIANG names a binary"))

@@ -24,7 +24,7 @@ const THREE_NODES: &str = "three_nodes";
 const DATA_CENTRES: [&str; 3] = ["a", "b", "witness"];
 
 /// The newest protocol of the binary under test.
-const PROTOCOL: u64 = 20;
+const PROTOCOL: u64 = 21;
 
 /// After the fixtures were written.
 const NOW: &str = "2027-01-06T00:00:00Z";
