@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 90
     container:
       # .ci/run expects root on Debian. The tag equals the channel in rust-toolchain.toml.
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       # Some tests create network and mount namespaces, and some need an init process that reaps orphans.
       options: --privileged --init
     steps:

@@ -19,7 +19,7 @@ jobs:
         parts: [properties features upgrade shops, benchmarks future, simulation, mutants, site, containers, systemd incidents time-lapse]
     container:
       # The tag equals the channel in rust-toolchain.toml.
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       # Some tests create mount namespaces, and some need an init process that reaps orphans.
       options: --privileged --init
     steps:

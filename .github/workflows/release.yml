@@ -40,7 +40,7 @@ jobs:
     timeout-minutes: 180
     container:
       # Binaries from Debian 12 also run on older systems, down to RHEL 9.
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       # The image is built and tested in namespaces.
       options: --privileged --init
     env:

@@ -61,16 +61,15 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     const R: u32 = 47;
 
     let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(M);
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        let mut word = u64::from_le_bytes(chunk.try_into().expect("a chunk of eight bytes"));
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    for chunk in chunks {
+        let mut word = u64::from_le_bytes(*chunk);
         word = word.wrapping_mul(M);
         word ^= word >> R;
         word = word.wrapping_mul(M);
         hash = (hash ^ word).wrapping_mul(M);
     }
 
-    let rest = chunks.remainder();
     if !rest.is_empty() {
         let tail = match bytes.last_chunk() {
             Some(last) => u64::from_le_bytes(*last) >> (64 - 8 * rest.len()),

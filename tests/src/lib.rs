@@ -37,6 +37,9 @@ mod time;
 mod wait;
 mod workloads;
 
+// `Cargo.toml` says why this crate is a dependency.
+use regex_syntax as _;
+
 pub use checks::audit::{Audit, audit};
 pub use checks::doc_examples::{Block, DocExamples, Step, matches_printed};
 pub use checks::history::{Call, Event, GrabOutcome, Recorder, ReturnOutcome, SettleOutcome};

@@ -35,15 +35,14 @@ fn first_id(stem: &str, fits: impl Fn(u64) -> bool) -> String {
 
 fn murmur64a(bytes: &[u8]) -> u64 {
     let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(M);
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        let mut k = u64::from_le_bytes(chunk.try_into().expect("a chunk of eight"));
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    for chunk in chunks {
+        let mut k = u64::from_le_bytes(*chunk);
         k = k.wrapping_mul(M);
         k ^= k >> R;
         k = k.wrapping_mul(M);
         hash = (hash ^ k).wrapping_mul(M);
     }
-    let rest = chunks.remainder();
     if !rest.is_empty() {
         let tail = rest.iter().rev().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
         hash = (hash ^ tail).wrapping_mul(M);

@@ -84,7 +84,7 @@ pub fn total_stall_time() -> Duration {
     WATCH.call_once(|| {
         std::thread::spawn(|| {
             let mut file = tempfile::tempfile().expect("a temporary file");
-            for tick in 0_u64.. {
+            for tick in 0..u64::MAX {
                 let began = Instant::now();
                 std::thread::sleep(POLL);
                 if tick % SYNC_EVERY == 0 {

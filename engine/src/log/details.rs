@@ -107,7 +107,7 @@ impl<'a> NewDetails<'a> {
             Answer::Granted(granted) if !granted.prices.is_empty() => Some(OrderDetails {
                 pin: None,
                 items: Items::new(),
-                prices: Prices::from_slice(&granted.prices),
+                prices: Prices::from(&granted.prices[..]),
                 more: MoreDetails::Nothing,
             }),
 

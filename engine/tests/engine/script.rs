@@ -276,8 +276,7 @@ impl<'l> ScriptLine<'l> {
                 refund: self.says("refund"),
                 promotion_ids: self
                     .text("of")
-                    .map(|ids| ids.split(',').map(promotion_id).collect())
-                    .unwrap_or_default(),
+                    .map_or_default(|ids| ids.split(',').map(promotion_id).collect()),
                 promotion_hint: self.text("lead").map(promotion_id),
                 scope: Since(None),
             },

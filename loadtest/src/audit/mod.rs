@@ -102,9 +102,8 @@ impl Cursors {
         replay: &mut FlowReplay<'_>,
     ) -> Result<bool, LoadTestError> {
         let slot = &mut self.after[usize::from(shard)];
-        let after = slot.as_deref().map(|cursor| format!("&after={cursor}")).unwrap_or_default();
-        let history =
-            self.history.as_deref().map(|id| format!("&history={id}")).unwrap_or_default();
+        let after = slot.as_deref().map_or_default(|cursor| format!("&after={cursor}"));
+        let history = self.history.as_deref().map_or_default(|id| format!("&history={id}"));
         let path = format!("/v1/flows?shard={shard}&limit={PAGE_FLOWS}{after}{history}");
         let body = node.get(&path).await?;
 

@@ -119,7 +119,7 @@ impl AdminClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Bytes, LoadTestError> {
-        let body = body.map(Value::to_string).unwrap_or_default();
+        let body = body.map_or_default(Value::to_string);
         let mut request =
             Request::builder().method(method).uri(format!("{}{path}", self.address.url()));
         if let Some(value) = &self.authorization {

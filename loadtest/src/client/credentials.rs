@@ -95,6 +95,7 @@ impl Credentials {
     }
 }
 
+#[expect(deprecated, reason = "the post-quantum provider, aws-lc, takes minutes to compile")]
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()

@@ -106,6 +106,7 @@ fn certificate(directory: &Path) -> Result<ServerCertificate, Box<dyn Error>> {
 }
 
 /// 64 hexadecimal digits, like the output of `openssl rand -hex 32`.
+#[expect(deprecated, reason = "the post-quantum provider, aws-lc, takes minutes to compile")]
 fn token() -> Result<String, Box<dyn Error>> {
     let mut halves = [[0; 16]; 2];
     ring::default_provider()

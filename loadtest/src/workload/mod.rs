@@ -176,7 +176,7 @@ pub struct OrderItem {
 }
 
 /// The items of an order. No promotion appears twice.
-pub type OrderItems = SmallVec<[OrderItem; CART_ITEMS.1 as usize]>;
+pub type OrderItems = SmallVec<OrderItem, { CART_ITEMS.1 as usize }>;
 
 /// How the buyer of an order behaves in `retry`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -233,7 +233,7 @@ impl Workload {
         };
 
         match self.name {
-            WorkloadKind::Mixed => OrderItems::from_slice(&[random_item(2)]),
+            WorkloadKind::Mixed => OrderItems::from([random_item(2)]),
             WorkloadKind::Cart => self.cart(order),
             WorkloadKind::Batch if self.is_among(order, CARTS, self.cart_percent) => {
                 self.cart(order)
@@ -245,9 +245,9 @@ impl Workload {
                 } else {
                     1 + SeededRng::new(self.seed, order).below(others) as u32
                 };
-                OrderItems::from_slice(&[OrderItem { promotion, quantity: 1 }])
+                OrderItems::from([OrderItem { promotion, quantity: 1 }])
             }
-            _ => OrderItems::from_slice(&[random_item(1)]),
+            _ => OrderItems::from([random_item(1)]),
         }
     }
 

@@ -65,7 +65,7 @@ fn every_example_parses() {
             assert!(
                 parsed.is_ok(),
                 "{words}: {line}: {}",
-                parsed.err().map(|error| error.to_string()).unwrap_or_default()
+                parsed.err().map_or_default(|error| error.to_string())
             );
         }
     }

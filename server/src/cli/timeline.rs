@@ -108,5 +108,5 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
 }
 
 fn local(at: Timestamp, format: &str) -> String {
-    at.to_zoned(TimeZone::system()).strftime(format).to_string()
+    at.to_zoned_datetime(TimeZone::system()).strftime(format).to_string()
 }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use qiang_api::units::with_units;
 use qiang_engine::{PromotionId, SkuId, UnixMs};
 use qiang_programs::program::Failure;
@@ -220,7 +220,7 @@ impl TimeArg {
     fn advice(text: &str) -> String {
         let zone = TimeZone::system();
         let Ok(meant) = moment(text, &zone) else {
-            let example = Zoned::now().strftime("%FT20:00:00%:z").to_string();
+            let example = ZonedDateTime::now().strftime("%FT20:00:00%:z").to_string();
             return format!("write a time such as {example}, or +10m for ten minutes from now");
         };
         let meant = written(meant, &zone);

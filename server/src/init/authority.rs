@@ -70,7 +70,7 @@ pub(super) fn generate_key() -> Result<KeyPair, Failure> {
 fn describe(params: &mut CertificateParams, name: String, days: i64) {
     let in_days = |days: i64| {
         let at = Timestamp::now() + SignedDuration::from_hours(24 * days);
-        let date = at.to_zoned(TimeZone::UTC).date();
+        let date = at.to_zoned_datetime(TimeZone::UTC).date();
         date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
     };
 

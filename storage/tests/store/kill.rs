@@ -130,7 +130,7 @@ fn write_for_ever(store: &Store, group: u16) {
         })
     };
     let mut next = log.last_index().map_or(0, |last| last + 1);
-    for iteration in 0_u64.. {
+    for iteration in 0..u64::MAX {
         let length = 1 + iteration % 5;
         log.append(next, values(group, next..next + length), done("entry", next + length - 1));
         next += length;

@@ -123,7 +123,7 @@ impl Sim {
 
     /// Crashes all machines.
     pub fn crash_all(&self) {
-        for (_, machine) in lock(&self.machines).iter_mut() {
+        for machine in lock(&self.machines).values_mut() {
             machine.crash(&self.net);
         }
     }

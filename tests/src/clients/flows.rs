@@ -165,7 +165,7 @@ impl Client {
     /// Requests one page of flows and returns the unchecked response.
     #[track_caller]
     pub fn flow_response(&self, shard: u64, after: Option<u64>, more: &str) -> Response {
-        let after = after.map(|cursor| format!("&after={cursor}")).unwrap_or_default();
+        let after = after.map_or_default(|cursor| format!("&after={cursor}"));
         self.get(&format!("/v1/flows?shard={shard}{after}{more}"))
     }
 

@@ -56,6 +56,7 @@ impl TestCa {
         let mut roots = RootCertStore::empty();
         let added = roots.add(authority.expect("the CA's certificate"));
         added.expect("a valid certificate");
+        #[expect(deprecated, reason = "it selects the only provider that is compiled")]
         let config = ClientConfig::builder().with_root_certificates(roots);
         let host = "127.0.0.1".try_into().expect("an address");
         ClientConnection::new(Arc::new(config.with_no_client_auth()), host).expect("a session")

@@ -130,7 +130,7 @@ impl DecideJob {
     // Kept out of line, so that its stack frame does not slow down commands of one shard.
     #[inline(never)]
     fn execute_at_barrier(&self, task: Task) {
-        let mut actors: SmallVec<[_; SHARDS as usize]> =
+        let mut actors: SmallVec<_, { SHARDS as usize }> =
             task.required.iter().map(|index| self.actors.take(index)).collect();
 
         let shards = self.shard_set(&actors, task);

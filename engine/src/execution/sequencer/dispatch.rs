@@ -142,7 +142,7 @@ impl<R> Sequencer<R> {
     /// Replies `unavailable` to the submitted chunks.
     pub(super) fn refuse_submitted(&mut self) {
         for (to, commands) in std::mem::take(&mut self.submitted).callers {
-            let outcomes = CommandResults::from_elem(Err(Refusal::Unavailable), commands);
+            let outcomes = std::iter::repeat_n(Err(Refusal::Unavailable), commands).collect();
             self.actions.push(SequencerAction::Reply { to, outcomes });
         }
     }

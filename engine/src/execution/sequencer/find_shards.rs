@@ -138,8 +138,7 @@ impl FindShardsJob {
 impl Job for FindShardsJob {
     fn step(&self, _preferred: ShardIndex) -> Step {
         let next = |started: usize| (started < self.work_units.len()).then_some(started + 1);
-        let Ok(number) = self.started.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
-        else {
+        let Ok(number) = self.started.try_update(Ordering::Relaxed, Ordering::Relaxed, next) else {
             let is_done = self.finished.load(Ordering::Acquire) == self.work_units.len();
             return if is_done { Step::Done } else { Step::Idle };
         };

@@ -5,7 +5,7 @@
 //! Invariant: each batch does a bounded amount of this work, because the grabs in the same log
 //! entry wait for it.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
@@ -85,7 +85,7 @@ impl<R> Sequencer<R> {
         let mut promotions = 0;
         for shard in self.shards_round_robin() {
             for record in ScheduleRules::of(self.replica.shard(shard)).ended(now, ends_max) {
-                self.accept(&smallvec![(shard, record)])?;
+                self.accept(&SmallVec::from([(shard, record)]))?;
             }
 
             if may_purge {
@@ -114,7 +114,7 @@ impl<R> Sequencer<R> {
                     ScheduleRules::of(self.replica.shard(shard)).ended_early(now, latest.max(now))
                 && !ShardStock::of(self.replica.shard(shard)).interrupts_dismissal(&record)
             {
-                let records: Records = smallvec![(shard, record)];
+                let records: Records = SmallVec::from([(shard, record)]);
                 if !self.batch.context.allows(&records) {
                     break;
                 }
@@ -147,7 +147,7 @@ impl<R> Sequencer<R> {
 
             for record in records {
                 if !self.batch_full() {
-                    self.accept(&smallvec![(shard, record)])?;
+                    self.accept(&SmallVec::from([(shard, record)]))?;
                 }
             }
 

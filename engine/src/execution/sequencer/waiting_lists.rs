@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::{Fatal, Sequencer};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
@@ -214,7 +214,7 @@ impl<R> Sequencer<R> {
             while let Some(record) = ScheduleRules::of(self.replica.shard(shard)).due_draw(now)
                 && !self.batch_full()
             {
-                let records: Records = smallvec![(shard, record)];
+                let records: Records = SmallVec::from([(shard, record)]);
                 if !self.batch.context.allows(&records) {
                     return Ok(());
                 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::ops::Range;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::erasure_event::step_of;
 use crate::codec::DecodeError;
@@ -37,7 +37,7 @@ pub(super) struct StoredRecord {
 }
 
 /// The records of one decision, as positions in the list of all records.
-type Positions = SmallVec<[usize; 2]>;
+type Positions = SmallVec<usize, 2>;
 
 /// Calls `visit` with the records of each decision in an encoded change set, in order.
 pub(super) fn decisions_in(
@@ -55,7 +55,7 @@ pub(super) fn decisions_in(
             while let Some(next) = unvisited[section].clone().next()
                 && is_ready(&members[next], &records, &unvisited)
             {
-                let decision: SmallVec<[_; 2]> =
+                let decision: SmallVec<_, 2> =
                     members[next].iter().map(|member| &records[*member]).collect();
                 for stored in &decision {
                     unvisited[stored.section].start += 1;
@@ -69,7 +69,7 @@ pub(super) fn decisions_in(
             // Legacy orders may share an id. Records of two such orders were joined by mistake, and
             // now block each other. Treat each record as a separate decision.
             for member in members[unvisited[first_left].start].clone() {
-                members[member] = smallvec![member];
+                members[member] = SmallVec::from([member]);
             }
         }
     }
@@ -135,7 +135,7 @@ fn is_ready(members: &Positions, records: &[StoredRecord], unvisited: &[Range<us
 
 /// For each record, the records of its decision.
 fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
-    let mut by_order: BTreeMap<(&OrderId, u8), SmallVec<[Positions; 1]>> = BTreeMap::new();
+    let mut by_order: BTreeMap<(&OrderId, u8), SmallVec<Positions, 1>> = BTreeMap::new();
     // The sub-order count from the latest `OrderReplaced` record, by section and order id.
     let mut sub_orders: BTreeMap<(usize, &OrderId), u8> = BTreeMap::new();
     for (position, stored) in records.iter().enumerate() {
@@ -149,7 +149,7 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
     }
 
     let mut members: Vec<Positions> =
-        (0..records.len()).map(|position| smallvec![position]).collect();
+        (0..records.len()).map(|position| SmallVec::from([position])).collect();
     for mut decisions in by_order.into_values() {
         // Releasing all units without restocking writes two records: `OrderChanged`, then
         // `Returned`. They form one decision, which is always the order's last.
@@ -205,7 +205,7 @@ fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
 
 /// Groups an order's records by decision. Adds the record at `position` to the first compatible
 /// group, or starts a new group.
-fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[StoredRecord]) {
+fn join(decisions: &mut SmallVec<Positions, 1>, position: usize, records: &[StoredRecord]) {
     let stored = &records[position];
     let has_shard =
         |members: &Positions| members.iter().any(|at| records[*at].section == stored.section);
@@ -220,7 +220,7 @@ fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[St
         decisions[first..].iter_mut().find(|members| members.iter().all(|at| fits(&records[*at])));
     match compatible {
         Some(members) => members.push(position),
-        None => decisions.push(smallvec![position]),
+        None => decisions.push(SmallVec::from([position])),
     }
 }
 

@@ -27,7 +27,7 @@ pub struct OrderEvent {
     pub pin: Option<Pin>,
     /// The buyer's items on all shards. An item is left out if it had no units before the decision
     /// and has none after it.
-    pub items: SmallVec<[EventItem; 1]>,
+    pub items: SmallVec<EventItem, 1>,
     /// The units that these items take from each pool. A pool has no price.
     pub pools: Vec<EventItem>,
     /// The order's optional parts after the decision. A newly placed or served order lists all its
@@ -177,7 +177,7 @@ impl<'a> DecisionRecords<'a> {
     }
 
     /// The buyer's items, from the grant on the order's first shard.
-    fn requested_items(self, first: &Grant<'_>) -> SmallVec<[EventItem; 1]> {
+    fn requested_items(self, first: &Grant<'_>) -> SmallVec<EventItem, 1> {
         let cart_items = first.cart_lines().map(|lines| items_of(lines));
         let lines = cart_items.as_deref().unwrap_or(&first.lines);
         let requested = lines.iter().map(|line| {
@@ -270,7 +270,7 @@ impl<'a> DecisionRecords<'a> {
     fn emptied(
         self,
         order_id: &OrderId,
-        mut items: SmallVec<[EventItem; 1]>,
+        mut items: SmallVec<EventItem, 1>,
         reason: ReturnReason,
         paid: bool,
     ) -> OrderEvent {
@@ -290,7 +290,7 @@ impl<'a> DecisionRecords<'a> {
     fn event(
         self,
         order_id: &OrderId,
-        items: SmallVec<[EventItem; 1]>,
+        items: SmallVec<EventItem, 1>,
         kind: OrderEventKind,
     ) -> OrderEvent {
         OrderEvent {
@@ -315,7 +315,7 @@ impl<'a> DecisionRecords<'a> {
     }
 
     /// The items of the whole order.
-    fn items(self) -> SmallVec<[EventItem; 1]> {
+    fn items(self) -> SmallVec<EventItem, 1> {
         match self.details {
             Some(details) if details.items.is_empty() => {
                 self.priced(lines_of(self.main).iter().map(units_of))
@@ -339,7 +339,7 @@ impl<'a> DecisionRecords<'a> {
     fn priced<'i>(
         self,
         units: impl Iterator<Item = (&'i PromotionId, u32)>,
-    ) -> SmallVec<[EventItem; 1]> {
+    ) -> SmallVec<EventItem, 1> {
         let prices = self.details.map_or(&[][..], |details| &details.prices);
         let item = |(at, (promotion_id, quantity)): (usize, (&PromotionId, u32))| {
             EventItem::of(promotion_id.clone(), quantity, prices.get(at).copied().flatten())

@@ -53,7 +53,7 @@ pub(super) fn replaced(
             ..EventItem::of(id.clone(), if is_returned { old_units } else { new_units }, line.price)
         })
     };
-    let items: SmallVec<_> = after.lines().iter().filter_map(item).collect();
+    let items: SmallVec<_, 1> = after.lines().iter().filter_map(item).collect();
 
     let extras = OrderExtras {
         keys: records.flat_map(OrderReplaced::new_keys).cloned().collect(),

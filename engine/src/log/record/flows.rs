@@ -3,7 +3,7 @@
 //! Invariant: every grant appears as a flow of the type `granted`, however it was stored. If the
 //! order spans several shards, a `sealed` flow follows.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{FlowRecord, Grant, GrantKind, OrderReplaced};
 use crate::ids::TryId;
@@ -28,7 +28,7 @@ pub fn with_bookings(
 
 impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.
-    pub fn into_flows(mut self) -> SmallVec<[FlowRecord; 1]> {
+    pub fn into_flows(mut self) -> SmallVec<FlowRecord, 1> {
         let lines = shown_lines(&self);
         let commit = self.grant().and_then(|grant| shown_commit(&grant));
         let (fields, sealed) = commit.unzip();
@@ -42,7 +42,7 @@ impl FlowRecord {
             FlowRecord::GrantedTogether(granted) => FlowRecord::Granted(granted),
             record => record,
         };
-        let mut flows: SmallVec<_> = smallvec![first];
+        let mut flows: SmallVec<_, 1> = SmallVec::from([first]);
         flows.extend(sealed);
         flows.extend(lines);
         flows

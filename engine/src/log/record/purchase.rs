@@ -277,7 +277,7 @@ mod tests {
             for intact in records.iter().map(encoded) {
                 for position in 0..intact.len() {
                     assert_eq!(decoded(&intact[..position], &mut last), None);
-                    for byte in (0..=5).chain(250..=255).chain([b' ']) {
+                    for byte in (0..=5).chain(250..=255).chain(*b" ") {
                         let mut damaged = [&intact[..], &[0; 16]].concat();
                         damaged[position] = byte;
                         if let Some(found) = decoded(&damaged, &mut last) {

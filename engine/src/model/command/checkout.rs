@@ -12,7 +12,7 @@ use crate::model::money::LineTotal;
 use crate::model::order::{Item, Items};
 
 /// The total that the buyer was shown for each item, in item order. It may end early.
-pub type StatedTotals = SmallVec<[Option<LineTotal>; 1]>;
+pub type StatedTotals = SmallVec<Option<LineTotal>, 1>;
 
 /// Makes a grab mean that its order holds exactly the grab's items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,7 @@ use crate::limits::{
 pub type CommandResult = Result<Answer, Refusal>;
 
 /// The outcomes of a chunk, in the order of its commands. One outcome needs no allocation.
-pub type CommandResults = SmallVec<[CommandResult; 1]>;
+pub type CommandResults = SmallVec<CommandResult, 1>;
 
 /// A caller's commands. The actors' threads read them without copying.
 pub type SharedCommands = Arc<dyn AsRef<[Command]> + Send + Sync>;

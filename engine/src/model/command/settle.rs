@@ -51,7 +51,7 @@ pub struct SettledLine {
 }
 
 /// Most payments have one line.
-pub type SettledLines = SmallVec<[SettledLine; 1]>;
+pub type SettledLines = SmallVec<SettledLine, 1>;
 
 impl Settle {
     /// The response without its reasons, given the final order.

@@ -14,7 +14,7 @@ use crate::ids::{OrderId, PromotionId, UnixMs};
 pub struct Booking {
     pub order_id: OrderId,
     /// The amounts to add to the revenue of this shard's promotions.
-    pub amounts: SmallVec<[Amount; 1]>,
+    pub amounts: SmallVec<Amount, 1>,
     /// The sub-order's refund totals after the decision. `None` if they do not change.
     pub refund: Option<Box<Refund>>,
     pub at: UnixMs,
@@ -43,7 +43,7 @@ impl Amount {
 #[derive(Serialize, Deserialize)]
 struct EncodedBooking<O = OrderId, P = PromotionId> {
     order_id: O,
-    amounts: SmallVec<[(P, Total); 1]>,
+    amounts: SmallVec<(P, Total), 1>,
     more: MoreFields,
     at: UnixMs,
 }
@@ -108,7 +108,7 @@ pub struct Refund {
     /// not store it.
     pub confirmed_at: Option<UnixMs>,
     /// One sum for each promotion and currency, sorted by promotion, then currency. No sum is zero.
-    pub amounts: SmallVec<[RefundedAmount; 1]>,
+    pub amounts: SmallVec<RefundedAmount, 1>,
 }
 
 /// The total that was refunded to an order for one promotion, in one currency.
@@ -188,7 +188,7 @@ impl Refund {
 ///
 /// The promotions take their turn in the order of their ids.
 pub(crate) fn offset_refunds(amounts: &mut [Amount]) {
-    let mut by_id: SmallVec<[usize; 2]> = (0..amounts.len()).collect();
+    let mut by_id: SmallVec<usize, 2> = (0..amounts.len()).collect();
     by_id.sort_by_key(|position| &amounts[*position].promotion_id);
 
     for &from in &by_id {

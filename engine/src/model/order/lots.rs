@@ -66,9 +66,9 @@ impl Total {
 pub(crate) fn amounts_between(
     before: Option<&Order>,
     after: Option<&Order>,
-) -> SmallVec<[Amount; 1]> {
+) -> SmallVec<Amount, 1> {
     // Net the units of each promotion and price, so that unchanged units cancel out.
-    let mut moved: SmallVec<[(&PromotionId, UnitPrice, i64); 2]> = SmallVec::new();
+    let mut moved: SmallVec<(&PromotionId, UnitPrice, i64), 2> = SmallVec::new();
     for (order, sign) in [(before, -1), (after, 1)] {
         let Some(order) = order else { continue };
         for lot in order.lots() {
@@ -86,7 +86,7 @@ pub(crate) fn amounts_between(
     }
 
     // Sum their value by promotion and currency.
-    let mut amounts: SmallVec<[Amount; 1]> = SmallVec::new();
+    let mut amounts: SmallVec<Amount, 1> = SmallVec::new();
     for (promotion_id, price, units) in moved {
         let total = Total::of_units(price, units);
         let key: (&PromotionId, Currency) = (promotion_id, total.currency);

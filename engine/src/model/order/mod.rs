@@ -46,21 +46,21 @@ pub struct Item {
 }
 
 /// The items of a grab; most have one.
-pub type Items = SmallVec<[Item; 1]>;
+pub type Items = SmallVec<Item, 1>;
 
 /// Clones `items`, with a fast path for one item. `SmallVec::clone` always runs a loop.
 pub(crate) fn copy_of(items: &Items) -> Items {
     match items.as_slice() {
-        [only] => Items::from_buf([only.clone()]),
+        [only] => Items::inline([only.clone()]),
         _ => items.clone(),
     }
 }
 
 /// Like `collect`, with a fast path for one element.
 #[inline]
-pub(crate) fn list_of<T>(mut elements: impl Iterator<Item = T>) -> SmallVec<[T; 1]> {
+pub(crate) fn list_of<T>(mut elements: impl Iterator<Item = T>) -> SmallVec<T, 1> {
     if elements.size_hint().1 == Some(1) {
-        elements.next().map_or_else(SmallVec::new, |only| SmallVec::from_buf([only]))
+        elements.next().map_or_else(SmallVec::new, |only| SmallVec::inline([only]))
     } else {
         elements.collect()
     }
@@ -76,7 +76,7 @@ pub struct GrantedItem {
 }
 
 /// Granted items; most orders have one.
-pub type GrantedItems = SmallVec<[GrantedItem; 1]>;
+pub type GrantedItems = SmallVec<GrantedItem, 1>;
 
 /// Converts granted items to items, dropping the remaining stock.
 pub(crate) fn items_of(granted: &[GrantedItem]) -> Items {
@@ -116,7 +116,7 @@ impl UnitPrice {
 }
 
 /// The unit price of each item, in item order. Empty if no item had a price.
-pub type Prices = SmallVec<[Option<UnitPrice>; 1]>;
+pub type Prices = SmallVec<Option<UnitPrice>, 1>;
 
 /// Collects prices for a response or a stored order. The list is empty if no item has a price.
 pub(crate) fn listed_prices(prices: impl Iterator<Item = Option<UnitPrice>>) -> Prices {

@@ -53,7 +53,7 @@ pub struct OrderLine {
 }
 
 /// The lines of an order; most have one.
-pub type OrderLines = SmallVec<[OrderLine; 1]>;
+pub type OrderLines = SmallVec<OrderLine, 1>;
 
 impl OrderLine {
     pub fn to_item(&self) -> Item {

@@ -17,7 +17,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&granted.order_id)?;
 
-        let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
+        let mut lines = smallvec::SmallVec::<Line, 1>::new();
         for item in &granted.items {
             let number = self.number(&item.promotion_id)?;
             let mut line = Line { promotion: number, quantity: item.quantity, ..Line::default() };
@@ -70,7 +70,7 @@ impl Shard {
 
     /// Undoes a grant: puts its units back in stock and lowers `granted`. `returned` is unchanged.
     pub(crate) fn revert_granted_units(&mut self, slot: OrderSlot) -> Result<(), ApplyError> {
-        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
+        let lines: smallvec::SmallVec<Line, 1> = self.orders.lines(slot).collect();
         lines.iter().try_for_each(|line| {
             self.move_units(line.promotion, line.quantity, Units::Held, Units::Remaining)
         })

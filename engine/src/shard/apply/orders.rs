@@ -17,7 +17,7 @@ impl Shard {
     pub(crate) fn restore_order(&mut self, order: &SubOrder) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&order.order_id)?;
 
-        let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
+        let mut lines = smallvec::SmallVec::<Line, 1>::new();
         for item in &order.items {
             let saved_price = order
                 .all_items()
@@ -116,7 +116,7 @@ impl Shard {
         self.count_state(slot, state, false);
         self.buyers.count_usage(slot, state, false, &self.orders, &self.promotions);
 
-        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
+        let lines: smallvec::SmallVec<Line, 1> = self.orders.lines(slot).collect();
         let has_buyer = !self.orders.get(slot).tombstone();
         for line in lines {
             self.promotions.index_order(line.promotion, slot, false);

@@ -74,8 +74,8 @@ impl Shard {
 
         let (items, prices) = if let [only_item] = granted.items.as_slice() {
             let (item, price) = granted_item(only_item);
-            let prices = price.map_or_else(Prices::new, |_| Prices::from_buf([price]));
-            (GrantedItems::from_buf([item]), prices)
+            let prices = price.map_or_else(Prices::new, |_| Prices::inline([price]));
+            (GrantedItems::inline([item]), prices)
         } else {
             let (items, prices): (_, Prices) = granted.items.iter().map(granted_item).unzip();
             (items, listed_prices(prices.into_iter()))

@@ -29,11 +29,11 @@ const GRAB_KEYS: usize = 3;
 /// Memory locations that will be read soon.
 #[derive(Debug, Default)]
 pub struct Prefetcher<'a> {
-    searches: SmallVec<[Search<'a>; GRAB_KEYS * PREFETCH_MAX]>,
+    searches: SmallVec<Search<'a>, { GRAB_KEYS * PREFETCH_MAX }>,
     /// Each promotion by its shard and number.
-    promotions: SmallVec<[(&'a Shard, PromotionNumber); PREFETCH_MAX]>,
+    promotions: SmallVec<(&'a Shard, PromotionNumber), PREFETCH_MAX>,
     /// During a rebuild, each key is in two filters.
-    filters: SmallVec<[&'a AtomicU64; 2 * GRAB_KEYS * PREFETCH_MAX]>,
+    filters: SmallVec<&'a AtomicU64, { 2 * GRAB_KEYS * PREFETCH_MAX }>,
 }
 
 impl<'a> Prefetcher<'a> {

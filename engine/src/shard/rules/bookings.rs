@@ -73,7 +73,7 @@ impl ShardSet<'_> {
 
         // Each shard gets at most one booking, after its last record that may have one. Going
         // backwards keeps the positions of the remaining records valid.
-        let mut booked_shards: SmallVec<[ShardIndex; 2]> = SmallVec::new();
+        let mut booked_shards: SmallVec<ShardIndex, 2> = SmallVec::new();
         for position in (0..records.len()).rev() {
             let (shard_index, record) = &records[position];
             let shard_index = *shard_index;
@@ -135,7 +135,7 @@ fn changed(order: &Order, records: &Records) -> Order {
 fn booking(
     orders: &Orders,
     order_id: &OrderId,
-    amounts: SmallVec<[Amount; 1]>,
+    amounts: SmallVec<Amount, 1>,
     confirmed_at: Option<UnixMs>,
     at: UnixMs,
 ) -> Option<Booking> {

@@ -6,7 +6,7 @@
 //!
 //! Invariant: an item that was rolled back keeps an empty line, so it is never granted again.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::checks::reject;
 use super::exchange::TargetLines;
@@ -69,11 +69,11 @@ impl ShardSet<'_> {
             order_id: order.order_id.clone(),
             replayed: true,
             pay_by: order.pay_by,
-            items: smallvec![GrantedItem {
+            items: SmallVec::from([GrantedItem {
                 promotion_id: line.promotion_id.clone(),
                 quantity: line.quantity,
                 remaining: line.remaining,
-            }],
+            }]),
             prices: Prices::new(),
             current: Since(None),
         };
@@ -126,7 +126,7 @@ impl ShardSet<'_> {
         }
 
         let change = OrderChange {
-            items: smallvec![empty_item(id)],
+            items: SmallVec::from([empty_item(id)]),
             reason: cancel.reason,
             refund: cancel.refund,
             ..OrderChange::of(&order.order_id)

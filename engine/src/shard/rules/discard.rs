@@ -6,7 +6,7 @@
 // A discard is a separate command because a delete must keep blocking the id: a late retry of a
 // create would otherwise revive the sale. A restore to a cursor keeps both records or neither.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
@@ -46,7 +46,7 @@ pub(super) fn decide(
         at: now,
     };
 
-    let records = smallvec![(shard_index, delete), (shard_index, purge)];
+    let records = SmallVec::from([(shard_index, delete), (shard_index, purge)]);
     Ok(Decision::Records(records))
 }
 

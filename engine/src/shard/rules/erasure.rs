@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::checks::reject;
 use super::purchase_limits::LISTED_MAX;
@@ -156,7 +156,7 @@ impl<'a> ShardSet<'a> {
 
         let erased = PinErased { hash, through: context.log_index, before, at: context.now };
         let record = FlowRecord::PinErased(Box::new(erased));
-        Decision::Records(smallvec![(ERASED_PINS_SHARD, record)])
+        Decision::Records(SmallVec::from([(ERASED_PINS_SHARD, record)]))
     }
 
     /// The sub-orders at the slots that `slots_of` finds on each shard. They are found lazily.

@@ -105,7 +105,7 @@ impl ShardSet<'_> {
         let items = copy_of(&grab.items);
         let granted = grant_record(grab, items, None, placement.pay_within_ms, context);
         let record = (first_shard, FlowRecord::Granted(granted));
-        Ok(Decision::Records(Records::from_buf([record])))
+        Ok(Decision::Records(Records::inline([record])))
     }
 
     /// Rejects with `SoldOut` unless the promotion has `units` in stock that no waiting order

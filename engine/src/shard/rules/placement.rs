@@ -201,7 +201,7 @@ impl ShardSet<'_> {
 
         if placement.shards.is_single() {
             let grant = grant_record(grab, lines, None, pay_within_ms, context);
-            return Records::from_buf([record((first_shard, grant))]);
+            return Records::inline([record((first_shard, grant))]);
         }
         self.divide(first_shard, grab, &lines, pay_within_ms, context).map(record).collect()
     }
@@ -228,7 +228,7 @@ impl ShardSet<'_> {
 
             match sub_orders.iter_mut().find(|(index, _)| *index == shard_index) {
                 Some((_, items)) => items.push(item.clone()),
-                None => sub_orders.push((shard_index, Items::from_buf([item.clone()]))),
+                None => sub_orders.push((shard_index, Items::inline([item.clone()]))),
             }
         }
 

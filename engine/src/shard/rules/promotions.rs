@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
@@ -99,7 +99,7 @@ pub(super) fn decide(
             if let Some((member, pools)) = new_pools(command) {
                 PoolRules::of(shards).check_pools(member, pools)?;
             }
-            Ok(Decision::Records(smallvec![(shard_index, record)]))
+            Ok(Decision::Records(SmallVec::from([(shard_index, record)])))
         }
         PromotionDecision::Unchanged(number) => {
             respond(shard.promotion_answer(number, false, context))

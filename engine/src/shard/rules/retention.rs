@@ -4,7 +4,7 @@
 //! Invariant: a promotion is kept as long as any order refers to it, and a pool as long as it has a
 //! member. A member names its pool by id, so it would sell the stock of the id's next promotion.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::shard_set::{Records, ShardSet};
 use super::stock::pools::PoolRules;
@@ -81,8 +81,8 @@ impl ShardSet<'_> {
         let shard = self.shard(shard_index);
         let end = shard.orders.end();
         let mut slot = if cursor >= end { 0 } else { cursor };
-        let mut purged: SmallVec<[(ShardIndex, Vec<SubOrder>); 1]> =
-            smallvec![(shard_index, Vec::new())];
+        let mut purged: SmallVec<(ShardIndex, Vec<SubOrder>), 1> =
+            SmallVec::from([(shard_index, Vec::new())]);
         let mut weight = 0;
 
         for _ in 0..PURGE_SCAN_BUDGET {

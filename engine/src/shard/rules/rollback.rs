@@ -3,7 +3,7 @@
 //!
 //! Invariant: units are returned once, however often a rollback is retried.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::checks::{check_capacity, known_promotion, reject};
 use super::close_order::Closing;
@@ -164,7 +164,7 @@ impl ShardSet<'_> {
             from: ReturnedFrom::Unknown { promotion_id: first.clone() },
             at: context.now,
         };
-        Ok(Decision::Records(smallvec![(shard_index, record)]))
+        Ok(Decision::Records(SmallVec::from([(shard_index, record)])))
     }
 
     /// The records that expire an order because the deadline of one sub-order has passed. All

@@ -31,7 +31,7 @@ use crate::shard::{DecisionContext, Shard, ShardMask};
 
 /// The records of one decision, usually just one. If the decision changes an order, the record of
 /// the order's first shard comes first.
-pub type Records = SmallVec<[(ShardIndex, FlowRecord); 1]>;
+pub type Records = SmallVec<(ShardIndex, FlowRecord), 1>;
 
 /// The decision on a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]

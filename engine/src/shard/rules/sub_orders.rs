@@ -2,7 +2,7 @@
 //!
 //! Invariant: the sub-orders of two orders with the same id are never mixed up.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::checks::reject;
 use super::shard_set::ShardSet;
@@ -19,7 +19,7 @@ pub(crate) struct SubOrderRef {
 }
 
 /// The sub-orders of one order; most have one.
-type SubOrders = SmallVec<[SubOrderRef; 1]>;
+type SubOrders = SmallVec<SubOrderRef, 1>;
 
 impl ShardSet<'_> {
     /// Finds the order that has this id and includes the promotion `promotion_hint`. Without a
@@ -108,7 +108,7 @@ impl ShardSet<'_> {
 
     /// All sub-orders of an order, starting with the given first one.
     pub(crate) fn sub_orders_of(&self, first: SubOrderRef) -> SubOrders {
-        let mut sub_orders: SubOrders = smallvec![first];
+        let mut sub_orders: SubOrders = SmallVec::from([first]);
         let view = self.order_at(first);
         let Some(link) = view.cart() else {
             return sub_orders;

@@ -31,6 +31,6 @@ impl Discards {
     }
 
     pub(crate) fn take(&mut self) -> Discarded {
-        self.tables.as_mut().map(std::mem::take).unwrap_or_default()
+        self.tables.as_mut().map_or_default(std::mem::take)
     }
 }

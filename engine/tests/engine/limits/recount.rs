@@ -113,7 +113,7 @@ impl Run {
             per_ip: self.pick(&units),
             unpaid_per_pin: self.pick(&[None, Some(1), Some(2), Some(3)]),
             ipv6_prefix: self.pick(&[None, Some(64), Some(32)]),
-            per_key: self.pick(&units).map(per_card).unwrap_or_default(),
+            per_key: self.pick(&units).map_or_default(per_card),
             period_ms: self.pick(&[None, Some(1_000), Some(2_500)]),
             unpaid_counts_cancels: self.pick(&[false, true, true]),
             ignores_waiting: false,

@@ -48,7 +48,7 @@ pub fn with_options(grab: Grab, wait: bool, keys: Vec<RequestKey>) -> Grab {
 
 pub fn items(promotion: &str, quantity: u32) -> Items {
     let promotion_id = promotion_id(promotion);
-    Items::from_buf([Item { promotion_id, quantity }])
+    Items::inline([Item { promotion_id, quantity }])
 }
 
 pub fn confirm(order: &str) -> Command {

@@ -113,7 +113,7 @@ impl Buyers {
 
             let mut words = line.split(' ');
             let word = words.next().unwrap_or_default();
-            let numbers: Option<SmallVec<[u64; 4]>> =
+            let numbers: Option<SmallVec<u64, 4>> =
                 words.map(|number| number.parse().ok()).collect();
             numbers
                 .and_then(|numbers| on_line(word, &numbers))

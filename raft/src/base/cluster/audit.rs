@@ -119,7 +119,7 @@ impl MetaState {
     }
 
     fn document(&self) -> String {
-        self.versions.last().map(|last| last.document.clone()).unwrap_or_default()
+        self.versions.last().map_or_default(|last| last.document.clone())
     }
 }
 

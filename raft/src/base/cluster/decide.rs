@@ -18,7 +18,7 @@ impl Cluster {
         let first = nodes.values().find(|info| info.dc != WITNESS_DC);
         let mut cluster = Cluster {
             revision: 1,
-            preferred_dc: first.map(|info| info.dc.clone()).unwrap_or_default(),
+            preferred_dc: first.map_or_default(|info| info.dc.clone()),
             ..Cluster::default()
         };
 

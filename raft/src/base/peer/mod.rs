@@ -48,7 +48,7 @@ pub use peers::{Call, CallError, Peers};
 pub(crate) use probe::{ProbeConnection, within};
 pub use serve::{Handler, Incoming, Responder, serve};
 pub use tcp::Tcp;
-pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
+pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, crypto_provider, private_key};
 
 /// What a connection is for.
 #[derive(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -22,6 +22,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::any_name::AnyNameVerifier;
 use super::{BoxFuture, Dial, Stream, Tcp, TrafficClass};
+
+/// The cryptography of all TLS connections, of peers and of clients.
+#[expect(deprecated, reason = "the post-quantum provider, aws-lc, takes minutes to compile")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
 
 /// Timeout of an incoming TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,7 +92,7 @@ impl Tls {
         let chain = certificates(&files.certificate)?;
         let key = private_key(&files.key)?;
         let roots = Arc::new(authorities(&files.authority)?);
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let to_error = |error: &dyn std::fmt::Display| TlsError::Certificate {
             path: files.certificate.clone(),
             why: error.to_string(),
@@ -232,7 +238,7 @@ fn issuers_of(
         roots.add_parsable_certificates([authority.clone()]);
         let verifier = AnyNameVerifier {
             roots: Some(Arc::new(roots)),
-            algorithms: ring::default_provider().signature_verification_algorithms,
+            algorithms: crypto_provider().signature_verification_algorithms,
         };
         verifier.verify(&chain[0], &chain[1..], UnixTime::now()).is_ok()
     };

@@ -144,7 +144,7 @@ impl ChangeFeed {
         let mut entries = Vec::new();
         let erased_pins = self.groups.shards.erased_pins();
         for index in from..end {
-            let change_sets: SmallVec<_> = entries_by_log
+            let change_sets: SmallVec<_, 1> = entries_by_log
                 .iter_mut()
                 .filter_map(|(log, entries)| Some((*log, entries.next()?.change_set?)))
                 .collect();

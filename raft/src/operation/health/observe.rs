@@ -100,7 +100,7 @@ impl Reporter {
 impl NodeReport {
     /// The health of the node's disk.
     pub(crate) fn disk_health(&self) -> DiskHealth {
-        self.health.0.as_ref().map(|health| health.disk).unwrap_or_default()
+        self.health.0.as_ref().map_or_default(|health| health.disk)
     }
 
     fn stop(&self) -> Option<&NotSelling> {

@@ -204,7 +204,7 @@ impl LineageState {
     }
 
     pub fn others(&self) -> Vec<OtherGeneration> {
-        self.contender().map(|contender| self.knowledge.others(contender)).unwrap_or_default()
+        self.contender().map_or_default(|contender| self.knowledge.others(contender))
     }
 
     pub fn card(&self) -> Option<Card> {

@@ -185,7 +185,7 @@ impl Offline {
             self.replay_entries(log, &mut entries, &mut replay, comparison.as_mut(), &mut each)?;
 
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
-        let mut counted = comparison.map(|comparison| comparison.differing).unwrap_or_default();
+        let mut counted = comparison.map_or_default(|comparison| comparison.differing);
         let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
             id: self.log_layout.shard_at(log, ShardIndex::from_index(shard_index)),
             state,

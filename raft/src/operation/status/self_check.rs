@@ -28,7 +28,7 @@ impl Reporter {
     /// This node's findings. It reads no file.
     pub fn self_check(&self) -> SelfCheck {
         SelfCheck {
-            files: self.reloads.get().map(|read| read()).unwrap_or_default(),
+            files: self.reloads.get().map_or_default(|read| read()),
             corruption: self.groups.store.corruption(),
             archives_without_base: self.archives_without_base.progress().unwrap_or_default(),
         }

@@ -12,7 +12,6 @@ use std::iter::zip;
 
 use qiang_engine::order::Order;
 use qiang_engine::{Answer, Command, PromotionId, Refusal};
-use smallvec::smallvec;
 
 use crate::replication::mailbox::command_list::{CommandResult, PerCommand};
 
@@ -41,9 +40,11 @@ impl AttemptResult {
         let outcomes = chunks.into_iter().flat_map(|(count, result)| match result {
             AttemptResult::Completed(outcomes) => outcomes,
             AttemptResult::NotLeader { .. } | AttemptResult::NotSent => {
-                smallvec![Err(Refusal::Unavailable); count]
+                std::iter::repeat_n(Err(Refusal::Unavailable), count).collect()
             }
-            AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); count],
+            AttemptResult::Unknown => {
+                std::iter::repeat_n(Err(Refusal::OutcomeUnknown), count).collect()
+            }
         });
         AttemptResult::Completed(outcomes.collect())
     }
@@ -88,8 +89,8 @@ impl<'a> RetryState<'a> {
     pub fn new(commands: &'a [Command]) -> Self {
         RetryState {
             commands,
-            outcomes: smallvec![None; commands.len()],
-            unknown: smallvec![false; commands.len()],
+            outcomes: std::iter::repeat_n(None, commands.len()).collect(),
+            unknown: std::iter::repeat_n(false, commands.len()).collect(),
             is_transaction: false,
         }
     }
@@ -115,7 +116,9 @@ impl<'a> RetryState<'a> {
             AttemptResult::Completed(outcomes) => outcomes,
             AttemptResult::NotLeader { leader } => return leader,
             AttemptResult::NotSent => return None,
-            AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); unresolved.len()],
+            AttemptResult::Unknown => {
+                std::iter::repeat_n(Err(Refusal::OutcomeUnknown), unresolved.len()).collect()
+            }
         };
 
         for (position, outcome) in unresolved.into_iter().zip(outcomes) {
@@ -199,6 +202,8 @@ impl<'a> RetryState<'a> {
 
 #[cfg(test)]
 mod tests {
+    use smallvec::SmallVec;
+
     use qiang_engine::codec::Since;
     use qiang_engine::command::{CallerLimits, Code, Grab};
     use qiang_engine::order::{Items, OrderLine, OrderState, ReturnReason};
@@ -234,7 +239,10 @@ mod tests {
         let commands = [command];
         let mut retry = RetryState::new(&commands);
         for outcome in attempts {
-            retry.record_attempt(retry.unresolved(), AttemptResult::Completed(smallvec![outcome]));
+            retry.record_attempt(
+                retry.unresolved(),
+                AttemptResult::Completed(SmallVec::from([outcome])),
+            );
         }
         only_result(retry.finish())
     }
@@ -271,7 +279,7 @@ mod tests {
         let elsewhere = || AttemptResult::NotLeader { leader: Some(2) };
         let undone = AttemptResult::merge(vec![(2, AttemptResult::NotSent), (1, elsewhere())]);
         assert!(matches!(undone, AttemptResult::NotLeader { leader: Some(2) }));
-        let done = AttemptResult::Completed(smallvec![Ok(Answer::Done)]);
+        let done = AttemptResult::Completed(SmallVec::from([Ok(Answer::Done)]));
         let mixed =
             AttemptResult::merge(vec![(1, done), (2, AttemptResult::Unknown), (1, elsewhere())]);
         let AttemptResult::Completed(outcomes) = mixed else {
@@ -307,7 +315,7 @@ mod tests {
         ] {
             let commands = [first.clone(), second.clone()];
             let mut retry = RetryState::new(&commands);
-            let results = smallvec![missed.clone(), second_result.clone()];
+            let results = SmallVec::from([missed.clone(), second_result.clone()]);
             retry.record_attempt(retry.unresolved(), AttemptResult::Completed(results));
             retry.fail_overtaken();
             assert_eq!(retry.unresolved()[..], *expected, "{commands:?}");
@@ -336,7 +344,7 @@ mod tests {
                 remaining: 0,
                 price: None,
             };
-            let order = Order::new(order_id.clone(), state, at, smallvec![line], None);
+            let order = Order::new(order_id.clone(), state, at, SmallVec::from([line]), None);
             Ok(Answer::Order(Box::new(order)))
         };
         let held = order(OrderState::Held, 1);

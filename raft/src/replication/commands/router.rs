@@ -9,7 +9,6 @@ use std::time::Duration;
 use openraft::RaftMetrics;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{Command, Refusal};
-use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::base::peer::{Responder, rpc};
@@ -386,7 +385,8 @@ impl Router {
                 ForwardResponse::NotLeader { leader: None }
             }
             AttemptResult::Unknown => {
-                let unknown = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
+                let unknown =
+                    std::iter::repeat_n(Err(Refusal::OutcomeUnknown), commands.len()).collect();
                 ForwardResponse::Decided(unknown)
             }
         }

@@ -71,9 +71,9 @@ impl Listing {
 #[derive(Debug, Default)]
 struct Listings {
     /// All of them, sorted by id.
-    all: SmallVec<[Arc<Listing>; 2]>,
+    all: SmallVec<Arc<Listing>, 2>,
     /// Those that are not closed, sorted by start time and id.
-    open: SmallVec<[Arc<Listing>; 2]>,
+    open: SmallVec<Arc<Listing>, 2>,
 }
 
 impl Listings {

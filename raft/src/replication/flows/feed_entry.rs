@@ -23,7 +23,7 @@ pub struct FeedEntry {
     pub(crate) index: u64,
     pub(crate) log_layout: LogLayout,
     /// Each change set with the number of its log.
-    pub(crate) change_sets: SmallVec<[(u16, Bytes); 1]>,
+    pub(crate) change_sets: SmallVec<(u16, Bytes), 1>,
     /// The accounts to redact.
     pub(crate) erased_pins: ErasedPins,
 }

@@ -15,11 +15,11 @@ pub use qiang_engine::command::CommandResult;
 use qiang_engine::command::{CommandChunk, CommandResults, Grab};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Refusal, ShardId, ShardIndex};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 /// One value per command of a list. The common case of a single command needs no allocation.
-pub type PerCommand<T> = SmallVec<[T; 1]>;
+pub type PerCommand<T> = SmallVec<T, 1>;
 
 /// The result of a list with one command.
 ///
@@ -77,7 +77,7 @@ impl CommandList {
     }
 
     fn with(commands: PerCommand<Command>, on_complete: Option<OnComplete>) -> Arc<Self> {
-        let outcomes = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
+        let outcomes = std::iter::repeat_n(Err(Refusal::OutcomeUnknown), commands.len()).collect();
         Arc::new(CommandList {
             results: Mutex::new(Results { outcomes, on_complete }),
             remaining: AtomicUsize::new(commands.len()),

@@ -59,7 +59,7 @@ pub enum LogEvent {
 }
 
 /// The queued chunks of one command list.
-type Chunks = smallvec::IntoIter<[(CommandChunk, ReplySender); 1]>;
+type Chunks = smallvec::IntoIter<(CommandChunk, ReplySender), 1>;
 
 struct MailboxState {
     /// A list is queued as one element, so that no other command gets between its chunks.
@@ -174,7 +174,7 @@ impl Mailbox {
         let has_room = self.depth() + list.commands().len() <= commands_max / 2;
         let may_share = |a: &Command, b: &Command| has_room || limit_of(a) == limit_of(b);
 
-        let mut admitted = SmallVec::<[(CommandChunk, ReplySender); 1]>::new();
+        let mut admitted = SmallVec::<(CommandChunk, ReplySender), 1>::new();
         for (chunk, reply) in chunks_of(list, shard_index.into(), may_share) {
             let commands = chunk.commands();
             let count = chunk.positions().len();

@@ -197,7 +197,7 @@ pub struct GrantedJson<'a> {
     pub outcome: Text<'a>,
     pub replayed: bool,
     pub pay_by: Time,
-    pub items: SmallVec<[GrantedItemJson<'a>; 1]>,
+    pub items: SmallVec<GrantedItemJson<'a>, 1>,
     /// Whether the order of a replayed grab has other items or another pin now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed: bool,
@@ -229,7 +229,7 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
             }
         };
         let items = match granted.items.as_slice() {
-            [one] => SmallVec::from_buf([item((0, one))]),
+            [one] => SmallVec::inline([item((0, one))]),
             several => several.iter().enumerate().map(item).collect(),
         };
 

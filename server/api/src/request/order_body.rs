@@ -102,7 +102,7 @@ impl CancelBody {
             order_id,
             reason: self.reason.0,
             refund: self.refund,
-            promotion_ids: self.promotion_ids.map(|ids| ids.0).unwrap_or_default(),
+            promotion_ids: self.promotion_ids.map_or_default(|ids| ids.0),
             promotion_id,
             missing,
         })

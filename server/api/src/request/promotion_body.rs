@@ -240,11 +240,11 @@ fn parse_offer(
 
     let terms = Terms {
         kind: body.kind.map_or(0, BoundedUint::u32),
-        title: body.title.map(|title| title.0).unwrap_or_default(),
+        title: body.title.map_or_default(|title| title.0),
         sku_ids: sku_ids(body.sku_ids),
         starts_at: body.starts_at.map(|time| time.0),
         ends_at: body.ends_at.map(|time| time.0),
-        limits: body.limits.map(Limits::from).unwrap_or_default(),
+        limits: body.limits.map_or_default(Limits::from),
         rate,
         payment_timeout_ms: body.payment_timeout_ms.map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0),
         channels: channels(body.channels)?,

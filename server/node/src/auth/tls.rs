@@ -5,6 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use qiang_raft::peer::crypto_provider;
 use qiang_raft::peer::{TlsError, private_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -32,7 +33,7 @@ pub(crate) fn acceptor(
 ) -> Result<TlsAcceptor, TlsError> {
     let certificate_error =
         |error| TlsError::Certificate { path: path.to_owned(), why: format!("{error}") };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(certificate_error)?
         .with_no_client_auth()
@@ -106,7 +107,7 @@ mod tests {
         let client = || {
             let mut roots = RootCertStore::empty();
             roots.add(issued.cert.der().clone()).unwrap();
-            let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+            let config = ClientConfig::builder_with_provider(crypto_provider());
             let config = config.with_safe_default_protocol_versions().unwrap();
             let config = config.with_root_certificates(roots).with_no_client_auth();
             TlsConnector::from(Arc::new(config))

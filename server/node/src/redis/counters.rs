@@ -23,7 +23,7 @@ const KEY_STARTS_MAX: usize = 4;
 type KeyTarget = (PromotionId, Option<u32>);
 
 /// A read of a counter hash. It holds the promotions that the key may name.
-pub(super) struct CounterRead(SmallVec<[KeyTarget; 1]>);
+pub(super) struct CounterRead(SmallVec<KeyTarget, 1>);
 
 impl CounterRead {
     pub(super) fn parse(key: &[u8]) -> Result<Self, Problem> {
@@ -153,7 +153,7 @@ fn write_value(hash: Option<&PromotionView>, field: Option<u8>, replies: &mut Re
 
 /// The promotions that a key may name. There can be several, because a client's prefix may itself
 /// contain `C_`.
-fn promotions_of_key(key: &[u8]) -> SmallVec<[KeyTarget; 1]> {
+fn promotions_of_key(key: &[u8]) -> SmallVec<KeyTarget, 1> {
     let key = str::from_utf8(key).unwrap_or_default();
     let parse = |(start, _): (usize, &str)| {
         let key = &key[start..];

@@ -20,7 +20,7 @@ const DIGITS_MAX: usize = 10;
 
 /// The arguments of a command, including its name. A typical call of `grab.lua` has twelve, which
 /// fit without a heap allocation.
-pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 16]>;
+pub(crate) type Args<'a> = SmallVec<&'a [u8], 16>;
 
 /// A protocol error. The input that follows it cannot be parsed either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

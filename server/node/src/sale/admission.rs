@@ -56,7 +56,7 @@ impl AdmissionControl {
         };
 
         let add = |in_flight| fits(in_flight, grabs, limit).then(|| in_flight + counted);
-        self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        self.in_flight.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(GrabPermit { in_flight: &self.in_flight, counted })
     }
 

@@ -22,7 +22,6 @@ use qiang_api::request::sale_request::{Operation, SaleRequest};
 use qiang_engine::command::OrderChange;
 use qiang_engine::{Answer, Command, OrderId, Refusal, UnixMs};
 use qiang_raft::{CommandResult, ListKind, PerCommand};
-use smallvec::smallvec;
 use tokio::sync::Semaphore;
 
 use self::admission::AdmissionControl;
@@ -218,7 +217,7 @@ impl Sale {
             _ if !is_admitted => self.shed_grabs(list, &commands).await,
             // A batch has one response, so a confirm that waited would hold up the grabs.
             _ if grabs > 0 && may_fail_fast && self.service.fails_fast() => {
-                smallvec![Err(Refusal::Unavailable); commands.len()]
+                std::iter::repeat_n(Err(Refusal::Unavailable), commands.len()).collect()
             }
             SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),
             SaleList::Transaction => node.execute(ListKind::Transaction, commands, deadline).await,
@@ -229,7 +228,8 @@ impl Sale {
 
     /// Refuses the grabs of a list, and all commands that depend on them. Executes the others.
     async fn shed_grabs(&self, list: SaleList, commands: &[Command]) -> PerCommand<CommandResult> {
-        let mut results: PerCommand<_> = smallvec![Err(Refusal::Overloaded); commands.len()];
+        let mut results: PerCommand<_> =
+            std::iter::repeat_n(Err(Refusal::Overloaded), commands.len()).collect();
         if list == SaleList::Mixed {
             let positions = rounds::independent_of_grabs(commands);
             let others: Vec<_> = positions.iter().map(|at| commands[*at].clone()).collect();

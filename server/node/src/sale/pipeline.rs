@@ -255,8 +255,7 @@ pub struct ReplyTo {
 }
 
 /// The results of a submission, each with its recipient.
-pub type SubmissionResults =
-    Zip<std::vec::IntoIter<ReplyTo>, smallvec::IntoIter<[CommandResult; 1]>>;
+pub type SubmissionResults = Zip<std::vec::IntoIter<ReplyTo>, smallvec::IntoIter<CommandResult, 1>>;
 
 /// Collects the commands of [pipelines](Pipeline). It is reused after each submit.
 pub struct Submission<'a> {

@@ -40,7 +40,7 @@ pub(super) fn prune(archive: &ArchiveDir, keep: Duration) -> Result<usize, Failu
     }
 
     // While the newest series is of a generation that has lost, a restore needs the winner's.
-    let winners = all.last().map(|newest| newest.dir.lost_to()).unwrap_or_default();
+    let winners = all.last().map_or_default(|newest| newest.dir.lost_to());
     let has_won = |older: &usize| winners.contains(&all[*older].dir.history);
     let winner = (0..series).rfind(has_won);
 

@@ -6,11 +6,10 @@
 use std::error::Error;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 use hyper_rustls::ConfigBuilderExt;
 use qiang_raft::peer;
-use tokio_rustls::rustls::crypto::ring;
+use qiang_raft::peer::crypto_provider;
 use tokio_rustls::rustls::{
     self, ClientConfig, ConfigBuilder, InvalidMessage, RootCertStore, WantsVerifier,
 };
@@ -70,7 +69,7 @@ pub(crate) fn with_roots(file: Option<&Path>) -> Result<ClientConfig, Failure> {
 }
 
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default TLS versions")
 }

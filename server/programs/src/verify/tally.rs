@@ -353,9 +353,9 @@ impl FlowTally {
                     state: tallied_order.state.as_str(),
                 });
             }
-            tallied_order => tallied_order
-                .map(|tallied_order| tallied_order.items.into_vec())
-                .unwrap_or_default(),
+            tallied_order => {
+                tallied_order.map_or_default(|tallied_order| tallied_order.items.into_vec())
+            }
         };
 
         for (promotion, units) in items {

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use jiff::{SignedDuration, Zoned};
+use jiff::{SignedDuration, ZonedDateTime};
 use qiang_api::fields::Field;
 
 use super::RowReader;
@@ -25,7 +25,7 @@ const PLAN_LOOK_BACK: SignedDuration = SignedDuration::from_hours(273 * 24);
 impl RowReader<'_> {
     /// The id of the row's sale that starts at `start`. An id that is built from parts ends with
     /// `suffix`, and is `None` if the row has a problem.
-    pub(super) fn id_at(&mut self, start: Option<&Zoned>, suffix: &str) -> Option<String> {
+    pub(super) fn id_at(&mut self, start: Option<&ZonedDateTime>, suffix: &str) -> Option<String> {
         let table = self.table;
         if table.id_parts.is_empty() {
             return self.row.promotion_id.clone();
@@ -120,7 +120,7 @@ impl RowReader<'_> {
 }
 
 /// The local time of the start: `20271111-2000`. Seconds are added only if there are any.
-fn start_in_id(start: &Zoned) -> String {
+fn start_in_id(start: &ZonedDateTime) -> String {
     let format = match start.second() {
         0 => "%Y%m%d-%H%M",
         _ => "%Y%m%d-%H%M%S",

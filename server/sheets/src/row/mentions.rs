@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::ids::HALF_YEAR;
 use super::{PAST_SLOTS_PER_ROW, RowReader, without_start};
@@ -67,9 +67,10 @@ impl RowReader<'_> {
         ids.extend(schedule.starts().filter_map(|at| self.id_at(at, "")));
 
         let now = self.table.options.now;
-        let end = schedule.end.as_ref().map(Zoned::timestamp);
+        let end = schedule.end.as_ref().map(ZonedDateTime::timestamp);
         let has_ended = end.is_some_and(|end| end <= now);
-        let starts: Vec<Timestamp> = schedule.starts().flatten().map(Zoned::timestamp).collect();
+        let starts: Vec<Timestamp> =
+            schedule.starts().flatten().map(ZonedDateTime::timestamp).collect();
         let first = starts.first().copied().or(end);
         let is_old = !self.year_marks.is_empty()
             && first.is_some_and(|at| now.duration_since(at) > HALF_YEAR);

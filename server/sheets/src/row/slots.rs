@@ -8,7 +8,7 @@
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span as Days, Zoned};
+use jiff::{SignedDuration, Span as Days, ZonedDateTime};
 use qiang_api::fields::Field;
 use serde_json::{Value, json};
 
@@ -43,8 +43,8 @@ pub fn is_pool_of_slots(id: &str) -> bool {
 /// One time slot on one day.
 #[derive(Debug)]
 pub(super) struct Slot {
-    pub start: Zoned,
-    pub end: Zoned,
+    pub start: ZonedDateTime,
+    pub end: ZonedDateTime,
 }
 
 impl RowReader<'_> {

@@ -8,7 +8,7 @@ use std::iter;
 
 use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use qiang_api::fields::Field;
 
 use super::RowReader;
@@ -30,22 +30,22 @@ type FieldAndTime = Option<(Field, Written)>;
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     /// The first start and the last end.
-    pub start: Option<Zoned>,
-    pub end: Option<Zoned>,
+    pub start: Option<ZonedDateTime>,
+    pub end: Option<ZonedDateTime>,
     /// Empty if the row is one promotion, or if its times are refused.
     pub slots: Vec<Slot>,
 }
 
 impl Schedule {
     /// The start of each promotion.
-    pub(super) fn starts(&self) -> impl Iterator<Item = Option<&Zoned>> {
+    pub(super) fn starts(&self) -> impl Iterator<Item = Option<&ZonedDateTime>> {
         let later = self.slots.iter().skip(1).map(|slot| Some(&slot.start));
         iter::once(self.start.as_ref()).chain(later)
     }
 }
 
 /// Formats a time as the API does.
-pub(super) fn api_time(at: &Zoned) -> String {
+pub(super) fn api_time(at: &ZonedDateTime) -> String {
     format!("{:.3}", at.timestamp())
 }
 
@@ -56,10 +56,10 @@ impl RowReader<'_> {
         self.recall_year();
         let schedule = self.times();
         let options = self.table.options;
-        let start = schedule.start.as_ref().map(Zoned::timestamp);
+        let start = schedule.start.as_ref().map(ZonedDateTime::timestamp);
 
         // A row without an end is past once its first day is.
-        let end = schedule.end.as_ref().map(Zoned::timestamp);
+        let end = schedule.end.as_ref().map(ZonedDateTime::timestamp);
         let end = end.or_else(|| start?.checked_add(DAY).ok());
 
         // An id without a start may also be that of an earlier sale of the same goods.
@@ -148,7 +148,12 @@ impl RowReader<'_> {
     }
 
     /// The end for a date without a time: the end of that day, unless its cell shows 0:00.
-    fn end_on_day(&mut self, field: Field, day: Written, start: Option<&Zoned>) -> Option<Zoned> {
+    fn end_on_day(
+        &mut self,
+        field: Field,
+        day: Written,
+        start: Option<&ZonedDateTime>,
+    ) -> Option<ZonedDateTime> {
         let table = self.table;
         let style = table.column(field).map(|column| table.grid.style(self.row.number, column.at));
         if style.is_some_and(|style| style.shows_midnight) {
@@ -207,7 +212,11 @@ impl RowReader<'_> {
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    fn moment(&mut self, time: FieldAndTime, start: Option<&Zoned>) -> Option<Zoned> {
+    fn moment(
+        &mut self,
+        time: FieldAndTime,
+        start: Option<&ZonedDateTime>,
+    ) -> Option<ZonedDateTime> {
         let (field, written) = time?;
         let zone = self.zone_of(field, written.offset)?;
         self.instant(field, &written, &zone, start)
@@ -252,8 +261,8 @@ impl RowReader<'_> {
         field: Field,
         written: &Written,
         zone: &TimeZone,
-        start: Option<&Zoned>,
-    ) -> Option<Zoned> {
+        start: Option<&ZonedDateTime>,
+    ) -> Option<ZonedDateTime> {
         if matches!(written.day, Some((None, ..))) {
             self.row.warn(Warning::YearAssumed);
         }
@@ -261,7 +270,7 @@ impl RowReader<'_> {
         let options = self.table.options;
         let key = if start.is_none() { self.year_key(written) } else { None };
         let stored_year = key.as_ref().and_then(|key| key.stored_year(&options.planned));
-        let today = zone.to_datetime(start.map_or(self.today, Zoned::timestamp)).date();
+        let today = zone.to_datetime(start.map_or(self.today, ZonedDateTime::timestamp)).date();
         let from = stored_year.and_then(|year| Date::new(year, 1, 1).ok()).or(Some(today));
 
         let at = written.instant(zone, from).map_err(|error| self.refuse(field, &error)).ok()?;

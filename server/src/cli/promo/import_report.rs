@@ -423,7 +423,7 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
         }
         SheetError::MappingNeeded(_) => "parts of it need your decision".to_owned(),
         SheetError::ZoneNeeded { .. } => {
-            let now = jiff::Zoned::now();
+            let now = jiff::ZonedDateTime::now();
             let offset = now.strftime("%:z").to_string();
             let local_zone = now.time_zone().iana_name().unwrap_or(&offset);
             format!("{error}: add --time-zone {local_zone} to use this machine's zone")

@@ -5,7 +5,7 @@
 use clap::{Args, ValueEnum};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use qiang_api::reply::promotion_view::{PromotionJson, PromotionsPage};
 use qiang_api::reply::time::Time;
 use qiang_engine::PromotionId;
@@ -48,8 +48,8 @@ enum Sort {
 
 fn parse_day(text: &str) -> Result<Date, &'static str> {
     let day = match text {
-        "today" => Ok(Zoned::now().date()),
-        "tomorrow" => Zoned::now().date().tomorrow(),
+        "today" => Ok(ZonedDateTime::now().date()),
+        "tomorrow" => ZonedDateTime::now().date().tomorrow(),
         _ => text.parse(),
     };
     day.map_err(|_| "write today, tomorrow, or a day such as 2027-11-11")

@@ -112,8 +112,7 @@ impl LeftoverArgs {
             let start = leftover
                 .starts_at
                 .map(|at| written(at.timestamp(), zone))
-                .map(|at| format!(" ({at})"))
-                .unwrap_or_default();
+                .map_or_default(|at| format!(" ({at})"));
             let fate = match (self.action(leftover), leftover.obstacle) {
                 (Some(PlanAction::Prune), _) => ", to be discarded".to_owned(),
                 (Some(_), _) => ", to be kept".to_owned(),

@@ -72,6 +72,7 @@ impl Qiang {
         let mut roots = RootCertStore::empty();
         let added = roots.add(authority.expect("the CA's certificate"));
         added.expect("a valid certificate");
+        #[expect(deprecated, reason = "it selects the only provider that is compiled")]
         let tls = ClientConfig::builder().with_root_certificates(roots);
         Ok(Self {
             hosts,

@@ -253,7 +253,7 @@ fn starts_with(tokens: &[Token], texts: &[&str]) -> bool {
 
 /// The words at the start of `tokens` that `::` connects.
 fn path_at(tokens: &[Token]) -> Segments {
-    let pairs = tokens[1..].chunks_exact(2);
+    let pairs = tokens[1..].as_chunks::<2>().0.iter();
     let further = pairs.take_while(|pair| pair[0].text == "::" && pair[1].is_word());
     let words = [tokens[0]].into_iter().chain(further.map(|pair| pair[1]));
     words.map(|word| word.text.to_owned()).collect()

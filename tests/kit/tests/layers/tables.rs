@@ -53,7 +53,7 @@ impl Table {
             self.layers.push(layer.to_owned());
         }
 
-        let prefix = self.layers.last().map(|layer| format!("{layer}::")).unwrap_or_default();
+        let prefix = self.layers.last().map_or_default(|layer| format!("{layer}::"));
         let cell = line.split('|').find(|cell| cell.contains('`')).unwrap_or_default();
         self.rows.push(Row {
             names: names(cell).map(|name| format!("{prefix}{name}")).collect(),

@@ -240,7 +240,7 @@ impl Dial for Dialer {
         let mut numbers = self.net.lock().published.clone();
         numbers.retain(|number| name == ALL_HOSTS || name == Net::name(*number));
         let addresses = numbers.iter().map(|number| self.net.current_address(*number));
-        let addresses = Some(addresses.collect()).filter(|_| !numbers.is_empty());
+        let addresses = (!numbers.is_empty()).then(|| addresses.collect());
         Box::pin(std::future::ready(addresses.ok_or_else(|| io::Error::other("no such name"))))
     }
 

@@ -144,8 +144,8 @@ impl Shop {
         let settle = Command::Settle(Arc::new(Settle {
             order_id: order.clone(),
             payment: Payment {
-                items: Items::from_buf([item]),
-                totals: StatedTotals::from_buf([Some(total)]),
+                items: Items::inline([item]),
+                totals: StatedTotals::inline([Some(total)]),
             },
             keys: keys(card),
         }));
@@ -258,7 +258,7 @@ fn grab(order: &OrderId, item: Item, card: usize, revision: Option<u64>) -> Comm
         pin: Pin::new(order.as_str()).expect("an id"),
         ip: [192, 0, 2, 18].into(),
         channel: Channel::Web,
-        items: Items::from_buf([item]),
+        items: Items::inline([item]),
         caller_limits: CallerLimits::default(),
         options: Since(Some(Box::new(options))),
         flags: Since(None),

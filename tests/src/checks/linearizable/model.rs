@@ -173,7 +173,7 @@ impl Model {
                     kind,
                     order,
                     invoked_ns: call.invoked_ns,
-                    completed_ns: Some(call.completed_ns).filter(|_| !kind.is_optional()),
+                    completed_ns: (!kind.is_optional()).then_some(call.completed_ns),
                     source,
                 });
             }

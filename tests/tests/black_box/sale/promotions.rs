@@ -246,7 +246,7 @@ fn promotions_are_listed_in_pages_and_by_state() {
     assert_eq!(whole, ids, "ordered by id");
     let mut paged: Vec<String> = Vec::new();
     loop {
-        let after = paged.last().map(|id| format!("&after={id}")).unwrap_or_default();
+        let after = paged.last().map_or_default(|id| format!("&after={id}"));
         let page = listed(&node.get(&format!("/v1/promotions?limit=10{after}")));
         assert!(page.len() <= 10);
         if page.is_empty() {

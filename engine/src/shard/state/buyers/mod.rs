@@ -175,7 +175,7 @@ impl Buyers {
         orders: &mut Orders,
         promotions: &Promotions,
     ) {
-        let lines: SmallVec<[Line; 1]> = orders.lines(slot).collect();
+        let lines: SmallVec<Line, 1> = orders.lines(slot).collect();
         for line in lines {
             let id = &promotions[line.promotion].id;
             self.register(id, pin.as_bytes(), self.ips.key(line.ip));

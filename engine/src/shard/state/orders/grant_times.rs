@@ -54,7 +54,7 @@ impl Run {
 
 #[derive(Debug, Clone)]
 pub(crate) struct GrantTimes {
-    by_group: SlotMap<u32, SmallVec<[Run; 1]>>,
+    by_group: SlotMap<u32, SmallVec<Run, 1>>,
     /// The `last` and the `group` of each run.
     by_last: BTreeSet<(UnixMs, u32)>,
 }

@@ -30,7 +30,7 @@ pub(crate) struct StoredKeys {
 #[derive(Debug, Clone)]
 struct Row {
     labels: Arc<[Label]>,
-    hashes: SmallVec<[KeyHash; 1]>,
+    hashes: SmallVec<KeyHash, 1>,
 }
 
 /// An [`OrderKey`] without its hash.
@@ -96,7 +96,7 @@ impl StoredKeys {
             added_by: key.added_by.clone(),
         });
         let row = Row {
-            labels: self.labels.acquire(&labels.collect::<SmallVec<[_; 2]>>()),
+            labels: self.labels.acquire(&labels.collect::<SmallVec<_, 2>>()),
             hashes: keys.iter().map(|key| key.hash).collect(),
         };
 

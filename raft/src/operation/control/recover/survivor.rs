@@ -118,8 +118,7 @@ impl Survivor {
 
         // For a running group, use its latest voters. If an earlier attempt stopped the group, use
         // the voters that were recorded by that attempt.
-        let mut voters =
-            recovery_fence.take().map(|earlier_fence| earlier_fence.voters).unwrap_or_default();
+        let mut voters = recovery_fence.take().map_or_default(|earlier_fence| earlier_fence.voters);
         voters.extend(voters_of(&running));
         let RecoveryFence { voters, .. } = recovery_fence.insert(RecoveryFence { attempt, voters });
 

@@ -55,7 +55,7 @@ fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Observ
 /// The cause for not selling, and the reason for not being ready or an empty string.
 fn judge(facts: &Observations<'_>) -> (Option<Cause>, String) {
     let verdict = facts.verdict();
-    let not_ready = verdict.not_ready.map(|it| it.detail).unwrap_or_default();
+    let not_ready = verdict.not_ready.map_or_default(|it| it.detail);
     (verdict.not_selling.map(|it| it.cause), not_ready)
 }
 

@@ -164,7 +164,7 @@ impl<'a> AvailabilityRequest<'a> {
             // A tag belongs to one URL, so the positions of the SKUs stand for their ids.
             fingerprint = fingerprint.then(view_fingerprint.0).then(sku_positions.0);
 
-            let mut sku_ids = SmallVec::<[&str; 8]>::new();
+            let mut sku_ids = SmallVec::<&str, 8>::new();
             for sku_id in sku_positions.iter().map(|position| &*query.sku_ids[position]) {
                 if !sku_ids.contains(&sku_id) {
                     sku_ids.push(sku_id);

@@ -38,7 +38,7 @@ pub(super) fn write(page: &SalesPage, time: &[u8], body: &mut Vec<u8>) {
         body.pop();
 
         body.extend_from_slice(b",\"sku_ids\":");
-        let sku_ids: SmallVec<[&str; 8]> = sale.sku_ids().collect();
+        let sku_ids: SmallVec<&str, 8> = sale.sku_ids().collect();
         write_json(sku_ids.as_slice(), body);
         end_object(time, body);
     }

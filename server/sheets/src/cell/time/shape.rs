@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use jiff::civil::{Date, DateTime};
-use jiff::tz::{AmbiguousOffset, AmbiguousZoned, Offset, TimeZone};
-use jiff::{SignedDuration, SpanRelativeTo, Zoned};
+use jiff::tz::{AmbiguousOffset, AmbiguousZonedDateTime, Offset, TimeZone};
+use jiff::{SignedDuration, SpanRelativeTo, ZonedDateTime};
 use qiang_engine::limits::TIME_MS_MAX;
 
 use super::order::{Evidence, ambiguous_date};
@@ -221,7 +221,7 @@ impl Written {
 
     /// Converts the time to an instant in `zone`. The time of day defaults to 0:00. A date without
     /// a year means its next occurrence on or after `today`, and is an error if `today` is `None`.
-    pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<Zoned> {
+    pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<ZonedDateTime> {
         let at = self.in_zone(zone, today)?;
         if at.is_ambiguous() {
             let reason = "is skipped or repeated when the clocks change: write it with its offset";
@@ -232,7 +232,7 @@ impl Written {
 
     /// The first instant at which the clocks of `zone` show this time or a later one. Unlike
     /// [`Written::instant`], it also exists when the clocks change.
-    pub(crate) fn first_instant(&self, zone: &TimeZone) -> Parsed<Zoned> {
+    pub(crate) fn first_instant(&self, zone: &TimeZone) -> Parsed<ZonedDateTime> {
         let at = self.in_zone(zone, None)?;
         let is_skipped = matches!(at.offset(), AmbiguousOffset::Gap { .. });
         let earlier = in_range(at.earlier().ok())?;
@@ -241,10 +241,10 @@ impl Written {
         }
 
         let change = zone.following(earlier.timestamp()).next();
-        in_range(change.map(|change| change.timestamp().to_zoned(zone.clone())))
+        in_range(change.map(|change| change.timestamp().to_zoned_datetime(zone.clone())))
     }
 
-    fn in_zone(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<AmbiguousZoned> {
+    fn in_zone(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<AmbiguousZonedDateTime> {
         if matches!(self.evidence, Evidence::Open(_) | Evidence::ShortYear) {
             return Err(ambiguous_date());
         }
@@ -256,7 +256,7 @@ impl Written {
         }
 
         let civil = DateTime::from(date).checked_add(self.clock.unwrap_or_default());
-        Ok(zone.to_ambiguous_zoned(civil.map_err(|_| out_of_range())?))
+        Ok(zone.to_ambiguous_zoned_datetime(civil.map_err(|_| out_of_range())?))
     }
 
     pub(crate) fn date(&self, today: Option<Date>) -> Option<Date> {
@@ -271,7 +271,7 @@ impl Written {
     }
 }
 
-fn in_range(at: Option<Zoned>) -> Parsed<Zoned> {
+fn in_range(at: Option<ZonedDateTime>) -> Parsed<ZonedDateTime> {
     let range = 0..=TIME_MS_MAX.cast_signed();
     at.filter(|at| range.contains(&at.timestamp().as_millisecond())).ok_or_else(out_of_range)
 }

@@ -136,7 +136,7 @@ impl ClusterReport {
             .map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
 
         ClusterView {
-            cluster_id: own_report.map(|report| report.cluster_id.clone()).unwrap_or_default(),
+            cluster_id: own_report.map_or_default(|report| report.cluster_id.clone()),
             incarnation: own_report.map_or(0, |report| report.incarnation),
             protocol: Some(self.protocol),
             upgrade: Some(self.upgrade),
@@ -251,7 +251,7 @@ impl ClusterReport {
 
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
         let disk = report.and_then(|report| report.disk.0);
-        let obstacles = report.map(NodeReport::restart_obstacles).unwrap_or_default();
+        let obstacles = report.map_or_default(NodeReport::restart_obstacles);
 
         NodeView {
             id,

@@ -66,7 +66,7 @@ fn text(value: &Param) -> Option<&str> {
 /// Rows hold times as text in UTC, without a zone.
 fn time(value: &Param) -> Option<SystemTime> {
     let time: DateTime = text(value)?.parse().ok()?;
-    Offset::UTC.to_timestamp(time).ok().map(SystemTime::from)
+    Offset::UTC.to_timestamp(time).ok()?.try_into().ok()
 }
 
 fn number<T: TryFrom<i64>>(value: &Param) -> Option<T> {

@@ -126,10 +126,7 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
         } else if seconds > QUIET_SECONDS_MAX {
             found.warn(quiet, restart);
         } else {
-            let lag = sink
-                .lag_ms
-                .map(|ms| format!(", with a lag of {} s", ms / 1000))
-                .unwrap_or_default();
+            let lag = sink.lag_ms.map_or_default(|ms| format!(", with a lag of {} s", ms / 1000));
             details.push(format!("{name} made progress {seconds} s ago{lag}"));
         }
     }
