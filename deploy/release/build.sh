@@ -68,8 +68,7 @@ write_tarball() {
 release_binaries() {
     check_symbol_versions "$packaged"/{qiang,qiang-load}
     write_tarball "qiang-$version-linux-$1" "$packaged"/{qiang,qiang-load,third-party.gz} CHANGELOG.md \
-        server/package/{README.md,node.toml,*.service,*.env} deploy/{prometheus/alerts.yml,grafana/dashboard.json} \
-        examples/recovery/recover.py
+        server/package/{README.md,node.toml,*.service,*.env} deploy/{prometheus/alerts.yml,grafana/dashboard.json}
     # GitHub renames a file with a tilde, which a pre-release's package has.
     local deb=("$CARGO_TARGET_DIR"/package/debian/qiang_*.deb)
     cp "${deb[0]}" "$dist/$(basename "${deb[0]}" | tr '~' -)"

@@ -27,7 +27,6 @@ sell /opt/qiang /opt/qiang serve --bootstrap --data-dir /tmp/node
 apt-get update
 DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends /release/*.deb
 cmp /usr/bin/qiang /opt/qiang
-for file in alerts.yml dashboard.json recover.py; do cmp "/opt/$file" "/usr/share/qiang/$file"; done
-test -x /usr/share/qiang/recover.py
+for file in alerts.yml dashboard.json; do cmp "/opt/$file" "/usr/share/qiang/$file"; done
 for unit in /opt/*.service; do cmp "$unit" "/usr/lib/systemd/system/${unit##*/}"; done
 sell qiang setpriv --reuid qiang --regid qiang --init-groups qiang serve --config /etc/qiang/node.toml --bootstrap

@@ -113,3 +113,6 @@ pub const PROMOTION_SEARCH: u16 = 17;
 
 /// A grab can name the SKUs of its items.
 pub const ITEM_SKUS: u16 = 20;
+
+/// Paid orders can be booked, and the changes that a recovery repeats are marked.
+pub const RECOVERY: u16 = 21;

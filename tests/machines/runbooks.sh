@@ -278,15 +278,14 @@ recovery() {
     eventually is_whole
 }
 
-# The script runs in the shell of admin.env, with nothing but the package and Python.
+# The command runs in the shell of admin.env.
 recover_orders() {
     local status=0
-    command -v python3 || apt install --yes python3
     qiang promo create watch --quantity 5 --yes
     printf '%s\n' order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency lost/1,ann,203.0.113.1,web,watch,2,, >paid.csv
-    /usr/share/qiang/recover.py paid.csv || status=$?
+    qiang order recover paid.csv || status=$?
     ((status == 1))
-    /usr/share/qiang/recover.py paid.csv --repair
+    qiang order recover paid.csv --repair --yes
     eventually prints '"confirmed":2,' qiang promo get watch -o json
 }
 

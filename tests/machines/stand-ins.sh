@@ -70,7 +70,6 @@ apt-get() { apt "$@"; }
 
 install_qiang() {
     ln -sf "$home"/qiang{,-load} /usr/bin
-    install -D -t /usr/share/qiang "$repository/examples/recovery/recover.py"
     [ ! -e /etc/qiang ] || return 0
     install -D -m 644 -t /etc/qiang "$package_files"/{node.toml,archive.env}
     sh "$package_files/postinst" configure

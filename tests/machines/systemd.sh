@@ -27,7 +27,6 @@ package() {
     install -D --strip "$1" tree/usr/bin/qiang
     install -D -m 644 -t tree/usr/lib/systemd/system "$2"/*.service
     install -D -m 644 -t tree/etc/qiang "$2"/{node.toml,archive.env}
-    install -D -t tree/usr/share/qiang "$repository/examples/recovery/recover.py"
     install -D -t tree/DEBIAN "$2"/post{inst,rm}
     printf '/etc/qiang/%s\n' node.toml archive.env >tree/DEBIAN/conffiles
     printf '%s\n' 'Package: qiang' "Version: $3" 'Architecture: all' 'Maintainer: test' 'Description: test' >tree/DEBIAN/control

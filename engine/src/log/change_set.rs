@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::log::audit::{AuditMark, AuditedChange};
+use crate::log::audit::{AuditMark, MarkContent};
 use crate::log::details::{NewDetails, OrderDetails};
 use crate::log::record::{ByteReader, FlowRecord, PurchaseRecord};
 
@@ -113,9 +113,9 @@ impl EncodedRecords {
         records: usize,
         at: UnixMs,
         by: Option<String>,
-        change: Option<AuditedChange>,
+        content: MarkContent,
     ) -> usize {
-        let mark = AuditMark { records: self.count - records..self.count, at, by, change };
+        let mark = AuditMark { records: self.count - records..self.count, at, by, content };
         let start = self.audit.len();
         codec::put(&mark, &mut self.audit);
         self.audit.len() - start

@@ -117,7 +117,8 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
     let mut leader = Leader::with_promotions();
     let change_set = leader.decide(&commands()).unwrap();
     let events = attributed_events_in(&change_set).unwrap().into_iter();
-    let named = events.filter_map(|(event, by)| Some(format!("{} {}", event.type_name(), by?)));
+    let named =
+        events.filter_map(|(event, cause)| Some(format!("{} {}", event.type_name(), cause.by?)));
     let mut named: Vec<String> = named.collect();
     named.sort();
     let expected = ["order.changed li.lei", "order.returned han.mei", "promotion.changed li.lei"];

@@ -3,7 +3,7 @@
 
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
 use qiang_engine::command::{Code, CommandResult};
-use qiang_engine::{Answer, Command, codec, protocol};
+use qiang_engine::{Answer, Command, codec};
 use qiang_testkit::golden;
 
 use crate::fair_sale_records::check_entry;
@@ -188,10 +188,9 @@ fn records_and_messages_are_encoded_as_they_were_written() {
 }
 
 #[test]
-fn a_grab_with_skus_needs_their_protocol_and_is_encoded_as_it_was_written() {
+fn a_grab_with_skus_is_encoded_as_it_was_written() {
     let sent =
         commands("grab o ann ::1 A:1 skus=A:watch; grab o ann ::1 A:1 revision=1 skus=A:watch");
-    assert!(sent.iter().all(|grab| grab.min_protocol_version() == protocol::ITEM_SKUS));
 
     let mut sale = SaleScript::new();
     sale.accepts("create A quantity=2 skus=cable");

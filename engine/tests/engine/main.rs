@@ -31,6 +31,7 @@ mod order_search;
 mod plans;
 mod protocol_gate;
 mod records;
+mod recover;
 mod replay;
 mod required_shards;
 mod retention;

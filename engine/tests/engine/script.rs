@@ -7,12 +7,12 @@ use std::str::FromStr;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, ItemSku,
-    OrderChange, Payment, PromotionChange, Rejection, Replace, Revision, Settle, StatedTotals,
-    sum_items,
+    OrderChange, PaidOrder, Payment, PromotionChange, Recover, Rejection, Replace, Revision,
+    Settle, StatedTotals, sum_items,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Currency, LineTotal};
-use qiang_engine::order::{GrantedItem, Items, Order, OrderLine, OrderState, ReturnReason};
+use qiang_engine::order::{Buyer, GrantedItem, Items, Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::promotion::{
     CallerRate, Channel, Channels, KeyLimit, Limits, Price, PromotionView, Rate, Terms,
 };
@@ -284,7 +284,24 @@ impl<'l> ScriptLine<'l> {
                 order_id: order(),
                 promotion_hint: self.text("lead").map(promotion_id),
             },
+            "check" => recovery(Recover::Check(self.paid_order())),
+            "book" => recovery(Recover::Book(self.paid_order())),
+            "expire" => recovery(Recover::Expire(order())),
+            "erase" => {
+                Command::ErasePin { pin: pin(self.word(0)), is_resumed: false, may_complete: false }
+            }
             verb => panic!("no such verb: {verb}"),
+        }
+    }
+
+    fn paid_order(&self) -> PaidOrder {
+        PaidOrder {
+            order_id: order_id(self.word(0)),
+            buyer: Buyer { pin: pin(self.word(1)), ip: ip("0.0.0.0"), channel: Channel::Web },
+            payment: self.payment().expect("paid="),
+            keys: self.keys(),
+            paid_at: self.time("at"),
+            retention_ms: self.number("retention_ms").unwrap_or(1 << 40),
         }
     }
 
@@ -308,6 +325,10 @@ impl<'l> ScriptLine<'l> {
             flags: Since(None),
         }
     }
+}
+
+fn recovery(step: Recover) -> Command {
+    Command::Recover(Box::new(step)).as_recovery(Some("ops"))
 }
 
 fn channel(name: &str) -> Channel {
@@ -354,6 +375,13 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
             waiting.order_id,
             waiting.position.map_or("unknown".to_owned(), |at| at.to_string()),
         ),
+        Answer::Bookable(bookable) => {
+            let stock = bookable.stock.iter().map(|change| {
+                format!(", takes {} of {} {}", change.taken, change.remaining, change.promotion_id)
+            });
+            let order = if bookable.is_known { "known" } else { "unknown" };
+            format!("bookable: {order}{}", stock.collect::<String>())
+        }
         Answer::Done => "done".to_owned(),
         Answer::FoundOrders { orders, .. } => format!("{} orders", orders.len()),
         Answer::Holders { order_ids, .. } => format!("held by {order_ids:?}"),

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{GrabOptions, ItemSku};
+use qiang_engine::Refusal;
 use qiang_engine::protocol::{OLDEST, PREVIOUS};
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Command, Refusal};
 use tokio::time::Instant;
 
 use crate::{Cluster, ExecuteOne, grab, promotion, until};
@@ -29,14 +27,11 @@ async fn older_cluster() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_forwards_no_newer_command() {
     let cluster = older_cluster().await;
-    let Command::Grab(mut newer) = grab("o-1", "A") else { unreachable!("a grab") };
-    let sku = ItemSku { promotion_id: promotion("A"), sku_id: "watch".parse().expect("an id") };
-    let options = GrabOptions { skus: Since(Some(vec![sku])), ..GrabOptions::default() };
-    newer.options = Since(Some(Box::new(options)));
+    let newer = grab("o-1", "A").as_recovery(None);
 
     let shard = shard_of(&promotion("A"));
     let soon = Instant::now() + REFUSED_AFTER;
-    let refused = cluster.nodes[&2].execute_one(shard, Command::Grab(newer), soon);
+    let refused = cluster.nodes[&2].execute_one(shard, newer, soon);
     assert_eq!(refused.await, Err(Refusal::Unavailable));
 
     let granted = cluster.grab(2, "o-1", "A").await.expect("a grab");

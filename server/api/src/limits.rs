@@ -69,3 +69,7 @@ mod tests {
         }
     }
 }
+
+/// The most orders that one request books or expires. All their steps must fit into the request
+/// timeout, also on a slow node.
+pub const PAID_ORDERS_MAX: usize = 500;

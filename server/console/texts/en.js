@@ -206,6 +206,7 @@ export const en = {
   "audited.promotion_called_off": "Called off",
   "audited.promotion_deleted": "Deleted",
   "audited.order_refunded": "Order refunded",
+  "audited.order_recovered": "Paid order recovered",
   "audited.order_handed_over": "Order transferred",
   "audited.order_cancelled": "Order cancelled",
   "audited.order_exchanged": "Items exchanged",

@@ -205,6 +205,7 @@ export const zh = {
   "audited.promotion_called_off": "终止活动",
   "audited.promotion_deleted": "删除活动",
   "audited.order_refunded": "订单退款",
+  "audited.order_recovered": "已补录付款订单",
   "audited.order_handed_over": "订单转让",
   "audited.order_cancelled": "取消订单",
   "audited.order_exchanged": "订单换货",

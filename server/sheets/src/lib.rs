@@ -29,6 +29,7 @@ pub mod file;
 mod fuzz_tests;
 mod headings;
 mod literal_terms;
+pub mod paid_orders;
 pub mod plan;
 mod preview;
 pub mod questions;

@@ -22,6 +22,7 @@ use crate::limits::SHARDS;
 use crate::log::details::NewDetails;
 use crate::log::record::FlowRecord;
 use crate::model::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
+use crate::protocol;
 use crate::shard::{
     ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, RefusedLines, ShardMask,
     ShardSet, ShardStock,
@@ -185,10 +186,12 @@ impl DecideJob {
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
 
-        // Both conditions are temporary, so reply `unavailable`. The router then retries.
+        // These conditions are temporary, so reply `unavailable`. The router then retries.
         let (first_shard, first) = &records[0];
         let stock = ShardStock::of(shards.shard(*first_shard));
-        if !context.allows(records) || stock.interrupts_dismissal(first) {
+        let is_mark_too_new =
+            self.submitted(task).is_recovery() && context.protocol_version < protocol::RECOVERY;
+        if is_mark_too_new || !context.allows(records) || stock.interrupts_dismissal(first) {
             return Ok(Err(Refusal::Unavailable));
         }
 

@@ -87,7 +87,7 @@ impl<R> Sequencer<R> {
     fn reserve_for_rewrites(&mut self, chunk: &CommandChunk) {
         let mut filters = None;
         for command in chunk.commands() {
-            if let Command::Grab(grab) = command
+            if let Command::Grab(grab) = command.inner()
                 && (grab.flags().is_cart_item || grab.replace().is_some())
             {
                 let filters = filters.get_or_insert_with(|| self.known_keys.filters());

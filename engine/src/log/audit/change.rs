@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::order::{AuditedOrder, AuditedWaitingOrder, OrderEffect};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::log::record::{FlowRecord, PromotionChanged};
-use crate::model::command::{Answer, AuditedCommand, ErasureStep, OrderStage};
+use crate::model::command::{Answer, AuditedCommand, Command, ErasureStep, OrderStage};
 use crate::model::promotion::{CloseReason, Promotion, Terms};
 
 /// One audited change in the sales log.
@@ -42,6 +42,8 @@ pub enum AuditedChange {
         dc: String,
         is_alone: bool,
     },
+    /// A recovery has paid an order. Since protocol 21.
+    Booking(AuditedOrder),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +108,17 @@ impl AuditedChange {
                 .find_map(|record| AuditedPromotion::of(record, &view.promotion))
                 .map(Self::Promotion),
 
+            // These are wrapped only to mark a recovery. Of a booking, only its payment is listed.
+            Answer::Order(order)
+                if audited.command.states_items()
+                    || matches!(audited.command, Command::Confirm { .. }) =>
+            {
+                let is_booked = matches!(audited.command, Command::Recover(_))
+                    && order.confirmed_at().is_some();
+                let effect = OrderEffect::of(records, &order.order_id);
+                is_booked.then(|| Self::Booking(AuditedOrder::of(&audited.command, &effect, order)))
+            }
+
             Answer::Order(order) if order.state.is_waiting() => {
                 records.next().and_then(AuditedWaitingOrder::of).map(Self::Waiting)
             }
@@ -151,7 +164,7 @@ impl AuditedChange {
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             Self::Promotion(promotion) => promotion.promotion_id == *id,
-            Self::Order(order) | Self::Exchange { order, .. } => {
+            Self::Order(order) | Self::Exchange { order, .. } | Self::Booking(order) => {
                 order.pools.contains(id) || order.items.iter().any(|item| item.promotion_id == *id)
             }
             Self::Waiting(order) => order.promotion_ids.contains(id),
@@ -162,7 +175,9 @@ impl AuditedChange {
 
     pub fn concerns_order(&self, id: &OrderId) -> bool {
         match self {
-            Self::Order(order) | Self::Exchange { order, .. } => order.order_id == *id,
+            Self::Order(order) | Self::Exchange { order, .. } | Self::Booking(order) => {
+                order.order_id == *id
+            }
             Self::Waiting(order) => order.order_id == *id,
             Self::Erasure { order_ids, .. } => order_ids.contains(id),
             Self::Promotion(_) | Self::CallOff(_) | Self::Sites { .. } => false,

@@ -1,6 +1,6 @@
 //! Audit marks: in a log entry, each mark names the token that requested a range of records.
 //!
-//! Invariant: every record of an audited command is covered by a mark, and exactly one of the
+//! Invariant: every record of an audited command is covered by a mark, and at most one of the
 //! command's marks describes the change.
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,33 @@ pub(crate) struct AuditMark {
     pub(crate) records: std::ops::Range<usize>,
     pub(crate) at: UnixMs,
     pub(crate) by: Option<String>,
-    /// The change. Only the mark on the shard of the command's first record has it.
-    pub(crate) change: Option<AuditedChange>,
+    pub(crate) content: MarkContent,
+}
+
+/// Only the mark on the shard of the command's first record has the change. The first two variants
+/// are encoded like an `Option`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum MarkContent {
+    Nothing,
+    Change(AuditedChange),
+    /// The records repeat a lost change. Since protocol 21.
+    Recovered(Option<AuditedChange>),
+}
+
+impl MarkContent {
+    pub(crate) fn new(change: Option<AuditedChange>, is_recovered: bool) -> Self {
+        if is_recovered {
+            MarkContent::Recovered(change)
+        } else {
+            change.map_or(MarkContent::Nothing, MarkContent::Change)
+        }
+    }
+
+    pub(super) fn into_change(self) -> Option<AuditedChange> {
+        match self {
+            MarkContent::Nothing => None,
+            MarkContent::Change(change) => Some(change),
+            MarkContent::Recovered(change) => change,
+        }
+    }
 }

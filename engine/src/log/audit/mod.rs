@@ -19,7 +19,7 @@ pub use change::{
     AuditedChange, AuditedPromotion, CallOffProgress, PromotionAction, PromotionValues,
 };
 pub use list::{AuditEntry, Direction, EntryList, EntryResult, merge};
-pub(crate) use mark::AuditMark;
+pub(crate) use mark::{AuditMark, MarkContent};
 pub use order::{AuditedItem, AuditedOrder, AuditedWaitingOrder};
 
 use crate::ids::{ShardIndex, UnixMs};
@@ -72,7 +72,7 @@ impl AuditTrail {
     pub(crate) fn append(&mut self, marks: Vec<(ShardIndex, AuditMark)>) {
         let mut call_offs: Vec<(UnixMs, Option<String>, CallOffProgress)> = Vec::new();
         for (_, mark) in marks {
-            match mark.change {
+            match mark.content.into_change() {
                 // A call-off may release millions of orders, so they are summed per log entry.
                 Some(AuditedChange::CallOff(step)) => {
                     let same = call_offs.iter_mut().find(|(_, by, sum)| {
@@ -121,7 +121,7 @@ impl AuditTrail {
             AuditedChange::Waiting(order) if order.is_moved => {
                 (&mut self.refunds, REFUNDS_BYTES_MAX)
             }
-            AuditedChange::Order(_) | AuditedChange::Waiting(_) => {
+            AuditedChange::Order(_) | AuditedChange::Waiting(_) | AuditedChange::Booking(_) => {
                 (&mut self.other_orders, OTHER_ORDERS_BYTES_MAX)
             }
         };

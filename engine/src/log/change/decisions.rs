@@ -13,9 +13,11 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use super::Attribution;
 use super::erasure_event::step_of;
 use crate::codec::DecodeError;
 use crate::ids::{OrderId, ShardIndex};
+use crate::log::audit::MarkContent;
 use crate::log::change_set::{ChangeSet, decode_records, details_of, marks_in, sections_in};
 use crate::log::details::OrderDetails;
 use crate::log::record::{FlowRecord, ReturnedFrom, with_bookings};
@@ -28,8 +30,7 @@ pub(super) struct StoredRecord {
     pub(super) record: FlowRecord,
     pub(super) booking: Option<Box<Booking>>,
     pub(super) details: Option<OrderDetails>,
-    /// The name of the token that requested it, if its command was audited.
-    pub(super) by: Option<Box<str>>,
+    pub(super) attribution: Attribution,
     /// The position of its shard's section in the change set.
     section: usize,
     /// The record's position in that section. Bookings also occupy positions.
@@ -95,7 +96,7 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
                 record,
                 booking,
                 details: None,
-                by: None,
+                attribution: Attribution::default(),
                 section: sections.len(),
                 position: std::mem::replace(&mut position, next),
             });
@@ -116,7 +117,10 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
             let marked = first_from(in_section, mark.records.start)
                 ..first_from(in_section, mark.records.end);
             for stored in in_section.get_mut(marked).unwrap_or_default() {
-                stored.by = mark.by.as_deref().map(Box::from);
+                stored.attribution = Attribution {
+                    by: mark.by.as_deref().map(Box::from),
+                    is_recovered: matches!(mark.content, MarkContent::Recovered(_)),
+                };
             }
         }
 

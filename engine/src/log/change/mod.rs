@@ -82,7 +82,7 @@ impl ChangeEvent {
         }
     }
 
-    /// When it was decided.
+    /// When it was decided. For a payment that a recovery has booked, when it was paid.
     pub fn at(&self) -> UnixMs {
         match self {
             ChangeEvent::Order(order) => order.at,
@@ -160,15 +160,23 @@ pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
     Ok(attributed_events_in(change_set)?.into_iter().map(|(event, _)| event).collect())
 }
 
-/// An event and, if its command was audited, the name of the token that requested it.
-pub type AttributedEvent = (ChangeEvent, Option<Box<str>>);
+/// Who requested a change, and why. Only audited commands leave this in the log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attribution {
+    /// The name of the token.
+    pub by: Option<Box<str>>,
+    /// Whether the change repeats one that the cluster has lost.
+    pub is_recovered: bool,
+}
 
-/// Like [`events_in`], with the name of each event's token.
+pub type AttributedEvent = (ChangeEvent, Attribution);
+
+/// Like [`events_in`], with the attribution of each event.
 pub fn attributed_events_in(change_set: &[u8]) -> Result<Vec<AttributedEvent>, DecodeError> {
     let mut events = Vec::new();
     decisions_in(change_set, |decision| {
         if let Some(event) = ChangeEvent::of(decision) {
-            events.push((event, decision[0].by.clone()));
+            events.push((event, decision[0].attribution.clone()));
         }
     })?;
     Ok(events)

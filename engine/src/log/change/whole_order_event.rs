@@ -22,17 +22,19 @@ pub(super) fn replaced(
     let first = records.clone().find(|replaced| replaced.after.is_first())?;
     let others = records.clone().filter(|other| !other.after.is_first());
 
-    let before = Order::join(first.before.clone()?, []);
+    // A lost order that a recovery books has no earlier state.
+    let before = first.before.clone().map(|before| Order::join(before, []));
     let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
+    let units_before = |id: &_| before.as_ref().map_or(0, |before| before.quantity_of(id));
 
     let is_returned = !after.state.live();
     let has_same_items = after
         .lines()
         .iter()
         .map(|line| &line.promotion_id)
-        .all(|id| before.quantity_of(id) == after.quantity_of(id));
+        .all(|id| units_before(id) == after.quantity_of(id));
     if after.extras().checkout.is_some()
-        && before.state == after.state
+        && before.as_ref().is_some_and(|before| before.state == after.state)
         && has_same_items
         && !records.clone().any(OrderReplaced::changes_keys)
     {
@@ -42,7 +44,7 @@ pub(super) fn replaced(
     let item = |line: &OrderLine| {
         let id = &line.promotion_id;
         let new_units = if is_returned { 0 } else { after.quantity_of(id) };
-        let old_units = if first.holds_again() { new_units } else { before.quantity_of(id) };
+        let old_units = if first.holds_again() { new_units } else { units_before(id) };
         (old_units > 0 || new_units > 0).then(|| EventItem {
             released: if first.changes_waiting_order() {
                 0
@@ -79,19 +81,22 @@ fn kind_of(
     items: &[EventItem],
     details: Option<&OrderDetails>,
 ) -> Option<OrderEventKind> {
-    let (before, after) = (replaced.before.as_ref()?, &replaced.after);
+    let after = &replaced.after;
+    if replaced.is_grant() {
+        return Some(OrderEventKind::Granted {
+            ip: after.buyer.as_ref().map(|buyer| buyer.ip),
+            channel: after.buyer.as_ref().map(|buyer| buyer.channel),
+            pay_by: after.pay_by,
+            is_again: replaced.holds_again() && replaced.before.is_some(),
+        });
+    }
+
+    let before = replaced.before.as_ref()?;
     let pin_of = |order: &SubOrder| order.buyer.as_ref().map(|buyer| buyer.pin.clone());
     let paid = matches!(before.state, OrderState::Confirmed { .. });
     let release = details.and_then(OrderDetails::release);
 
-    Some(if replaced.is_grant() {
-        OrderEventKind::Granted {
-            ip: after.buyer.as_ref().map(|buyer| buyer.ip),
-            channel: after.buyer.as_ref().map(|buyer| buyer.channel),
-            pay_by: after.pay_by,
-            is_again: replaced.holds_again(),
-        }
-    } else if replaced.changes_waiting_order() {
+    Some(if replaced.changes_waiting_order() {
         let is_moved = replaced.moves_to_front();
         OrderEventKind::WaitingChanged { is_moved }
     } else if let OrderState::Returned { reason, .. } = after.state {

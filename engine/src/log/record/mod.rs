@@ -210,7 +210,8 @@ impl PlacedOrder {
 /// granted. If it holds fewer, the difference is returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderReplaced {
-    /// The old sub-order. `None` if an exchange adds the order's first line on this shard.
+    /// The old sub-order. `None` if the order gets its first line on this shard, from an exchange
+    /// or because a recovery books it.
     pub before: Option<SubOrder>,
     /// The new sub-order. It keeps every line of `before`.
     pub after: SubOrder,
@@ -226,7 +227,7 @@ impl OrderReplaced {
         (was_waiting && !self.changes_waiting_order()) || self.holds_again()
     }
 
-    /// Whether an order that had expired or was emptied is held again.
+    /// Whether an order that had expired, was emptied or was lost is held again.
     pub fn holds_again(&self) -> bool {
         let after = &self.after;
         let extras = after.extras();

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::recover::Bookable;
 use super::search::Position;
 use super::settle::Settlement;
 use crate::codec::Since;
@@ -114,6 +115,8 @@ pub enum Answer {
     },
     /// The response to a settle. Since protocol 18.
     Settled(Box<Settlement>),
+    /// What it takes to book a paid order. Since protocol 21.
+    Bookable(Bookable),
 }
 
 /// The result of one step of an erasure.

@@ -1,11 +1,13 @@
 //! A command together with the name of the token that requested it, for the audit trail.
 //!
-//! Invariant: the wrapper never changes how a command is routed, retried or decided.
+//! Invariant: the wrapper never changes how a command is routed or retried, or what it changes.
 
 use serde::{Deserialize, Serialize};
 
 use super::Command;
+use crate::codec::Since;
 use crate::ids::PromotionId;
+use crate::protocol;
 
 /// A command whose change is recorded in the [audit trail](crate::audit).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,19 +19,33 @@ pub struct AuditedCommand {
     pub called_off: Option<PromotionId>,
     /// The inner command. It is never `Command::Audited` itself.
     pub command: Command,
+    /// Set if the command repeats a change that the cluster has lost.
+    pub recovered: Since<{ protocol::RECOVERY }, ()>,
 }
 
 impl Command {
     /// Marks the command for the audit trail. `by` is the name of the client's token.
     #[must_use]
     pub fn audited(self, by: Option<&str>) -> Command {
-        self.wrap(by, None)
+        self.wrap(by, None, None)
     }
 
     /// Like [`Command::audited`], for a change of an order that is one step of a call-off.
     #[must_use]
     pub fn audited_as_call_off(self, promotion_id: &PromotionId, by: Option<&str>) -> Command {
-        self.wrap(by, Some(promotion_id.clone()))
+        self.wrap(by, Some(promotion_id.clone()), None)
+    }
+
+    /// Like [`Command::audited`], for a command that repeats a lost change.
+    #[must_use]
+    pub fn as_recovery(self, by: Option<&str>) -> Command {
+        self.wrap(by, None, Some(()))
+    }
+
+    /// Whether the command repeats a lost change.
+    #[inline]
+    pub fn is_recovery(&self) -> bool {
+        matches!(self, Command::Audited(audited) if audited.recovered.0.is_some())
     }
 
     /// The command without its audit wrapper, if it has one.
@@ -41,7 +57,12 @@ impl Command {
         }
     }
 
-    fn wrap(self, by: Option<&str>, called_off: Option<PromotionId>) -> Command {
+    fn wrap(
+        self,
+        by: Option<&str>,
+        called_off: Option<PromotionId>,
+        recovered: Option<()>,
+    ) -> Command {
         let command = match self {
             Command::Audited(audited) => audited.command,
             command => command,
@@ -50,6 +71,7 @@ impl Command {
             by: by.map(str::to_owned),
             called_off,
             command,
+            recovered: Since(recovered),
         }))
     }
 }

@@ -133,6 +133,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         Command::Cancel { scope: Since(Some(_)), .. }
         | Command::Confirm { payment: Since(Some(_)), .. }
         | Command::Settle(_)
+        | Command::Recover(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
 
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.

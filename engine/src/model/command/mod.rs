@@ -1,5 +1,6 @@
 //! The commands of the engine. Their responses are in `answer`. The parameters of the larger
-//! commands are in `grab`, `checkout`, `settle`, `order_change`, `promotion_change` and `search`.
+//! commands are in `grab`, `checkout`, `settle`, `order_change`, `promotion_change`, `recover`
+//! and `search`.
 
 mod answer;
 mod audited;
@@ -9,6 +10,7 @@ mod grab;
 mod order_change;
 mod plan;
 mod promotion_change;
+mod recover;
 mod search;
 mod settle;
 mod size;
@@ -35,6 +37,7 @@ pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, ItemSku, sum_items};
 pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
 pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
+pub use recover::{Bookable, PaidOrder, Recover, StockChange};
 pub use search::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
 pub use settle::{Settle, SettledLine, SettledLines, Settlement, UnsoldReasons};
 pub(crate) use size::ChangeSetSize;
@@ -139,6 +142,8 @@ pub enum Command {
     Plan(Box<PlanCommand>),
     /// Report a payment, and make the order final. Since protocol 18.
     Settle(Arc<Settle>),
+    /// Recover a paid order after a loss of data. Since protocol 21.
+    Recover(Box<Recover>),
 }
 
 impl Command {
@@ -161,6 +166,7 @@ impl Command {
             | Command::GetOrder { order_id, .. } => Some(order_id),
             Command::ChangeOrder(change) => Some(&change.order_id),
             Command::Settle(settle) => Some(&settle.order_id),
+            Command::Recover(recover) => Some(recover.order_id()),
             _ => None,
         }
     }
@@ -181,20 +187,22 @@ impl Command {
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
         match self.inner() {
-            Command::Grab(grab) if grab.skus().is_some() => protocol::ITEM_SKUS,
+            Command::Recover(_) => protocol::RECOVERY,
+            _ if self.is_recovery() => protocol::RECOVERY,
             Command::CreatePromotion { terms, .. } => terms.min_protocol_version(),
             Command::ChangePromotion { change, .. } => change.min_protocol_version(),
             _ => protocol::OLDEST,
         }
     }
 
-    /// Whether this is a grab with `replace`, a confirm with items, or a settle.
+    /// Whether this is a grab with `replace`, a confirm with items, a settle or a booking.
     #[inline]
     pub fn states_items(&self) -> bool {
-        match self {
+        match self.inner() {
             Command::Grab(grab) => grab.replace().is_some(),
             Command::Confirm { payment, .. } => payment.0.is_some(),
             Command::Settle(_) => true,
+            Command::Recover(recover) => matches!(**recover, Recover::Book(_)),
             _ => false,
         }
     }
@@ -218,17 +226,16 @@ impl Command {
     }
 
     pub fn is_read(&self) -> bool {
-        if let Command::Plan(plan) = self.inner() {
-            return !plan.is_write();
-        }
-        matches!(
-            self.inner(),
+        match self.inner() {
+            Command::Plan(plan) => !plan.is_write(),
+            Command::Recover(recover) => matches!(**recover, Recover::Check(_)),
             Command::GetOrder { .. }
-                | Command::GetPromotion { .. }
-                | Command::ListPromotions { .. }
-                | Command::FindHolders { .. }
-                | Command::FindOrders(_)
-        )
+            | Command::GetPromotion { .. }
+            | Command::ListPromotions { .. }
+            | Command::FindHolders { .. }
+            | Command::FindOrders(_) => true,
+            _ => false,
+        }
     }
 
     /// Whether the command pays, cancels or changes an order, or stops or resumes a promotion.

@@ -96,6 +96,10 @@ pub struct UnitPrice {
 }
 
 impl UnitPrice {
+    pub(crate) fn new(cents: u64, currency: Currency) -> Self {
+        UnitPrice { cents, currency: currency.0 }
+    }
+
     /// The sale price, or `None` if the currency code does not have three bytes.
     pub fn of(price: &Price) -> Option<Self> {
         Some(UnitPrice {

@@ -109,8 +109,19 @@ impl ShardSet<'_> {
         order: &Order,
         now: UnixMs,
     ) -> Result<Records, Rejection> {
-        let before = self.stored_sub_orders(first);
-        let after = order.split(|id| self.shard_index_of(id), before[0].1.cart.as_deref());
+        self.records_replacing(Some(first), order, now)
+    }
+
+    /// Like [`Self::replacement_records`]. Without a stored order, the records create `order`.
+    pub(super) fn records_replacing(
+        &self,
+        first: Option<SubOrderRef>,
+        order: &Order,
+        now: UnixMs,
+    ) -> Result<Records, Rejection> {
+        let before = first.map(|first| self.stored_sub_orders(first)).unwrap_or_default();
+        let link = before.first().and_then(|(_, order)| order.cart.as_deref());
+        let after = order.split(|id| self.shard_index_of(id), link);
         let sub_orders = after.len() as u8;
 
         let record = |(shard_index, after): (ShardIndex, SubOrder)| {
@@ -250,7 +261,7 @@ impl ShardSet<'_> {
     /// Whether an order may drop a promotion's line that has no units left. The line must stay if
     /// this change releases its units, if a limit may still count it as unpaid, or if it has a
     /// refund.
-    fn may_drop_line(&self, before: &Order, id: &PromotionId) -> bool {
+    pub(super) fn may_drop_line(&self, before: &Order, id: &PromotionId) -> bool {
         let may_count = |promotion: &Promotion| {
             before.state.has_deadline() && promotion.terms.limits.unpaid_counts_cancels
         };

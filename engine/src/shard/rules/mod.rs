@@ -22,6 +22,7 @@ pub(super) mod plans;
 pub(super) mod promotions;
 pub(super) mod purchase_limits;
 pub(super) mod rate_limit;
+mod recover;
 mod replace;
 mod required_shards;
 pub(super) mod retention;

@@ -85,7 +85,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         if changed.is_some() || !before.extras().earlier_unpaid.is_empty() {
-            return self.replace_and_pay(first, changed.unwrap_or(*before), context);
+            return self.replace_and_pay(first, changed.unwrap_or(*before), context.now, context);
         }
 
         let sub_orders = self.sub_orders_of(first);
@@ -112,7 +112,7 @@ impl ShardSet<'_> {
             .filter_map(|sub_order| self.order_at(*sub_order).rare_extras())
             .any(|extras| !extras.earlier_unpaid.is_empty());
         if has_earlier_holds {
-            return self.replace_and_pay(first, self.whole_order(first), context);
+            return self.replace_and_pay(first, self.whole_order(first), context.now, context);
         }
 
         let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
@@ -121,10 +121,14 @@ impl ShardSet<'_> {
 
     /// Replaces the stored order with `order`, which is held, and pays it. Its earlier holds then
     /// no longer count as unpaid.
-    fn replace_and_pay(
+    ///
+    /// Only the payment's record has the time `paid_at`. It is never the first record on its shard,
+    /// which matters because retention reads the time of a log entry from its first record.
+    pub(super) fn replace_and_pay(
         &self,
         first: SubOrderRef,
         mut order: Order,
+        paid_at: UnixMs,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         if let Some(extras) = &mut order.extras {
@@ -138,7 +142,7 @@ impl ShardSet<'_> {
                     order_id: order.order_id.clone(),
                     lines: items_of(&replaced.after.items),
                     from: order.state,
-                    at: context.now,
+                    at: paid_at,
                 };
                 records.push((*shard_index, confirmed));
             }

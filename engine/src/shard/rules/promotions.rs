@@ -84,6 +84,7 @@ pub(super) fn decide(
         | Command::ChangeOrder(_)
         | Command::Confirm { .. }
         | Command::Settle(_)
+        | Command::Recover(_)
         | Command::Cancel { .. }
         | Command::FindOrders(_)
         | Command::ErasePin { .. }

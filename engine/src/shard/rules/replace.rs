@@ -12,7 +12,7 @@ use super::rate_limit::check_open;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
-use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::model::command::{
     Answer, Basis, Code, Exchange, Grab, Granted, OrderChange, Rejection, Replace,
 };
@@ -222,7 +222,7 @@ impl ShardSet<'_> {
         self.exchanged_order(first, &before, &change, &target, context)
     }
 
-    /// A returned order after a new grab. Its earlier lines stay, without units.
+    /// A returned order after a new grab.
     fn held_again(
         &self,
         before: &Order,
@@ -249,28 +249,40 @@ impl ShardSet<'_> {
             pay_by = grant.pay_by();
         }
 
-        // Empty the earlier lines, and then set those of the new grab.
-        let mut lines = OrderLines::from(before.lines());
+        let mut order =
+            self.held_anew(&before.order_id, before.lines(), &grab.items, extras, context.now)?;
+        order.buyer = Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel });
+        order.pay_by = pay_by;
+        Ok(order)
+    }
+
+    /// An order that is granted `items` now, whose stock must have been checked. Its `earlier` lines
+    /// stay, without units. The caller sets the buyer and the deadline.
+    pub(super) fn held_anew(
+        &self,
+        order_id: &OrderId,
+        earlier: &[OrderLine],
+        items: &[Item],
+        extras: OrderExtras,
+        now: UnixMs,
+    ) -> Result<Order, Rejection> {
+        // Empty the earlier lines, and then set those of the new grant.
+        let mut lines = OrderLines::from(earlier);
         for line in &mut lines {
             line.quantity = 0;
             line.granted_quantity = 0;
         }
-        for item in with_pools(&grab.items, &extras.pools).iter().filter(|item| item.quantity > 0) {
+        for item in with_pools(items, &extras.pools).iter().filter(|item| item.quantity > 0) {
             match lines.iter_mut().find(|line| line.promotion_id == item.promotion_id) {
                 Some(line) => *line = self.granted_line(item),
                 None => lines.push(self.granted_line(item)),
             }
         }
-
-        let order_id = before.order_id.clone();
-        let extras = extras.boxed();
-        let mut order = Order::new(order_id, OrderState::Held, context.now, lines, extras);
-        order.buyer = Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel });
-        order.pay_by = pay_by;
+        let mut order = Order::new(order_id.clone(), OrderState::Held, now, lines, extras.boxed());
 
         // Readers must have seen a line empty before it is dropped.
         let was_empty = |id: &PromotionId| {
-            line_of(before.lines(), id)
+            line_of(earlier, id)
                 .is_some_and(|line| (line.quantity, line.granted_quantity) == (0, 0))
         };
         if !order.trim_history(|id| self.shard_index_of(id), was_empty) {
@@ -280,7 +292,7 @@ impl ShardSet<'_> {
         Ok(order)
     }
 
-    fn granted_line(&self, item: &Item) -> OrderLine {
+    pub(super) fn granted_line(&self, item: &Item) -> OrderLine {
         let id = &item.promotion_id;
         let shard = self.shard_of(id);
         let promotion = shard.promotion(id).expect("the grab has checked it");

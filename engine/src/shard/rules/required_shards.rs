@@ -13,7 +13,7 @@ use super::stock::pools::{PoolRules, new_pools};
 use super::stock::view::ShardStock;
 use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::model::command::{CancelScope, Command, Payment};
+use crate::model::command::{CancelScope, Command, Payment, Recover};
 use crate::model::order::CartRole;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{Prefetcher, ShardMask};
@@ -66,6 +66,10 @@ impl<'a> ShardSet<'a> {
                 self.shards_to_pay(payment) | self.shards_of(command.promotion_hint())
             }
             Command::Settle(settle) => self.shards_to_pay(&settle.payment),
+            Command::Recover(recover) => match &**recover {
+                Recover::Check(paid) | Recover::Book(paid) => self.shards_to_pay(&paid.payment),
+                Recover::Expire(_) => ShardMask::NONE,
+            },
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }

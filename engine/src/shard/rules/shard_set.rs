@@ -121,6 +121,7 @@ impl<'a> ShardSet<'a> {
                 }
             }
 
+            Command::Recover(recover) => self.decide_recover(recover, context),
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
             Command::DiscardPromotion { promotion_id } => {
                 discard::decide(self, shard_index, promotion_id, context.now)

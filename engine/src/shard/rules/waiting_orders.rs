@@ -10,7 +10,9 @@ use super::sub_orders::SubOrderRef;
 use crate::ids::UnixMs;
 use crate::log::record::{FlowRecord, OrderReplaced};
 use crate::model::command::{Basis, Code, Grab, Rejection};
-use crate::model::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
+use crate::model::order::{
+    CartRole, GrantedItem, OrderState, ReturnReason, UnitPrice, listed_prices,
+};
 use crate::model::promotion::Promotion;
 use crate::model::waiting_list::Ticket;
 use crate::shard::state::numbers::PromotionNumber;
@@ -50,9 +52,8 @@ impl ShardSet<'_> {
     /// exceed a limit, the records close the order as `NotServed` instead.
     pub(crate) fn serving_records(&self, order: NextOrder, context: &DecisionContext) -> Records {
         let now = context.now;
-        let shard_index = order.list.shard_index;
-        let slot = order.slot;
-        let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
+        let first = SubOrderRef { shard_index: order.list.shard_index, slot: order.slot };
+        let sub_orders = self.sub_orders_of(first);
 
         let is_over = |sub_order: &SubOrderRef| {
             LimitRules::of(self.shard(sub_order.shard_index))
@@ -62,12 +63,25 @@ impl ShardSet<'_> {
             return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
         }
 
-        let terms = &self.shard(shard_index).promotions[order.list.number].terms;
+        self.grant_of_waiting(first, order.units, None, now)
+    }
+
+    /// The records that grant a waiting order its `units`. `paid_price` replaces the current price.
+    pub(super) fn grant_of_waiting(
+        &self,
+        first: SubOrderRef,
+        units: u32,
+        paid_price: Option<UnitPrice>,
+        now: UnixMs,
+    ) -> Records {
+        let sub_orders = self.sub_orders_of(first);
+        let first_shard = self.shard(first.shard_index);
+        let terms =
+            &first_shard.promotions[first_shard.orders.get(first.slot).line.promotion].terms;
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
 
-        let units = order.units;
-        let is_shrunk = self.shard(shard_index).orders.original_grant(slot).is_some();
+        let is_shrunk = first_shard.orders.original_grant(first.slot).is_some();
         let grant = |item: &mut GrantedItem| {
             let promotion = self.shard_of(&item.promotion_id).promotion(&item.promotion_id);
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
@@ -92,8 +106,10 @@ impl ShardSet<'_> {
                 items.iter_mut().for_each(grant);
             }
 
-            let prices =
-                after.all_items().iter().map(|item| shard.promotions.price_now(&item.promotion_id));
+            let mut item_price = if *sub_order == first { paid_price } else { None };
+            let prices = after.all_items().iter().map(|item| {
+                item_price.take().or_else(|| shard.promotions.price_now(&item.promotion_id))
+            });
             after.prices = listed_prices(prices);
 
             if let Some(listing) = after.extras.as_mut().and_then(|extras| extras.listing.as_mut())

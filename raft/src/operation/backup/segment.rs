@@ -215,8 +215,9 @@ fn last_matching_at(
 ) -> Result<Option<UnixMs>, BackupError> {
     for (index, bytes) in change_sets.iter().rev() {
         let events = events_in(bytes.as_ref()).map_err(|error| unreadable(*index, &error))?;
-        if let Some(event) = events.into_iter().rfind(counts) {
-            return Ok(Some(event.at()));
+        // The event's own time would not do, because a recovered payment has an earlier one.
+        if events.iter().any(counts) {
+            return decided_at(*index, bytes.as_ref());
         }
     }
     Ok(None)

@@ -36,7 +36,7 @@ pub fn shard_of_grab(grab: &Grab) -> ShardId {
 
 /// The shard that a command is routed to if the caller names no shard.
 pub fn own_shard(command: &Command) -> ShardId {
-    match command {
+    match command.inner() {
         Command::Grab(grab) => shard_of_grab(grab),
         Command::GetPromotion { promotion_id } => shard_of(promotion_id),
         // Any shard will do for an order, because the sequencer finds the shards that hold it.

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
+use qiang_engine::change::{Attribution, ChangeEvent, EventItem, OrderEvent, OrderEventKind};
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{OrderExtras, ReturnReason};
 use qiang_engine::promotion::{Channel, CloseReason};
@@ -52,6 +52,9 @@ struct ChangeEventJson<'a> {
     /// The name of the token that made the change. Set only for audited changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<&'a str>,
+    /// Set if the change repeats one that the cluster has lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    recovered: bool,
     #[serde(flatten)]
     body: ChangeBodyJson<'a>,
 }
@@ -151,7 +154,12 @@ impl Serialize for EventItemsJson<'_> {
     }
 }
 
-pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mut Vec<u8>) {
+pub fn write_change(
+    cursor: u64,
+    event: &ChangeEvent,
+    attribution: &Attribution,
+    out: &mut Vec<u8>,
+) {
     let body = match event {
         ChangeEvent::Order(order) => ChangeBodyJson::Order {
             order_id: &order.order_id,
@@ -175,7 +183,8 @@ pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mu
         cursor: Cursor(cursor),
         kind: event.type_name(),
         at: Time(event.at()),
-        by,
+        by: attribution.by.as_deref(),
+        recovered: attribution.is_recovered,
         body,
     };
     serde_json::to_writer(out, &change)

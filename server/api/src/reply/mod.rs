@@ -23,6 +23,7 @@ pub mod live_view;
 pub mod money_json;
 pub mod order_extras;
 pub mod order_view;
+pub mod paid_orders;
 pub mod plan_view;
 pub mod pool_warning;
 pub mod problem;

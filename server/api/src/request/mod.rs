@@ -12,6 +12,7 @@ pub mod keys;
 pub mod offer;
 pub mod order_body;
 pub mod order_change_body;
+pub mod paid_orders_body;
 pub mod promotion_body;
 pub mod query;
 pub mod route;

@@ -30,6 +30,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
         TrailChange::Sales(AuditedChange::Order(order) | AuditedChange::Exchange { order, .. }) => {
             of_order(order)
         }
+        TrailChange::Sales(AuditedChange::Booking(order)) => of_booking(order),
         TrailChange::Sales(AuditedChange::Waiting(entry)) => of_entry(entry),
         TrailChange::Sales(AuditedChange::CallOff(progress)) => of_call_off(progress),
         TrailChange::Sales(AuditedChange::Erasure { order_ids, is_complete }) => {
@@ -128,6 +129,13 @@ fn of_order(order: &AuditedOrder) -> Described {
         "items": quantities(|item| item.after),
         "pay_by": pay_by.map(Time),
     });
+    (subject, [before, after])
+}
+
+fn of_booking(order: &AuditedOrder) -> Described {
+    let (mut subject, [before, mut after]) = of_order(order);
+    subject["paid"] = true.into();
+    after["state"] = "confirmed".into();
     (subject, [before, after])
 }
 

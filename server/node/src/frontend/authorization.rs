@@ -60,7 +60,8 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         {
             Permission::ReadCluster
         }
-        Route::PromotionCallOff(_)
+        Route::PaidOrders
+        | Route::PromotionCallOff(_)
         | Route::Config
         | Route::ConfigHistory
         | Route::ConfigRollback

@@ -12,7 +12,7 @@ use qiang_api::{Problem, Route};
 use super::routes::promotions::{self, import, plans, sheets};
 use super::routes::{
     audit, availability, changes, cluster, config, console, downloads, events, feed_snapshot,
-    flows, health, openapi, orders, pins, timeline, token,
+    flows, health, openapi, orders, paid_orders, pins, timeline, token,
 };
 use crate::frontend::availability::preflight;
 use crate::frontend::sale::{self, is_sale_request};
@@ -45,6 +45,7 @@ pub(super) async fn dispatch(
         Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,
         Route::PromotionsCsv => downloads::promotions(context, query).await,
+        Route::PaidOrders => paid_orders::book(context, request).await,
         Route::PinErase(pin) => pins::erase(context, pin, request).await,
         Route::SheetPreview => sheets::preview(context, query, body).await,
         Route::Promotions if method == Method::POST => promotions::create(context, request).await,

@@ -20,7 +20,7 @@ use std::time::Instant;
 use qiang_api::Problem;
 use qiang_api::request::sale_request::{Operation, SaleRequest};
 use qiang_engine::command::OrderChange;
-use qiang_engine::{Answer, Command, OrderId, Refusal, UnixMs};
+use qiang_engine::{Answer, Command, OrderId, Refusal, UnixMs, protocol};
 use qiang_raft::{CommandResult, ListKind, PerCommand};
 use tokio::sync::Semaphore;
 
@@ -197,9 +197,20 @@ impl Sale {
             *parsed = Err(problem);
         } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
             *parsed = Err(problem);
+        } else if self.is_recovery(identity, intent) && !command.is_read() {
+            *command = command.clone().as_recovery(identity.name());
         } else if is_audited(command) {
             *command = command.clone().audited(identity.name());
         }
+    }
+
+    /// Whether a client's changes are marked as recovered. Consumers may skip such a change, so
+    /// only an admin can ask for the mark.
+    #[inline]
+    fn is_recovery(&self, identity: &ClientIdentity, intent: Intent) -> bool {
+        intent == Intent::Recovery
+            && identity.may(Permission::Administer)
+            && self.service.node().protocol_version() >= protocol::RECOVERY
     }
 
     /// Admits and executes prepared commands. All share one deadline.
@@ -304,7 +315,7 @@ pub(crate) fn success_label(answer: &Answer) -> &'static str {
 }
 
 fn is_grab(command: &Command) -> bool {
-    matches!(command, Command::Grab(_))
+    matches!(command.inner(), Command::Grab(_))
 }
 
 #[inline]

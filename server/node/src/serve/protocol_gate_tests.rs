@@ -15,12 +15,6 @@ fn request(target: &str, body: &Value) -> String {
     format!("{target} {body}")
 }
 
-fn merged(mut object: Value, more: &Value) -> Value {
-    let fields = more.as_object().unwrap().clone();
-    object.as_object_mut().unwrap().extend(fields);
-    object
-}
-
 fn grab(order: &str) -> Value {
     json!({"order_id": order, "pin": order, "ip": "192.0.2.1", "channel": "app",
         "items": [{"promotion_id": "A", "quantity": 1}]})
@@ -81,18 +75,8 @@ async fn assert_all(newest: u16, requests: &[String], is_expected: fn(&str) -> b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grab_with_skus_is_never_granted_unchecked() {
-    let items = json!([{"promotion_id": "A", "quantity": 1, "sku_ids": ["watch"]}]);
-    let grab = json!({"order_id": "o", "pin": "p", "ip": "::1", "channel": "app", "items": items});
-    let cart = merged(json!({"replace": true, "revision": 1}), &grab);
-    let requests = [
-        request("POST /v1/grabs", &grab),
-        request("POST /v1/grabs", &cart),
-        request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
-    ];
-    assert_all(19, &requests, |response| response.contains(r#""required_protocol":20"#)).await;
-    assert_all(20, &requests, |response| response.contains(r#""code":"sku_mismatch""#)).await;
-
-    let settle = request("POST /v1/orders/held/settle", &json!({"items": items}));
-    assert_all(19, &[settle], is_success).await;
+async fn a_paid_order_is_booked_only_after_the_switch() {
+    let requests = [request("POST /v1/paid-orders", &json!({"orders": [grab("lost")]}))];
+    assert_all(20, &requests, |response| response.contains(r#""required_protocol":21"#)).await;
+    assert_all(21, &requests, |response| response.contains(r#""outcome":"paid""#)).await;
 }

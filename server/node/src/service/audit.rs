@@ -17,7 +17,7 @@ use qiang_raft::{AuditTrails, ClusterChange, MetaChange};
 use super::Service;
 
 /// The names of all actions.
-pub(crate) const ACTIONS: [&str; 27] = [
+pub(crate) const ACTIONS: [&str; 28] = [
     "promotion.created",
     "promotion.changed",
     "promotion.stopped",
@@ -30,6 +30,7 @@ pub(crate) const ACTIONS: [&str; 27] = [
     "order.cancelled",
     "order.exchanged",
     "order.changed",
+    "order.recovered",
     "buyer.erased",
     "config.changed",
     "cluster.node_added",
@@ -64,6 +65,7 @@ impl TrailChange {
             Self::Sales(AuditedChange::Exchange { order, is_refund }) => {
                 order_action(order, *is_refund)
             }
+            Self::Sales(AuditedChange::Booking(_)) => "order.recovered",
             Self::Sales(AuditedChange::Waiting(_)) => "order.changed",
             Self::Sales(AuditedChange::Erasure { .. }) => "buyer.erased",
             Self::Sales(AuditedChange::Sites { is_alone: true, .. }) => "cluster.continued_alone",

@@ -8,6 +8,7 @@ mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod outage;
+mod paid_orders;
 pub(crate) mod plan_merge;
 mod promotion_search;
 mod recent_reads;

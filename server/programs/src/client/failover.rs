@@ -36,6 +36,7 @@ impl RequestKind {
             (
                 "POST",
                 Route::Grabs
+                | Route::PaidOrders
                 | Route::OrderConfirm(_)
                 | Route::OrderCancel(_)
                 | Route::OrderSettle(_)

@@ -77,7 +77,7 @@ impl Failure {
     }
 
     /// Whether this is an [error response](Failure::from_problem) with exactly this `code`.
-    pub(crate) fn has_code(&self, code: &str) -> bool {
+    pub fn has_code(&self, code: &str) -> bool {
         self.to_string().contains(&format!(" ({code})"))
     }
 

@@ -116,6 +116,7 @@ fn the_api_examples_work_as_printed() {
         "reference/orders.md",
         "reference/carts.md",
         "reference/erasure.md",
+        "reference/paid-orders.md",
         "reference/promotions.md",
         "reference/availability.md",
         "reference/timeline.md",

@@ -15,6 +15,7 @@ mod output;
 mod production;
 mod prompts;
 mod readme;
+mod recover;
 mod route_examples;
 mod scripted_server;
 mod signals;

@@ -37,6 +37,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/orders/{}/confirm", "checkout"),
     ("POST /v1/orders/{}/settle", "checkout"),
     ("POST /v1/orders/{}/cancel", "checkout support"),
+    ("POST /v1/paid-orders", ""),
     ("POST /v1/pins/{}/erase", "support"),
     ("GET /v1/promotions", EVERY_ROLE),
     ("GET /v1/promotions.csv", EVERY_ROLE),

@@ -6,7 +6,6 @@ mod java;
 mod minimal;
 mod php;
 mod ports;
-mod recovery;
 
 use std::path::Path;
 use std::process::Command;

@@ -23,6 +23,7 @@ pub enum Route<'a> {
     OrderCancel(&'a str),
     OrderSettle(&'a str),
     OrdersCsv,
+    PaidOrders,
     PinErase(&'a str),
     PromotionsCsv,
     SheetPreview,
@@ -62,6 +63,7 @@ impl<'a> Route<'a> {
             "/v1/batch" => Route::Batch,
             "/v1/orders" => Route::Orders,
             "/v1/orders.csv" => Route::OrdersCsv,
+            "/v1/paid-orders" => Route::PaidOrders,
             "/v1/promotions.csv" => Route::PromotionsCsv,
             "/v1/sheets/preview" => Route::SheetPreview,
             "/v1/promotions" => Route::Promotions,
@@ -135,6 +137,7 @@ impl<'a> Route<'a> {
             Route::OrderCancel(_) => "order_cancel",
             Route::OrderSettle(_) => "order_settle",
             Route::OrdersCsv => "orders_csv",
+            Route::PaidOrders => "paid_orders",
             Route::PinErase(_) => "pin_erase",
             Route::PromotionsCsv => "promotions_csv",
             Route::SheetPreview => "sheet_preview",
@@ -176,6 +179,7 @@ impl<'a> Route<'a> {
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
             | Route::OrderSettle(_)
+            | Route::PaidOrders
             | Route::PinErase(_)
             | Route::SheetPreview
             | Route::PromotionStop(_)

@@ -15,6 +15,7 @@ pub(crate) mod flows;
 pub(crate) mod health;
 pub(crate) mod openapi;
 pub(crate) mod orders;
+pub(crate) mod paid_orders;
 pub(crate) mod pins;
 pub(crate) mod promotions;
 pub(crate) mod timeline;

@@ -142,7 +142,8 @@ impl Replay {
             } else {
                 &promotion["price"]["promotion_cents"]
             };
-            if kind == "granted" && item["price_cents"] != *price {
+            // A recovery books the price that was paid.
+            if kind == "granted" && change["recovered"] != true && item["price_cents"] != *price {
                 self.contradictions.push(format!("the price was {price}: {change}"));
             }
         }

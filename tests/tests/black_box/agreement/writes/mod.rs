@@ -50,6 +50,7 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("move an entry", 6, orders::move_entry),
     ("transfer", 4, orders::transfer),
     ("move the deadline", 4, orders::move_deadline),
+    ("book a lost payment", 10, orders::book),
     ("erase a buyer", 2, orders::erase),
     ("create a promotion", 6, promotions::create),
     ("change its terms", 5, promotions::change_terms),

@@ -371,6 +371,33 @@ pub fn move_deadline(step: &mut Step<'_>) -> Option<Response> {
     Some(step.change(&order, &json!({"pay_by": pay_by})))
 }
 
+/// Books any lines at any total, for an order in any state or for a new one. A refusal has the
+/// status 200 too, so the response is that of the order, or none.
+pub fn book(step: &mut Step<'_>) -> Option<Response> {
+    let mut items = step.items(2, |_| true)?;
+    let state = step.pick(&["held", "returned", "waiting", "lost"])?;
+    let mut paid = step.new_grab(&items);
+    if state != "lost" {
+        let order = step.pick_in(state, |_| true)?;
+        paid["order_id"] = order["order_id"].clone();
+        if let Some(own) = step.pick(list(&order["items"]))
+            && items.iter().all(|item| item["promotion_id"] != own["promotion_id"])
+        {
+            items[0]["promotion_id"] = own["promotion_id"].clone();
+        }
+    }
+
+    for item in &mut items {
+        merge(item, json!({"total_cents": step.between(0, 999), "currency": "CNY"}));
+    }
+    let paid_at = step.sale.time_in(-step.between(0, 5_000));
+    merge(&mut paid, json!({"items": items, "keys": step.any_card(), "paid_at": paid_at}));
+
+    let response = step.sale.node.post("/v1/paid-orders", &json!({"orders": [paid]}));
+    (response.status != 200 || response.json()["results"][0]["outcome"] == "paid")
+        .then_some(response)
+}
+
 /// Pays the buyer's held orders and cancels the waiting ones, because they would block the erasure.
 pub fn erase(step: &mut Step<'_>) -> Option<Response> {
     let (pin, node) = (step.pick(&PINS)?, &step.sale.node);

@@ -108,7 +108,8 @@ impl FeedPage {
 
     fn add_events(&mut self, entry: &FeedEntry) -> Result<(), FlowError> {
         let after = self.next;
-        for (cursor, (event, by)) in entry.events()?.filter(|(cursor, _)| *cursor > after) {
+        for (cursor, (event, attribution)) in entry.events()?.filter(|(cursor, _)| *cursor > after)
+        {
             // Events that share a cursor must not be split between pages.
             if self.is_full() && cursor > self.next {
                 return Ok(());
@@ -116,7 +117,7 @@ impl FeedPage {
 
             self.next = cursor;
             if self.filter.matches_event(&event) {
-                write_change(cursor, &event, by.as_deref(), &mut self.json);
+                write_change(cursor, &event, &attribution, &mut self.json);
                 self.end_item();
             }
         }

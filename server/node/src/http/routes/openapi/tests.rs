@@ -33,6 +33,8 @@ const BODIES: [(&str, &str); 30] = [
     ("BatchCancelBody", "BatchCancel"),
     ("BatchSettleBody", "BatchSettle"),
     ("SettleBody", "SettleRequest"),
+    ("PaidOrdersBody", "PaidOrders"),
+    ("PaidOrderBody", "PaidOrder"),
     ("ConfirmBody", "Confirm"),
     ("CancelBody", "Cancel"),
     ("ChangeOrderBody", "OrderChange"),

@@ -1,10 +1,11 @@
-//! `qiang order`: shows, lists, changes, confirms and cancels orders.
+//! `qiang order`: shows, lists, changes, confirms, cancels and recovers orders.
 
-use std::collections::HashSet;
+mod list;
+mod recover;
 
 use clap::{ArgGroup, Args, Subcommand};
 use qiang_api::reply::money_json::RefundJson;
-use qiang_api::reply::order_view::{ItemJson, OrderJson, OrdersPage};
+use qiang_api::reply::order_view::{ItemJson, OrderJson};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use qiang_programs::client::url::{url_encode, with_query};
 use qiang_programs::client::{Client, ClientResponse, Received};
@@ -13,6 +14,7 @@ use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::write::CsvTable;
 use serde_json::{Map, Value, json};
 
+use self::list::{INCOMPLETE, OrderList, OrderQuery, fetch};
 use super::Session;
 use super::cells::{money_cell, shown, time_cell, unit_price};
 use super::output::Output;
@@ -54,6 +56,12 @@ pub(crate) enum OrderCommand {
         The second command refunds only one item. qiang records the refund; your shop pays the buyer."
     )]
     Refund(RefundArgs),
+    /// Compare your shop's paid orders with qiang's, and book those that qiang has lost
+    #[command(
+        after_help = "Example:\n  qiang order recover paid.csv\n  qiang order recover paid.csv --repair\n\n\
+        Without --repair, nothing changes. The exit code is 1 while orders differ."
+    )]
+    Recover(recover::RecoverArgs),
 }
 
 /// Identifies an order.
@@ -184,6 +192,7 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
     let response = match command {
         OrderCommand::Get(order) => client.get(&order.path("")).await?,
         OrderCommand::List(args) => return list(&args, client, out).await,
+        OrderCommand::Recover(args) => return recover::run(args, session).await,
         OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()?).await?,
 
         OrderCommand::Confirm(args) => {
@@ -222,46 +231,20 @@ async fn refund(args: &RefundArgs, client: &Client) -> Result<ClientResponse, Fa
     Ok(response)
 }
 
-const PAGE_MAX: usize = 1000;
-
 /// Fetches all pages and prints them as one list.
 async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
-    let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
-    let pay_before =
-        args.pay_before.map(TimeArg::to_json).as_ref().and_then(Value::as_str).map(str::to_owned);
-    let promotion_id = args.promotion.as_ref().map(ToString::to_string);
+    let pay_before = args.pay_before.map(TimeArg::to_json);
+    let query = OrderQuery {
+        promotion_id: args.promotion.as_ref().map(ToString::to_string),
+        pin: args.pin.as_ref().map(ToString::to_string),
+        state: args.state.clone(),
+        pay_before: pay_before.as_ref().and_then(Value::as_str).map(str::to_owned),
+        limit: args.limit.map(|limit| limit as usize),
+    };
 
-    let mut orders = Vec::new();
-    let mut next: Option<String> = None;
-    let mut seen = HashSet::new();
-    let mut may_be_incomplete = false;
-    loop {
-        let page_size = PAGE_MAX.min(limit - orders.len());
-        let parameters = [
-            ("promotion_id", promotion_id.clone()),
-            ("pin", args.pin.as_ref().map(ToString::to_string)),
-            ("state", args.state.clone()),
-            ("pay_before", pay_before.clone()),
-            ("after", next),
-            ("limit", Some(page_size.to_string())),
-        ];
-
-        let path = with_query("/v1/orders", &parameters);
-        let page: OrdersPage<Received<OrderJson<'_>>> = client.get(&path).await?.read()?;
-
-        orders.extend(page.orders.into_iter().filter(|order| is_new(&order.view, &mut seen)));
-        may_be_incomplete |= page.may_repeat;
-        next = page.next;
-        if next.is_none() || orders.len() >= limit {
-            break;
-        }
-    }
-
+    let OrderList { orders, next, may_be_incomplete } = fetch(client, &query).await?;
     if may_be_incomplete {
-        print_stderr(
-            "warning: orders that changed during the listing may be missing, because a node did not \
-             know the earlier pages; run the command again against a single node",
-        );
+        print_stderr(format_args!("warning: {INCOMPLETE}"));
     }
 
     let (views, orders): (Vec<_>, Vec<_>) =
@@ -270,7 +253,7 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
         return out.json(&json!({"orders": orders, "next": next}).to_string());
     }
     if out.is_csv() {
-        return out.csv(&CsvTable::Orders(promotion_id), &orders);
+        return out.csv(&CsvTable::Orders(query.promotion_id), &orders);
     }
 
     if args.state.as_deref() == Some("waiting") {
@@ -302,22 +285,6 @@ fn entry_row(order: &OrderJson<'_>) -> Vec<String> {
         items(order).join(","),
         time_cell(listing.and_then(|listing| listing.joined_at)),
     ]
-}
-
-/// Adds an order to `seen`, and returns whether it is new. Data from older versions may have two
-/// orders with the same id. Such orders share no promotion, so their promotions distinguish them.
-fn is_new(order: &OrderJson<'_>, seen: &mut HashSet<(String, String)>) -> bool {
-    let mut promotions: Vec<String> =
-        order.items.iter().map(|item| item.promotion_id.to_string()).collect();
-    if promotions.is_empty() {
-        promotions.push(String::new());
-    }
-
-    let before = seen.len();
-    let count = promotions.len();
-    let order_id = order.order_id.to_string();
-    seen.extend(promotions.into_iter().map(|id| (order_id.clone(), id)));
-    seen.len() == before + count
 }
 
 impl UpdateOrderArgs {

@@ -1,0 +1,79 @@
+//! Shows what a recovery is about to do. No price is checked in a booking, so the operator must be
+//! able to see a wrong export here.
+
+use std::collections::BTreeMap;
+
+use qiang_programs::program::terminal::printable;
+
+use super::compare::{Difference, Finding};
+use super::plan::{Hold, Plan};
+use crate::cli::cells::{money_cell, shown, time_cell};
+use crate::cli::output::table;
+
+/// The sum of the lines of one sale at one unit price.
+#[derive(Default)]
+struct Sum {
+    orders: u64,
+    units: u64,
+    cents: u64,
+}
+
+pub(super) fn text(plan: &Plan<'_>, differences: &[Difference]) -> String {
+    let mut parts = vec![totals(plan)];
+    if !plan.expiring.is_empty() {
+        let rows: Vec<_> = plan.expiring.iter().map(hold_row).collect();
+        let holds = table(&["ORDER", "ITEMS", "PAY BY"], &rows);
+        parts.push(format!(
+            "These unpaid orders expire, because paid ones need their units:\n{holds}"
+        ));
+    }
+
+    let only_in_qiang = differences.iter().filter(|it| it.finding == Finding::OnlyInQiang).count();
+    parts.push(format!(
+        "Orders paid only in qiang, which keep their units: {only_in_qiang}\n\
+         Other orders that cannot be booked: {}",
+        differences.len() - only_in_qiang
+    ));
+    parts.join("\n\n")
+}
+
+pub(super) fn question(plan: &Plan<'_>) -> String {
+    let orders = |count: usize| format!("{count} order{}", if count == 1 { "" } else { "s" });
+    let booked = orders(plan.orders.len());
+    match plan.expiring.len() {
+        0 => format!("Book {booked} as paid?"),
+        holds => format!("Book {booked} as paid, and expire {}?", orders(holds)),
+    }
+}
+
+/// The totals by sale and unit price. The price of an uneven total is rounded down.
+fn totals(plan: &Plan<'_>) -> String {
+    let mut sums: BTreeMap<_, Sum> = BTreeMap::new();
+    for line in plan.orders.iter().flat_map(|order| &order.items) {
+        let total = line.total.as_ref();
+        let price = total.map(|total| (&total.currency, total.total_cents / line.quantity));
+        let sum = sums.entry((&line.promotion_id, price)).or_default();
+        sum.orders += 1;
+        sum.units += line.quantity;
+        sum.cents = sum.cents.saturating_add(total.map_or(0, |total| total.total_cents));
+    }
+
+    let rows: Vec<_> = sums
+        .into_iter()
+        .map(|((id, price), sum)| {
+            vec![
+                printable(id.as_str()),
+                shown(price.map(|(currency, cents)| money_cell(cents, currency))),
+                sum.orders.to_string(),
+                sum.units.to_string(),
+                shown(price.map(|(currency, _)| money_cell(sum.cents, currency))),
+            ]
+        })
+        .collect();
+    table(&["PROMOTION", ">UNIT PRICE", ">ORDERS", ">UNITS", ">TOTAL"], &rows)
+}
+
+fn hold_row(hold: &Hold) -> Vec<String> {
+    let items: Vec<_> = hold.items.iter().map(|(id, units)| format!("{id}:{units}")).collect();
+    vec![printable(&hold.order_id), printable(&items.join(",")), time_cell(hold.pay_by)]
+}
