@@ -144,7 +144,8 @@ mod tests {
         for query in ["", "state=held", "after=n5", "state=waiting&sort=newest"] {
             assert!(is_newest(query), "{query}");
         }
-        for query in ["sort=pay_by", "state=waiting", "pay_before=2030-01-01T00:00:00Z", "after=5"]
+        for query in
+            ["sort=pay_by", "state=waiting", "pay_before=2030-01-01T00:00:00Z", "after=a-5"]
         {
             assert!(!is_newest(query), "{query}");
         }
@@ -158,7 +159,7 @@ mod tests {
             ("state", "state=paid"),
             ("pay_before", "pay_before=soon"),
             ("after", "after=o-1"),
-            ("after", "sort=newest&after=5"),
+            ("after", "sort=newest&after=a-5"),
             ("after", "sort=pay_by&after=n5"),
             ("sort", "sort=oldest"),
             ("limit", "limit=1001"),

@@ -4,7 +4,7 @@
 //! Invariant: the cache is limited in entries, bytes and idle time. Evicting a listing causes no
 //! error. The only effect is that the client's next page has `may_repeat` set.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,11 +24,6 @@ const LISTINGS_MAX: usize = 4_096;
 /// The memory limit for all listings together. It is enough for a list of ten million held orders.
 const BYTES_MAX: usize = 256 << 20;
 
-/// A cursor is padded with leading zeros to identify its listing. Each listing picks a random
-/// number of zeros from 1 to this value, and adds more if another listing uses that number. A
-/// cursor from another node is therefore unlikely to match a listing on this node.
-const PADDINGS: u64 = 32;
-
 /// A listing behind a lock, so that a request and its retry cannot use it at the same time.
 type SharedListing = Arc<tokio::sync::Mutex<Listing>>;
 
@@ -39,7 +34,7 @@ pub(in crate::service) struct ListingCache(Arc<Mutex<BTreeMap<u64, CachedListing
 struct CachedListing {
     listing: SharedListing,
     filter: OrderFilter,
-    /// The two cursors that identify this listing. The first requests the latest page again (a
+    /// The two cursors that continue this listing. The first requests the latest page again (a
     /// retry). The second requests the next page.
     cursors: [Option<OrderCursor>; 2],
     bytes: usize,
@@ -58,21 +53,20 @@ impl ListingCache {
     /// The listing that issued this cursor for this filter.
     pub(super) fn get(&self, filter: &OrderFilter, cursor: &OrderCursor) -> Option<SharedListing> {
         let entries = lock(&self.0);
-        let is_issuer = |entry: &&CachedListing| {
-            entry.filter == *filter && entry.cursors.iter().flatten().any(|issued| issued == cursor)
-        };
-        Some(entries.values().find(is_issuer)?.listing.clone())
+        let entry = entries.get(&cursor.listing_id)?;
+        let is_issuer = entry.filter == *filter
+            && entry.cursors.iter().flatten().any(|issued| issued == cursor);
+        is_issuer.then(|| entry.listing.clone())
     }
 
-    /// Caches a listing, with the cursors `retry` and `next` as its keys. Adds leading zeros to
-    /// `next` to make it unique. If the cache exceeds a limit, evicts the least recently used
-    /// listings.
+    /// Caches a listing for the cursors `retry` and `next`. If the cache exceeds a limit, evicts
+    /// the least recently used listings.
     pub(super) fn keep(
         &self,
         shared: &SharedListing,
         listing: &Listing,
         retry: Option<OrderCursor>,
-        next: Option<&mut OrderCursor>,
+        next: Option<OrderCursor>,
     ) {
         let id = listing.id;
         let cache = Arc::downgrade(&self.0);
@@ -84,11 +78,6 @@ impl ListingCache {
         });
 
         let mut entries = lock(&self.0);
-        let next = next.map(|next| {
-            next.padding = free_padding(&entries, listing, next);
-            next.clone()
-        });
-
         let entry = CachedListing {
             listing: shared.clone(),
             filter: listing.filter.clone(),
@@ -113,28 +102,6 @@ impl ListingCache {
     }
 }
 
-/// Picks a number of leading zeros that makes `next` unique among the listings with the same
-/// filter.
-fn free_padding(
-    entries: &BTreeMap<u64, CachedListing>,
-    listing: &Listing,
-    next: &OrderCursor,
-) -> usize {
-    let taken: BTreeSet<usize> = entries
-        .iter()
-        .filter(|(id, entry)| **id != listing.id && entry.filter == listing.filter)
-        .flat_map(|(_, entry)| entry.cursors.iter().flatten())
-        .filter(|cursor| cursor.position == next.position)
-        .map(|cursor| cursor.padding)
-        .collect();
-
-    let mut padding = 1 + (listing.id % PADDINGS) as usize;
-    while taken.contains(&padding) {
-        padding += 1;
-    }
-    padding
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -143,25 +110,24 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    async fn keep(cache: &ListingCache, id: u64, next: Option<&mut OrderCursor>) {
+    async fn keep(cache: &ListingCache, id: u64, next: Option<OrderCursor>) {
         let listing = Listing::with_id(id, OrderFilter::default());
         let shared = Arc::new(tokio::sync::Mutex::new(listing));
         cache.keep(&shared, &*shared.lock().await, None, next);
     }
 
     #[tokio::test]
-    async fn listings_at_the_same_position_get_different_cursors() {
+    async fn a_cursor_finds_its_own_listing_among_several_at_its_position() {
         let (cache, filter) = (ListingCache::default(), OrderFilter::default());
-        let released: OrderCursor = "~1.2.3".parse().unwrap();
-        let mut cursors = [0, PADDINGS].map(|id| (id, released.clone()));
-        for (id, cursor) in &mut cursors {
-            keep(&cache, *id, Some(cursor)).await;
+        let cursor = |id: u64| format!("{id}-~1.2.3").parse::<OrderCursor>().unwrap();
+        for id in [1, 2] {
+            keep(&cache, id, Some(cursor(id))).await;
         }
-        for (id, cursor) in &cursors {
-            let listing = cache.get(&filter, cursor).unwrap();
-            assert_eq!(listing.lock().await.id, *id);
+        for id in [1, 2] {
+            let listing = cache.get(&filter, &cursor(id)).unwrap();
+            assert_eq!(listing.lock().await.id, id);
         }
-        assert!(cache.get(&filter, &released).is_none());
+        assert!(cache.get(&filter, &cursor(3)).is_none());
     }
 
     #[tokio::test]

@@ -1,9 +1,4 @@
 //! The pagination cursor of an order list: `next` in a response, and `after` in a request.
-//!
-//! A cursor must identify its listing. But older qiang versions must be able to parse every cursor,
-//! so a field for the listing id cannot be added. Instead, a cursor gets leading zeros and a suffix
-//! on the order id (see `Listing::position_after`). Older versions accept both. The cursor format
-//! for waiting lists is newer, and is used only once all nodes support it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,9 +10,8 @@ use qiang_engine::{OrderId, ShardIndex, UnixMs};
 /// Where the next page starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderCursor {
-    /// The number of leading zeros. It distinguishes the cursors of different lists that are at the
-    /// same position.
-    pub(super) padding: usize,
+    /// The id of the listing that has issued the cursor.
+    pub(super) listing_id: u64,
     pub(super) position: ListPosition,
 }
 
@@ -43,14 +37,14 @@ pub(super) enum ListPosition {
 
 impl fmt::Display for OrderCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let zeros = "0".repeat(self.padding);
+        write!(f, "{:016x}-", self.listing_id)?;
         match &self.position {
-            ListPosition::Held(time, None) => write!(f, "{zeros}{}", time.0),
-            ListPosition::Held(time, Some(order_id)) => write!(f, "{zeros}{}.{order_id}", time.0),
+            ListPosition::Held(time, None) => write!(f, "{}", time.0),
+            ListPosition::Held(time, Some(order_id)) => write!(f, "{}.{order_id}", time.0),
             ListPosition::Closed { layout, shard, slot } => {
-                write!(f, "~{zeros}{layout}.{}.{slot}", shard.0)
+                write!(f, "~{layout}.{}.{slot}", shard.0)
             }
-            ListPosition::Entry([high, low]) => write!(f, "_{zeros}{high:x}.{low:x}"),
+            ListPosition::Entry([high, low]) => write!(f, "_{high:x}.{low:x}"),
         }
     }
 }
@@ -59,15 +53,16 @@ impl FromStr for OrderCursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
+        let (listing_id, text) = text.split_once('-').ok_or(())?;
+        let listing_id = u64::from_str_radix(listing_id, 16).map_err(drop)?;
+
         let position = match text.split_at_checked(1) {
             Some(("~", closed)) => parse_closed(closed),
             Some(("_", entry)) => parse_entry(entry),
             _ => parse_held(text),
         };
 
-        let mut cursor = OrderCursor { padding: 0, position: position.ok_or(())? };
-        cursor.padding = text.len().saturating_sub(cursor.to_string().len());
-        Ok(cursor)
+        Ok(OrderCursor { listing_id, position: position.ok_or(())? })
     }
 }
 
@@ -116,9 +111,9 @@ mod tests {
             closed,
             ListPosition::Entry([0, u64::MAX]),
         ] {
-            for padding in [0, 1, 40] {
+            for listing_id in [0, u64::MAX] {
                 let position = position.clone();
-                let cursor = OrderCursor { padding, position };
+                let cursor = OrderCursor { listing_id, position };
                 assert_eq!(cursor.to_string().parse(), Ok(cursor));
             }
         }
@@ -130,6 +125,9 @@ mod tests {
         for wrong in
             ["", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4", "_1", "_1.x"]
         {
+            assert_eq!(format!("a-{wrong}").parse::<OrderCursor>(), Err(()), "{wrong:?}");
+        }
+        for wrong in ["5", "-5", "x-5"] {
             assert_eq!(wrong.parse::<OrderCursor>(), Err(()), "{wrong:?}");
         }
     }

@@ -166,7 +166,7 @@ impl Listing {
         self.latest_page[1].clone_from(&next);
         Ok(OrderPage {
             orders,
-            next: next.map(|position| OrderCursor { padding: 0, position }),
+            next: next.map(|position| OrderCursor { listing_id: self.id, position }),
             may_repeat: self.may_repeat,
         })
     }
@@ -239,7 +239,7 @@ impl Listing {
         let is_last = self.pass == Pass::Done && self.queue.len() == page.len();
         let (time, order_id) = match (page.last(), self.closed_from) {
             (_, None) if is_last => return Ok(None),
-            (Some((last, _)), _) if is_full => self.position_after(last),
+            (Some((last, _)), _) if is_full => (*last).clone(),
             (_, Some(from)) if is_last => {
                 let wanted = limit - orders.len();
                 let (closed, next) =
@@ -250,18 +250,6 @@ impl Listing {
             _ => (self.complete_before, None).max(after.unwrap_or((UnixMs(0), None))),
         };
         Ok(Some(ListPosition::Held(time, order_id)))
-    }
-
-    /// Returns the cursor key for a page that ends with the order `last`. The listing id is
-    /// appended to the order id, which makes the cursor unique to this listing. Returns `last`
-    /// unchanged if the id would become too long, or if the new key would skip a queued order.
-    fn position_after(&self, last: &DeadlineKey) -> DeadlineKey {
-        let (time, order_id) = last;
-        let with_suffix = |id: &OrderId| OrderId::new(&format!("{id}!{:08x}", self.id as u32)).ok();
-        let marked = (*time, order_id.as_ref().and_then(with_suffix));
-        let skips_nothing =
-            marked > *last && self.queue.range::<DeadlineKey, _>(last..=&marked).count() == 1;
-        if skips_nothing { marked } else { last.clone() }
     }
 
     /// The queued orders that can be served, because the scan can find no more orders before them.
@@ -421,17 +409,5 @@ mod tests {
         assert!(!may_end(70, 64));
         assert!(!may_end(64, 64));
         assert!(may_end(70, 128));
-    }
-
-    #[test]
-    fn the_suffix_of_a_position_never_skips_an_order() {
-        let key = |id: &str| (UnixMs(5), Some(OrderId::new(id).unwrap()));
-        let mut listing = Listing::with_id(0xab, OrderFilter::default());
-        for id in ["a", "b", "b!"] {
-            let promotion_id = PromotionId::new("A").unwrap();
-            listing.queue.insert(key(id), promotion_id);
-        }
-        assert_eq!(listing.position_after(&key("a")), key("a!000000ab"));
-        assert_eq!(listing.position_after(&key("b")), key("b"));
     }
 }

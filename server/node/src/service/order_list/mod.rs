@@ -71,10 +71,10 @@ impl Service {
             known.unwrap_or_else(|| Arc::new(Mutex::new(Listing::with_id(rand::random(), filter))));
 
         let mut listing = shared.lock().await;
-        let mut page = listing.page(self, after, limit).await;
+        let page = listing.page(self, after, limit).await;
 
         // The listing is kept after its last page and after an error, because the client may retry.
-        let next = page.as_mut().ok().and_then(|page| page.next.as_mut());
+        let next = page.as_ref().ok().and_then(|page| page.next.clone());
         if listing.has_state() && (next.is_some() || retry.is_some()) {
             listings.keep(&shared, &listing, retry, next);
         }
