@@ -1,7 +1,7 @@
 //! Parses the JSON requests that create or change a promotion, and builds the engine's commands.
 //!
 //! Invariant: a promotion that reaches the engine is within the engine's limits and ends after it
-//! starts. In a change, only removable fields may be null.
+//! starts. In a change, null gives a field its default.
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{ExtraTermsChange, PromotionChange, Revision};
@@ -66,7 +66,7 @@ struct ChangeBody {
     #[serde(default, deserialize_with = "present")]
     add_quantity: Option<BoundedInt<QUANTITY_MAX>>,
     #[serde(default, deserialize_with = "present")]
-    title: Option<Text<TITLE_BYTES_MAX>>,
+    title: Option<Nullable<Text<TITLE_BYTES_MAX>>>,
     #[serde(default, deserialize_with = "present")]
     sku_ids: Option<Nullable<SkuIds>>,
     #[serde(default, deserialize_with = "present")]
@@ -74,13 +74,13 @@ struct ChangeBody {
     #[serde(default, deserialize_with = "present")]
     ends_at: Option<Nullable<TimeText>>,
     #[serde(default, deserialize_with = "present")]
-    limits: Option<Object<LimitsBody>>,
+    limits: Option<Nullable<Object<LimitsBody>>>,
     #[serde(default, deserialize_with = "present")]
     rate: Option<Nullable<Object<RateBody>>>,
     #[serde(default, deserialize_with = "present")]
-    payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
+    payment_timeout_ms: Option<Nullable<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>>,
     #[serde(default, deserialize_with = "present")]
-    channels: Option<ChannelList>,
+    channels: Option<Nullable<ChannelList>>,
     #[serde(default, deserialize_with = "present")]
     price: Option<Nullable<Object<PriceBody>>>,
     #[serde(default, deserialize_with = "present")]
@@ -225,10 +225,18 @@ impl From<Object<PriceBody>> for Price {
 /// # Errors
 /// 400 `invalid_request`, naming the invalid field.
 pub fn parse_create(body: &[u8], declared: &dyn DeclaredChannels) -> Result<Offer, Problem> {
-    parse_offer(body, |channels| match channels {
-        Some(channels) => channels.checked(declared),
+    parse_offer(body, |list| channels_of(list, declared))
+}
+
+/// Without a list, a promotion is sold on all channels that exist now.
+fn channels_of(
+    list: Option<ChannelList>,
+    declared: &dyn DeclaredChannels,
+) -> Result<Channels, Problem> {
+    match list {
+        Some(list) => list.checked(declared),
         None => Ok(Channels::by_default(&declared.declared_channels())),
-    })
+    }
 }
 
 fn parse_offer(
@@ -294,13 +302,15 @@ pub fn parse_change(
     Ok(PromotionChange {
         expected_version: body.expected_version.map(|version| version.0),
         add_quantity: body.add_quantity.map(|add| add.0),
-        title: body.title.map(|title| title.0),
+        title: body.title.map(|title| title.0.map(|title| title.0).unwrap_or_default()),
         starts_at: body.starts_at.map(|time| time.0.map(|time| time.0)),
         ends_at: body.ends_at.map(|time| time.0.map(|time| time.0)),
-        limits: body.limits.map(Limits::from),
+        limits: body.limits.map(|limits| limits.0.map(Limits::from).unwrap_or_default()),
         rate,
-        payment_timeout_ms: body.payment_timeout_ms.map(|ms| ms.0),
-        channels: body.channels.map(|list| list.checked(declared)).transpose()?,
+        payment_timeout_ms: body
+            .payment_timeout_ms
+            .map(|ms| ms.0.map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0)),
+        channels: body.channels.map(|list| channels_of(list.0, declared)).transpose()?,
         price: body.price.map(|price| price.0.map(Price::from)),
         extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
         revision: Since(

@@ -69,7 +69,7 @@ fn a_limit_that_is_added_later_counts_the_earlier_orders_of_the_household() {
 }
 
 #[test]
-fn a_stated_prefix_stays_and_a_limit_without_one_has_a_warning() {
+fn a_stated_prefix_stays_until_null_restores_the_default() {
     let node = Node::start();
     let sale =
         node.promotion("A").with("limits", json!({"per_ip": 1, "ipv6_prefix": 128})).create();
@@ -77,9 +77,11 @@ fn a_stated_prefix_stays_and_a_limit_without_one_has_a_warning() {
     assert_eq!(prefix(&node, "A"), 128);
 
     sale.patch(&json!({"limits": {"ipv6_prefix": null}})).expect(200);
-    let raised = sale.patch(&json!({"limits": {"per_ip": 2}})).expect(200);
-    assert_eq!(raised["warnings"], json!(["no_ipv6_prefix"]));
-    assert_eq!(prefix(&node, "A"), Value::Null);
+    assert_eq!(prefix(&node, "A"), 64);
+
+    sale.patch(&json!({"limits": {"ipv6_prefix": 128}})).expect(200);
+    import(&node, "update=true", &offer("A", &json!({"limits": {"ipv6_prefix": null}})));
+    assert_eq!(prefix(&node, "A"), 64);
 }
 
 #[test]

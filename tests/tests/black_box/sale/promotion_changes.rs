@@ -159,6 +159,26 @@ fn one_limit_is_changed_and_the_others_stay() {
 }
 
 #[test]
+fn null_gives_a_field_the_value_of_a_promotion_without_it() {
+    let node = Node::start();
+    node.put("/v1/config", &json!({"version": 0, "channels": ["store"]})).expect(200);
+    let plain =
+        node.post("/v1/promotions", &json!({"promotion_id": "A", "quantity": 1})).expect(201);
+    let terms = json!({
+        "title": "Milk", "sku_ids": ["M-1"], "channels": ["app"], "payment_timeout_ms": 120_000,
+        "limits": {"per_ip": 1}, "rate": {"window_ms": 1000, "attempts": 5},
+        "waiting_list": {"max": 5}, "price": {"promotion_cents": 5, "currency": "USD"},
+        "starts_at": "2094-01-01T00:00:00Z", "ends_at": "2094-01-02T00:00:00Z",
+    });
+
+    let sale = node.promotion_by_id("A");
+    for (field, value) in terms.as_object().expect("an object") {
+        assert_ne!(sale.merge(&json!({field: value})).expect(200)[field], plain[field]);
+        assert_eq!(sale.merge(&json!({field: null})).expect(200)[field], plain[field], "{field}");
+    }
+}
+
+#[test]
 fn ipv6_addresses_with_the_same_prefix_share_one_limit() {
     let node = Node::start();
     let sale = node.promotion("A").with("limits", json!({"per_ip": 2, "ipv6_prefix": 64})).create();
@@ -170,6 +190,8 @@ fn ipv6_addresses_with_the_same_prefix_share_one_limit() {
     from("o-3", "2001:db8:0:1::3").granted();
     assert_eq!(node.order("o-2").view()["ip"], "2001:db8::2");
     sale.merge(&json!({"limits": {"ipv6_prefix": null}})).expect(200);
+    from("o-4", "2001:db8::4").refused(409, "ip_limit");
+    sale.merge(&json!({"limits": {"ipv6_prefix": 128}})).expect(200);
     from("o-4", "2001:db8::4").granted();
     sale.merge(&json!({"limits": {"ipv6_prefix": 48}})).expect(200);
     from("o-5", "2001:db8:0:2::5").refused(409, "ip_limit");

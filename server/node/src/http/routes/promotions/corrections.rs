@@ -17,7 +17,7 @@ use qiang_engine::{Answer, Command, Refusal, Rejection};
 use serde_json::{Map, Value, json};
 
 use super::import::{LineOutcome, LineResult, Relations, Rules, create};
-use super::merge_patch::{keep_ipv6_prefix, merged};
+use super::merge_patch::{fill_ipv6_prefix, merged, sets_ip_limit};
 use super::{live, plan_rule, warnings};
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
@@ -362,6 +362,8 @@ pub(super) fn corrected(mut old: Value, body: &Value) -> Value {
     }
 
     let mut new = merged(&old, body);
-    keep_ipv6_prefix(&old, body, &mut new);
+    if old["limits"]["ipv6_prefix"].is_number() && sets_ip_limit(&new) {
+        fill_ipv6_prefix(&mut new);
+    }
     new
 }

@@ -151,7 +151,6 @@ fn merged_change(
 ) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
         let new = match (name.as_str(), new) {
-            ("limits", Value::Null) => cleared_limits(present, patch),
             // Replace a draw instead of merging it. The current value has read-only fields, which
             // the parser would reject.
             ("draw", _) => new.clone(),
@@ -162,18 +161,10 @@ fn merged_change(
     };
 
     let mut change: Value = patch.as_object().into_iter().flatten().map(merge).collect();
-    keep_ipv6_prefix(present, patch, &mut change);
-    parse_change(change.to_string().as_bytes(), declared)
-}
-
-/// `limits` itself cannot be removed, so null clears all limits within it. The IPv6 prefix stays
-/// while a rate limit per IP address needs it.
-fn cleared_limits(present: &Value, patch: &Value) -> Value {
-    if merged(present, patch)["rate"]["per_ip"].is_number() {
-        json!({"ipv6_prefix": present["limits"]["ipv6_prefix"]})
-    } else {
-        json!({})
+    if names(patch, "limits.ipv6_prefix") && sets_ip_limit(&merged(present, patch)) {
+        fill_ipv6_prefix(&mut change);
     }
+    parse_change(change.to_string().as_bytes(), declared)
 }
 
 /// Whether a request body sets a purchase limit or a rate limit per IP address.
@@ -181,14 +172,11 @@ pub(super) fn sets_ip_limit(body: &Value) -> bool {
     body["limits"]["per_ip"].is_number() || body["rate"]["per_ip"].is_number()
 }
 
-/// In a `body` that sets a limit per IP address, a null prefix means the default. Otherwise a
-/// repeated request would remove the prefix that the first one has added.
-pub(super) fn keep_ipv6_prefix(present: &Value, body: &Value, result: &mut Value) {
-    if sets_ip_limit(body)
-        && present["limits"]["ipv6_prefix"].is_number()
-        && let Some(limits) = result.get_mut("limits").filter(|limits| limits.is_object())
-        && limits["ipv6_prefix"].is_null()
-    {
+/// Replaces a null prefix with the default. Without a prefix, a limit per IP address would count
+/// each address of a household separately.
+pub(super) fn fill_ipv6_prefix(body: &mut Value) {
+    let limits = &mut body["limits"];
+    if (limits.is_object() || limits.is_null()) && limits["ipv6_prefix"].is_null() {
         limits["ipv6_prefix"] = IPV6_PREFIX_DEFAULT.into();
     }
 }
@@ -260,6 +248,15 @@ mod tests {
         assert_eq!(limits(json!({"per_pin": null})).per_ip, Some(2));
         assert_eq!(limits(json!(null)), Limits::default());
         assert_eq!(change(&json!({"price": null})).unwrap().price, Some(None));
+    }
+
+    #[test]
+    fn a_null_prefix_is_the_default_while_addresses_are_limited() {
+        let prefix = |patch| change(&patch).unwrap().limits.unwrap().ipv6_prefix;
+        let rate = json!({"window_ms": 1000, "per_ip": 1});
+        assert_eq!(prefix(json!({"limits": {"ipv6_prefix": null}})), Some(64));
+        assert_eq!(prefix(json!({"limits": null, "rate": rate})), Some(64));
+        assert_eq!(prefix(json!({"limits": {"ipv6_prefix": null, "per_ip": null}})), None);
     }
 
     #[test]

@@ -31,3 +31,20 @@ pub(super) fn of_ip_limits(terms: &Terms) -> Option<Warning> {
     let lacks_prefix = terms.with_default_prefix(None).is_some();
     lacks_prefix.then_some(Warning::NoIpv6Prefix)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_per_address_has_a_warning_only_without_a_prefix() {
+        let mut terms = Terms::default();
+        assert_eq!(of_ip_limits(&terms), None);
+
+        terms.limits.per_ip = Some(1);
+        assert_eq!(of_ip_limits(&terms), Some(Warning::NoIpv6Prefix));
+
+        terms.limits.ipv6_prefix = Some(128);
+        assert_eq!(of_ip_limits(&terms), None);
+    }
+}
