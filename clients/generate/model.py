@@ -22,7 +22,7 @@ OMITTED = {
     "AvailabilityList": "next",
     "Grab": "wait replace",
     "Order": "status",
-    "Promotion": "done stale",
+    "Promotion": "done stale obstacles",
     "Problem": "type title shards other_plan sheets guessed_encoding columns notes missing line outage",
     "Terms": "promotion_id quantity kind sku_ids",
 }

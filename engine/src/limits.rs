@@ -28,6 +28,9 @@ pub const DECLARED_CHANNELS_MAX: usize = 32;
 /// The most pools of one promotion. Each pool of each item counts towards [`ITEMS_MAX`].
 pub const POOLS_MAX: usize = 4;
 
+/// The most members of a pool that a rejection names.
+pub const MEMBERS_NAMED_MAX: usize = 10;
+
 /// The most keys in one request, and the most kinds of key that a promotion limits.
 pub const KEYS_MAX: usize = 4;
 

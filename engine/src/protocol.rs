@@ -116,3 +116,6 @@ pub const ITEM_SKUS: u16 = 20;
 
 /// Paid orders can be booked, and the changes that a recovery repeats are marked.
 pub const RECOVERY: u16 = 21;
+
+/// A promotion's view describes its pools, and a refused create names the members of its id.
+pub const POOL_DETAILS: u16 = 21;

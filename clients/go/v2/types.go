@@ -483,6 +483,16 @@ type Promotion struct {
 
 	// Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do.
 	PoolWarnings []PoolWarning `json:"pool_warnings"`
+
+	// When it was called off. Only while it is `ended`.
+	CalledOffAt *time.Time `json:"called_off_at"`
+
+	// Whether a grab of one unit would be granted, as in its availability. A member of a pool lacks this field
+	// until an upgrade is complete.
+	Buyable *bool `json:"buyable"`
+
+	// The error code that such a grab would get. Null if `buyable`.
+	Reason string `json:"reason"`
 }
 
 type Availability struct {
@@ -512,12 +522,13 @@ type Availability struct {
 	// The smallest remainder of the promotion and its pools.
 	Available *int64 `json:"available"`
 
-	// Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it.
+	// Whether a grab of one unit would be granted, unless a purchase limit or a rate limit above 0 refuses it.
 	Buyable *bool `json:"buyable"`
 
 	// The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
-	// `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. In a
-	// stale response, `unavailable` unless one of these applies. Null if `buyable`.
+	// `deleted`, `channel_closed`, `draw_pending`, `sold_out`, `rate_limited` if the rate limit is 0, or
+	// `promotion_not_found` if a pool was purged. In a stale response, `unavailable` unless one of these applies.
+	// Null if `buyable`.
 	Reason string `json:"reason"`
 
 	// Whether a grab with `wait` can join the waiting list or enter the draw.

@@ -477,6 +477,15 @@ export interface Promotion {
   warnings?: string[];
   /** Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do. */
   pool_warnings?: PoolWarning[];
+  /** When it was called off. Only while it is `ended`. */
+  called_off_at?: string;
+  /**
+   * Whether a grab of one unit would be granted, as in its availability. A member of a pool lacks this field
+   * until an upgrade is complete.
+   */
+  buyable?: boolean;
+  /** The error code that such a grab would get. Null if `buyable`. */
+  reason?: string | null;
 }
 
 export interface Availability {
@@ -494,12 +503,13 @@ export interface Availability {
   server_time: string;
   /** The smallest remainder of the promotion and its pools. */
   available?: number;
-  /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it. */
+  /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit above 0 refuses it. */
   buyable?: boolean;
   /**
    * The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
-   * `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. In
-   * a stale response, `unavailable` unless one of these applies. Null if `buyable`.
+   * `deleted`, `channel_closed`, `draw_pending`, `sold_out`, `rate_limited` if the rate limit is 0, or
+   * `promotion_not_found` if a pool was purged. In a stale response, `unavailable` unless one of these applies.
+   * Null if `buyable`.
    */
   reason?: string | null;
   /** Whether a grab with `wait` can join the waiting list or enter the draw. */

@@ -1,11 +1,19 @@
-//! Whether a promotion is on sale. Grabs, early refusals and product pages share this rule.
+//! Whether a promotion is on sale. Grabs, early refusals and all readers share this rule.
 //!
-//! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores purchase
-//! limits and rate limits, because they depend on the buyer or change quickly.
+//! Invariant: [`Sources::obstacles`] predicts the result of a grab of one unit. It ignores purchase
+//! limits and rate limits above 0, because they depend on the buyer or change quickly.
 
-use crate::ids::UnixMs;
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Since;
+use crate::ids::{PromotionId, UnixMs};
 use crate::model::command::{Basis, Code, Grab, Rejection};
-use crate::model::promotion::{Channel, Promotion, PromotionState, PromotionView, Terms};
+use crate::model::promotion::{
+    Channel, CloseReason, Promotion, PromotionState, PromotionView, Terms,
+};
+use crate::protocol;
 
 impl Grab {
     /// Rejects a grab on a channel that is not declared. Call it once the grab is known to be new.
@@ -79,48 +87,234 @@ impl Promotion {
     }
 }
 
+/// What decides whether anyone can buy, apart from a promotion and its pools.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Conditions {
+    pub now: UnixMs,
+    /// Whether the cluster's default rate limit allows no attempts.
+    pub is_default_rate_zero: bool,
+    /// Whether the node refuses every grab for the time being.
+    pub is_unavailable: bool,
+}
+
+/// Why nobody can buy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The pool no longer exists.
+    Purged,
+    Deleted,
+    Ended,
+    Stopped,
+    NotStarted {
+        until: UnixMs,
+    },
+    ChannelClosed,
+    DrawPending {
+        until: UnixMs,
+    },
+    /// The rate limit allows no attempts.
+    ZeroRate,
+    SoldOut,
+    /// Units remain, but all are kept for waiting orders.
+    Kept,
+    /// See [`Conditions::is_unavailable`].
+    Unavailable,
+}
+
+impl Cause {
+    /// The rejection that a grab gets. `None` if the grab does not reach the engine.
+    pub fn rejection(self) -> Option<Code> {
+        Some(match self {
+            Cause::Purged => Code::PromotionNotFound,
+            Cause::Deleted => Code::Deleted,
+            Cause::Ended => Code::Ended,
+            Cause::Stopped => Code::Stopped,
+            Cause::NotStarted { .. } => Code::NotStarted,
+            Cause::ChannelClosed => Code::ChannelClosed,
+            Cause::DrawPending { .. } => Code::DrawPending,
+            Cause::ZeroRate => Code::RateLimited { retry_after_ms: 0 },
+            Cause::SoldOut | Cause::Kept => Code::SoldOut { remaining: 0 },
+            Cause::Unavailable => return None,
+        })
+    }
+}
+
+/// A cause, and where it lies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Obstacle<'a> {
+    pub cause: Cause,
+    /// `None` unless the cause lies in a pool.
+    pub pool: Option<&'a PromotionId>,
+}
+
+/// What a grab on one channel finds at its promotion, or at one of its pools. It does not depend on
+/// the time.
+///
+/// Invariant: the order of the fields is part of the peer protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    closed: Option<CloseReason>,
+    is_stopped: bool,
+    starts_at: Option<UnixMs>,
+    ends_at: Option<UnixMs>,
+    has_channel: bool,
+    pending_draw_at: Option<UnixMs>,
+    remaining: u64,
+    free_units: u64,
+}
+
+impl Source {
+    fn new(view: &PromotionView, channel: Channel) -> Self {
+        let promotion = &view.promotion;
+        let terms = &promotion.terms;
+        Source {
+            closed: promotion.closed.map(|(reason, _)| reason),
+            is_stopped: promotion.stopped,
+            starts_at: terms.starts_at,
+            ends_at: terms.ends_at,
+            has_channel: terms.channels.contains(channel),
+            pending_draw_at: terms.pending_draw().map(|draw| draw.at),
+            remaining: promotion.counters.remaining,
+            free_units: view.free_units(),
+        }
+    }
+
+    fn of_pools(pools: &[Option<PromotionView>], channel: Channel) -> Vec<Option<Source>> {
+        pools.iter().map(|pool| pool.as_ref().map(|pool| Source::new(pool, channel))).collect()
+    }
+
+    /// The causes, in the order in which a grab meets them.
+    fn causes(self, is_rate_zero: bool, now: UnixMs) -> impl Iterator<Item = Cause> {
+        let has_run_out = self.ends_at.is_some_and(|end| end <= now);
+        let end = match self.closed {
+            Some(CloseReason::Deleted) => Some(Cause::Deleted),
+            Some(CloseReason::Ended) => Some(Cause::Ended),
+            None => has_run_out.then_some(Cause::Ended),
+        };
+
+        // An overdue draw of an ended promotion takes place as soon as that is reopened.
+        let draw_at = self.pending_draw_at.filter(|at| end.is_none() || now < *at);
+        let shortage = if self.remaining == 0 { Cause::SoldOut } else { Cause::Kept };
+
+        let causes = [
+            end,
+            self.is_stopped.then_some(Cause::Stopped),
+            self.starts_at.filter(|start| now < *start).map(|until| Cause::NotStarted { until }),
+            (!self.has_channel).then_some(Cause::ChannelClosed),
+            draw_at.map(|until| Cause::DrawPending { until }),
+            is_rate_zero.then_some(Cause::ZeroRate),
+            (self.free_units == 0).then_some(shortage),
+        ];
+        causes.into_iter().flatten()
+    }
+}
+
+impl PromotionView {
+    /// Adds what the view must know about its pools. `pools` has each of them in order, or `None`
+    /// for a pool that was purged.
+    pub fn set_pools(&mut self, pools: &[Option<PromotionView>]) {
+        let remaining = |pool: &Option<PromotionView>| {
+            pool.as_ref().map_or(0, |pool| pool.promotion.counters.remaining)
+        };
+        self.pool_remaining = Since(pools.iter().map(remaining).min());
+
+        let sources = || Source::of_pools(pools, best_channel(&self.promotion, pools));
+        self.pools = Since((!pools.is_empty()).then(sources));
+    }
+
+    /// Removes what a cluster that uses this protocol cannot send.
+    pub fn limit_to_protocol(&mut self, protocol_version: u16) {
+        if protocol_version < protocol::POOL_DETAILS {
+            self.pools = Since(None);
+        }
+    }
+}
+
+/// A promotion and its pools, as a grab finds them.
+#[derive(Debug)]
+pub struct Sources<'a> {
+    view: &'a PromotionView,
+    own: Source,
+    pools: Cow<'a, [Option<Source>]>,
+}
+
 /// What a new buyer can do with a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Availability {
-    /// Why a grab without `wait` would be rejected. `None` if it would be granted.
-    pub rejection: Option<Code>,
+    /// Why a grab without `wait` would be refused. `None` if it would be granted.
+    pub cause: Option<Cause>,
     /// Whether a grab with `wait` can join the waiting list or enter the draw.
     pub is_list_open: bool,
+    /// Whether the buyer gets the sale price: at once, or by entering the draw. The price stays
+    /// while the node is unavailable.
+    pub has_sale_price: bool,
 }
 
-impl Availability {
-    /// The availability of a promotion. `pools` has each of its pools in order, or `None` for a
-    /// pool that was purged. Without a `channel`, the buyer may use any.
-    pub fn of(
-        view: &PromotionView,
+impl<'a> Sources<'a> {
+    /// For a buyer who may use any channel. `None` if the view does not describe its pools.
+    pub fn of(view: &'a PromotionView) -> Option<Self> {
+        let pools = view.pools.0.as_deref().unwrap_or_default();
+        let own = Source::new(view, best_channel(&view.promotion, &[]));
+        let is_complete = pools.len() == view.promotion.terms.pools.len();
+        is_complete.then_some(Sources { view, own, pools: pools.into() })
+    }
+
+    /// For a caller that has read the `pools` itself, as for [`PromotionView::set_pools`]. Without
+    /// a `channel`, the buyer may use any.
+    pub fn on_channel(
+        view: &'a PromotionView,
         pools: &[Option<PromotionView>],
         channel: Option<Channel>,
-        now: UnixMs,
     ) -> Self {
-        let promotion = &view.promotion;
-        let channel = channel.unwrap_or_else(|| best_channel(promotion, pools));
+        let channel = channel.unwrap_or_else(|| best_channel(&view.promotion, pools));
+        let pools = Source::of_pools(pools, channel).into();
+        Sources { view, own: Source::new(view, channel), pools }
+    }
 
-        // As in a grab, the promotion is checked before its pools, and its state before its stock.
-        let check = |waits: bool| {
-            let check_stock = |source: &PromotionView| match source.free_units() {
-                0 if !waits => Err(Code::SoldOut { remaining: 0 }),
-                _ => Ok(()),
-            };
+    /// Every reason why a new buyer cannot get a unit. As in a grab, the promotion is checked
+    /// before its pools, and its state before its stock.
+    pub fn obstacles(&self, conditions: Conditions) -> impl Iterator<Item = Obstacle<'a>> {
+        let now = conditions.now;
+        let terms: &'a Terms = &self.view.promotion.terms;
+        let is_rate_zero =
+            terms.rate.map_or(conditions.is_default_rate_zero, |rate| rate.attempts == 0);
 
-            promotion.check_on_sale(&channel, waits, now)?;
-            check_stock(view)?;
-            pools.iter().try_for_each(|pool| {
-                let pool = pool.as_ref().ok_or(Code::PromotionNotFound)?;
-                pool.promotion.check_on_sale(&channel, false, now)?;
-                check_stock(pool)
-            })
-        };
+        // A pool's rate limit does not apply to the grabs of its members.
+        let in_pools = terms.pools.iter().zip(self.pools.iter()).flat_map(move |(id, &pool)| {
+            let causes = pool.into_iter().flat_map(move |pool| pool.causes(false, now));
+            let purged = pool.is_none().then_some(Cause::Purged);
+            causes.chain(purged).map(move |cause| Obstacle { cause, pool: Some(id) })
+        });
 
-        let list = promotion.terms.waiting_list;
-        let waiting = view.waiting.0.unwrap_or(0);
+        let without_pool = |cause| Obstacle { cause, pool: None };
+        let in_node = conditions.is_unavailable.then_some(Cause::Unavailable);
+        let own = self.own.causes(is_rate_zero, now);
+        own.map(without_pool).chain(in_pools).chain(in_node.map(without_pool))
+    }
+
+    pub fn availability(&self, conditions: Conditions) -> Availability {
+        let list = self.view.promotion.terms.waiting_list;
+        let waiting = self.view.waiting.0.unwrap_or(0);
+
+        let mut first = None;
+        let mut accepts_waiting = list.is_some_and(|list| waiting < list.max);
+        let mut has_draw = false;
+        let mut has_stock = true;
+        for Obstacle { cause, pool } in self.obstacles(conditions) {
+            first.get_or_insert(cause);
+            match cause {
+                Cause::DrawPending { .. } if pool.is_none() => has_draw = true,
+                Cause::SoldOut => has_stock = false,
+                Cause::Kept | Cause::Unavailable => {}
+                _ => accepts_waiting = false,
+            }
+        }
+
         Availability {
-            rejection: check(false).err(),
-            is_list_open: list.is_some_and(|list| waiting < list.max) && check(true).is_ok(),
+            cause: first,
+            is_list_open: accepts_waiting && !conditions.is_unavailable,
+            has_sale_price: matches!(first, None | Some(Cause::Unavailable))
+                || has_draw && accepts_waiting && has_stock,
         }
     }
 }

@@ -5,13 +5,13 @@ use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
 use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, CommandResult, Refusal};
+use qiang_engine::command::{Basis, Code, CommandResult, Refusal};
 use qiang_engine::limits::{KEPT_POOLS_SCAN_BUDGET, PURGE_BUDGET, PURGE_SCAN_BUDGET};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
-use qiang_engine::{Command, Replica, Shard, ShardIndex, UnixMs};
+use qiang_engine::{Command, FlowRecord, Replica, Shard, ShardIndex, UnixMs, protocol};
 
 use crate::driver::{Driver, Schedule, reloaded};
 use crate::plans::{stated_version, statement, write};
@@ -327,6 +327,44 @@ fn a_pool_is_kept_until_its_last_member_is_purged() {
     decide_and_purge(&mut leader, &[delete("adult")]);
     decide_and_purge(&mut leader, &[]);
     assert!(leader.published.is_empty());
+}
+
+/// A leader whose promotions `adult` and `child` name the pool `hall`, which an older release has
+/// purged.
+fn leader_with_purged_pool() -> Driver {
+    let mut leader = Driver::leader(Schedule::Serial);
+    let sale = [create("hall", 5), create_member("adult", "hall"), create_member("child", "hall")];
+    decide_and_purge(&mut leader, &sale);
+
+    let hall = promotion_id("hall");
+    let mut replica = reloaded(leader.replica(), 1);
+    let shard = replica.shard_mut(shard_of(&hall).shard_index());
+    let promotion = Box::new(shard.promotion(&hall).unwrap().clone());
+    shard.apply(&FlowRecord::PromotionForgotten { promotion, at: UnixMs(1_000) }).unwrap();
+    Driver::leader_from(1, reloaded(&replica, 1), Schedule::Serial)
+}
+
+#[test]
+fn the_id_of_a_purged_pool_is_refused_until_its_members_are_deleted() {
+    let mut leader = leader_with_purged_pool();
+    let mut create_hall_after = |others: &[Command], protocol_version| {
+        let context = DecisionContext { protocol_version, ..DecisionContext::at(UnixMs(1_000)) };
+        let commands = [others, &[create("hall", 9)]].concat();
+        leader.propose(&commands, context, Retention::of(60_000));
+        match leader.commit().pop().unwrap() {
+            Ok(_) => None,
+            Err(Refusal::Rejected(rejection)) => Some((rejection.code, rejection.basis)),
+            Err(other) => panic!("{other:?}"),
+        }
+    };
+    let refused = |basis| Some((Code::PromotionInUse, basis));
+    let naming =
+        |ids: &[&str]| refused(Basis::Members(ids.iter().map(|id| promotion_id(id)).collect()));
+
+    assert_eq!(create_hall_after(&[], protocol::POOL_DETAILS - 1), refused(Basis::NoOrder));
+    assert_eq!(create_hall_after(&[], protocol::NEWEST), naming(&["adult", "child"]));
+    assert_eq!(create_hall_after(&[delete("child")], protocol::NEWEST), naming(&["adult"]));
+    assert_eq!(create_hall_after(&[delete("adult")], protocol::NEWEST), None);
 }
 
 #[test]

@@ -223,6 +223,11 @@ impl ClusterConfig {
         self.channels.iter().filter_map(|name| name.parse().ok()).collect()
     }
 
+    /// Whether the default rate limit allows no attempts.
+    pub fn is_rate_zero(&self) -> bool {
+        self.rate.is_some_and(|rate| rate.attempts == 0)
+    }
+
     /// The limit of grabs in flight per node. It is lowered while degraded, and is at least 1.
     pub fn effective_grab_concurrency(&self) -> u64 {
         let configured = u64::from(self.grab_concurrency);

@@ -54,7 +54,8 @@ pub(crate) enum PromoCommand {
     /// Change a promotion
     #[command(after_help = "Example:\n  qiang promo update A --add-quantity 50\n  \
         qiang promo update A --per-pin 3 --per-ip none --ends-at +2h\n\n\
-        Other terms keep their values. Setting a later end reopens a promotion that has ended. \
+        Other terms keep their values. Setting a later end reopens a promotion that has ended, \
+        and asks first if it was called off. \
         A negative --add-quantity alone removes its unsold units, and it stays ended.")]
     Update(Box<UpdateArgs>),
     /// Stop a promotion: refuse grabs until it is resumed
@@ -193,6 +194,7 @@ async fn update(
         if current["state"] == "ended" && current["remaining"].as_u64() > Some(0) {
             shown::print_reopened_units(args.promotion.as_str());
         }
+        shown::ask_about_reopening(&current, prompt)?;
     }
     shown::ask_about(args.promotion.as_str(), &change, Some(&before), prompt)?;
 

@@ -275,6 +275,13 @@ class Promotion(Model):
     #: Only in the response to a creation or a change: the pools that keep the promotion from selling, if any
     #: do.
     pool_warnings: tuple[PoolWarning, ...] = dataclasses.field(default=(), compare=False)
+    #: When it was called off. Only while it is `ended`.
+    called_off_at: datetime | None = dataclasses.field(default=None, compare=False)
+    #: Whether a grab of one unit would be granted, as in its availability. A member of a pool lacks this field
+    #: until an upgrade is complete.
+    buyable: bool | None = dataclasses.field(default=None, compare=False)
+    #: The error code that such a grab would get. Null if `buyable`.
+    reason: str | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -294,11 +301,12 @@ class Availability(Model):
     #: The smallest remainder of the promotion and its pools.
     available: int | None = None
     _: dataclasses.KW_ONLY
-    #: Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it.
+    #: Whether a grab of one unit would be granted, unless a purchase limit or a rate limit above 0 refuses it.
     buyable: bool | None = dataclasses.field(default=None, compare=False)
     #: The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`,
-    #: `stopped`, `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool
-    #: was purged. In a stale response, `unavailable` unless one of these applies. Null if `buyable`.
+    #: `stopped`, `deleted`, `channel_closed`, `draw_pending`, `sold_out`, `rate_limited` if the rate limit is
+    #: 0, or `promotion_not_found` if a pool was purged. In a stale response, `unavailable` unless one of these
+    #: applies. Null if `buyable`.
     reason: str | None = dataclasses.field(default=None, compare=False)
     #: Whether a grab with `wait` can join the waiting list or enter the draw.
     waiting_list_open: bool | None = dataclasses.field(default=None, compare=False)

@@ -171,6 +171,8 @@ pub enum Basis {
     WithOrder(Box<Basis>, Box<Order>),
     /// The SKU that the promotion does not have. Since protocol 20.
     Sku(SkuId),
+    /// Up to ten of the promotions that name a purged pool. Since protocol 21.
+    Members(Vec<PromotionId>),
 }
 
 /// The business rule that refused a command.
@@ -263,7 +265,8 @@ pub enum Code {
     /// A change with `keep_price` is not a one-for-one swap of paid units. Since protocol 15.
     UnevenSwap,
     /// The promotion cannot be discarded, because it has had an order or is a pool of another
-    /// promotion. Since protocol 16.
+    /// promotion. Or it cannot be created, because its id is that of a purged pool with members.
+    /// Since protocol 16.
     PromotionInUse,
     /// Too few nodes have disk space for more orders. Since protocol 16.
     DiskFull,

@@ -19,7 +19,7 @@ impl PromotionSearch {
     pub fn matches(&self, promotion: &Promotion) -> bool {
         let terms = &promotion.terms;
         let start = promotion.created_at.max(terms.starts_at.unwrap_or_default());
-        let end = terms.ends_at.or(promotion.closed.map(|(_, at)| at));
+        let end = terms.ends_at.into_iter().chain(promotion.closed.map(|(_, at)| at)).min();
 
         let lasts_until = |from| start >= from || end.is_none_or(|end| end > from);
         let skus = terms.sku_ids.iter().map(String::as_str);

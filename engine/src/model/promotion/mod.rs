@@ -17,6 +17,7 @@ use crate::limits::{
     IPV6_PREFIX_DEFAULT, PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX,
     TERMS_OVERHEAD_BYTES, WINDOW_MS_DEFAULT,
 };
+use crate::model::availability::Source;
 use crate::model::money::Revenue;
 use crate::model::waiting_list::{Draw, Kept, WaitingList};
 use crate::protocol;
@@ -309,6 +310,7 @@ pub struct Promotion {
     /// The payments and refunds of its buyers.
     pub revenue: Revenue,
     /// When it was last called off after it had run out. `closed` cannot show such a call-off.
+    /// Readers show [`Promotion::call_off_time`].
     pub called_off_at: Option<UnixMs>,
 }
 
@@ -354,6 +356,18 @@ impl Promotion {
         self.has_run_out(now) && !is_called_off
     }
 
+    /// When an ended promotion was called off: before its end time, or after it.
+    pub fn call_off_time(&self) -> Option<UnixMs> {
+        let Some((CloseReason::Ended, ended_at)) = self.closed else {
+            return None;
+        };
+
+        if self.terms.ends_at.is_none_or(|end| ended_at < end) {
+            return Some(ended_at);
+        }
+        self.called_off_at.filter(|at| *at >= ended_at)
+    }
+
     /// The state at `now`, given the lowest remaining stock among its pools.
     pub fn state_with_pools(&self, pool_remaining: Option<u64>, now: UnixMs) -> PromotionState {
         match self.state(now) {
@@ -376,6 +390,11 @@ impl Promotion {
             None if self.counters.remaining == 0 => PromotionState::SoldOut,
             None => PromotionState::Active,
         }
+    }
+
+    /// Whether it has this pool, and can still sell or be reopened.
+    pub fn may_take_from(&self, pool: &PromotionId) -> bool {
+        self.terms.pools.contains(pool) && !matches!(self.closed, Some((CloseReason::Deleted, _)))
     }
 
     /// Whether its revenue may lack payments.
@@ -405,6 +424,8 @@ pub struct PromotionView {
     /// The units that are kept for waiting orders, if any are. Only reads report them, because the
     /// lists are served after the commands of a batch.
     pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
+    /// Its pools in order, if it has any. A purged pool is `None`.
+    pub pools: Since<{ protocol::POOL_DETAILS }, Vec<Option<Source>>>,
 }
 
 impl PromotionView {

@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - Updates are published in the order in which they were created, or withdrawn newest first.
-//! - Only a promotion's counters and revenue can change without a new version.
+//! - Only a promotion's counters, revenue and `called_off_at` can change without a new version.
 //! - If a promotion has no uncommitted change, its published version and remaining quantity are at
 //!   least as new as those that any client has seen.
 
@@ -133,8 +133,8 @@ pub struct ViewUpdate {
 enum UpdateKind {
     /// Only the counters and the number of waiting orders have changed.
     Counters(Counters, u32),
-    /// A new promotion, or one whose version or revenue changed. The field holds the previously
-    /// published promotion, if any.
+    /// A new promotion, or one in which more than the counters changed. The field holds the
+    /// previously published promotion, if any.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
     /// The kept units have changed.
@@ -248,6 +248,7 @@ impl PublishedPromotion {
             waiting: Since(self.waiting()),
             pool_remaining: Since(None),
             kept: Since(self.kept()),
+            pools: Since(None),
         }
     }
 
@@ -419,7 +420,8 @@ impl Shard {
             (Some(promotion), Some(old))
                 if old.generation == generation
                     && old.promotion.version == promotion.version
-                    && old.promotion.revenue == promotion.revenue =>
+                    && old.promotion.revenue == promotion.revenue
+                    && old.promotion.called_off_at == promotion.called_off_at =>
             {
                 (old.clone(), UpdateKind::Counters(promotion.counters, waiting))
             }

@@ -58,6 +58,7 @@ pub(super) fn answer(purged: &Promotion) -> Answer {
         waiting: Since(purged.terms.waiting_list.map(|_| 0)),
         pool_remaining: Since(None),
         kept: Since(None),
+        pools: Since(None),
     };
     Answer::Promotion { view: Box::new(view), created: false }
 }

@@ -34,7 +34,7 @@ pub(super) fn decide(
 ) -> Result<Decision, Rejection> {
     let shard = shards.shard(shard_index);
     let rules = PromotionRules::of(shard);
-    let respond = |answer| Ok(Decision::Answer(shards.complete(answer)));
+    let respond = |answer| Ok(Decision::Answer(shards.with_pools(answer, context)));
 
     let decided = match command {
         Command::CreatePromotion { promotion_id, quantity, terms } => {
@@ -97,6 +97,9 @@ pub(super) fn decide(
 
     match decided? {
         PromotionDecision::Record(record) => {
+            if let FlowRecord::PromotionCreated { promotion } = &record {
+                PoolRules::of(shards).check_no_members(&promotion.id, context)?;
+            }
             if let Some((member, pools)) = new_pools(command) {
                 PoolRules::of(shards).check_pools(member, pools)?;
             }

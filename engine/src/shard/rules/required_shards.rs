@@ -93,8 +93,15 @@ impl<'a> ShardSet<'a> {
                 return self.named_shards(Some(self.shard_index_of(promotion_id)), command);
             }
 
-            Command::CreatePromotion { promotion_id, .. }
-            | Command::ChangePromotion { promotion_id, .. }
+            Command::CreatePromotion { promotion_id, .. } => {
+                let shard = sent_to.unwrap_or_default();
+                let pools = PoolRules::of(self);
+                ShardMask::of(shard)
+                    | pools.shards_of_pools(shard, promotion_id)
+                    | pools.shards_of_members(promotion_id)
+            }
+
+            Command::ChangePromotion { promotion_id, .. }
             | Command::StopPromotion { promotion_id, .. }
             | Command::DeletePromotion { promotion_id }
             | Command::EndPromotion { promotion_id }

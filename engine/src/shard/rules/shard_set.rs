@@ -16,10 +16,8 @@ use smallvec::SmallVec;
 use super::plans;
 use super::rollback::Cancel;
 use super::settle::RefusedLines;
-use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use super::{discard, promotions};
-use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::log::record::FlowRecord;
 use crate::model::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
@@ -210,12 +208,13 @@ impl<'a> ShardSet<'a> {
             FlowRecord::OrderReplaced(replaced) => &replaced.after.order_id,
 
             _ => {
-                return self.complete(match records {
+                let answer = match records {
                     [_, (_, FlowRecord::PromotionForgotten { promotion, .. }), ..] => {
                         discard::answer(promotion)
                     }
                     _ => shard.answer(record, context),
-                });
+                };
+                return self.with_pools(self.complete(answer), context);
             }
         };
 
@@ -224,7 +223,7 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// Completes a response with data from other shards: a grant's prices, and the stock of pools.
+    /// Completes a grant with its prices, which may be on other shards.
     pub(crate) fn complete(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
@@ -234,22 +233,29 @@ impl<'a> ShardSet<'a> {
             listed_prices(items.iter().map(price))
         };
 
-        match &mut answer {
-            Answer::Granted(granted) => {
-                granted.prices = prices(&granted.order_id, &granted.items);
-            }
-            Answer::Promotion { view, .. } => {
-                view.pool_remaining = Since(PoolRules::of(self).pool_remaining(&view.promotion));
-            }
-            Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
-                for view in views {
-                    view.pool_remaining =
-                        Since(PoolRules::of(self).pool_remaining(&view.promotion));
-                }
-            }
-            _ => {}
+        if let Answer::Granted(granted) = &mut answer {
+            granted.prices = prices(&granted.order_id, &granted.items);
         }
+        answer
+    }
 
+    /// Completes the promotions in a response with their pools, which may be on other shards.
+    pub(super) fn with_pools(&self, mut answer: Answer, context: &DecisionContext) -> Answer {
+        let views = match &mut answer {
+            Answer::Promotion { view, .. } => std::slice::from_mut(&mut **view),
+            Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => views,
+            _ => return answer,
+        };
+
+        let pool = |id: &PromotionId| {
+            let shard = self.shard_of(id);
+            shard.promotions.number_of(id).map(|number| shard.view_with_kept(number, context))
+        };
+        for view in views {
+            let pools: Vec<_> = view.promotion.terms.pools.iter().map(pool).collect();
+            view.set_pools(&pools);
+            view.limit_to_protocol(context.protocol_version);
+        }
         answer
     }
 }

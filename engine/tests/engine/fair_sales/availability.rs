@@ -1,12 +1,12 @@
 //! The availability of a promotion predicts what the rules decide about a grab.
 
-use qiang_engine::availability::Availability;
+use qiang_engine::availability::{Cause, Conditions, Sources};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, GrabOptions};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
-use qiang_engine::{Answer, Command, PromotionId};
+use qiang_engine::{Answer, Command, PromotionId, protocol};
 
 use super::coverage::Coverage;
 use super::steps::KEY_NAMES;
@@ -25,7 +25,15 @@ pub fn check(
     let pool = |id| leader.published.get(id).map(|pool| pool.view(0));
     let pools: Vec<_> = promotion.terms.pools.iter().map(pool).collect();
     let waiting = published.waiting().unwrap_or(0);
-    let shown = Availability::of(&published.view(0), &pools, None, context.now);
+    let conditions = Conditions {
+        now: context.now,
+        is_default_rate_zero: context.default_rate.is_some_and(|rate| rate.attempts == 0),
+        is_unavailable: false,
+    };
+    let on_channel =
+        |channel| Sources::on_channel(&published.view(0), &pools, channel).availability(conditions);
+    let shown = on_channel(None);
+    let rejection = shown.cause.and_then(Cause::rejection);
     let mut kept = pools.iter().flatten().filter_map(|pool| pool.kept.0.as_ref());
     seen.note_if(kept.any(|kept| kept.promotion_id != *id), "kept_by_another_list");
 
@@ -36,6 +44,10 @@ pub fn check(
         panic!("{read:?}");
     };
     assert_eq!(view.kept.0, published.kept());
+    let read_availability = Sources::of(&view).map(|sources| sources.availability(conditions));
+    let has_pools = !pools.is_empty();
+    let is_complete = !has_pools || context.protocol_version >= protocol::POOL_DETAILS;
+    assert_eq!(read_availability, is_complete.then_some(shown));
     // A new leader computes the kept units from nothing.
     assert_eq!(restarted.published[id].kept(), published.kept(), "{id}");
     let decide_on_each_channel = |wait| -> Vec<Option<Code>> {
@@ -47,22 +59,25 @@ pub fn check(
         promotion.terms.channels.iter().map(decide).collect()
     };
     let [plain, waits] = [false, true].map(decide_on_each_channel);
+    if shown.cause == Some(Cause::ZeroRate) {
+        let mut all = plain.iter().chain(&waits);
+        assert!(all.all(Option::is_some) && !shown.is_list_open, "{plain:?} {waits:?}");
+    }
     let mut all = plain.iter().chain(&waits);
     if all.any(|code| matches!(code, Some(Code::RateLimited { .. }))) {
         return;
     }
     // If a pool shares no channel, a grab may first meet the units that a strict list keeps.
-    let is_kept = shown.rejection == Some(Code::ChannelClosed)
+    let is_kept = rejection == Some(Code::ChannelClosed)
         && (promotion.terms.waiting_list).is_some_and(|list| list.strict && waiting > 0);
-    assert!(is_kept || plain.contains(&shown.rejection), "{shown:?}: {plain:?}");
-    assert_eq!(shown.rejection.is_none(), plain.contains(&None));
+    assert!(is_kept || plain.contains(&rejection), "{shown:?}: {plain:?}");
+    assert_eq!(rejection.is_none(), plain.contains(&None));
     for (channel, decided) in promotion.terms.channels.iter().zip(&plain) {
-        let shown = Availability::of(&published.view(0), &pools, Some(channel), context.now);
-        assert_eq!(shown.rejection.is_none(), decided.is_none(), "{channel:?}");
+        assert_eq!(on_channel(Some(channel)).cause.is_none(), decided.is_none(), "{channel:?}");
     }
     let has_room = (promotion.terms.waiting_list).is_some_and(|list| waiting < list.max);
     assert_eq!(shown.is_list_open, has_room && waits.contains(&None));
-    let is_pools_fault = shown.rejection == Some(Code::Stopped) && !promotion.stopped;
+    let is_pools_fault = rejection == Some(Code::Stopped) && !promotion.stopped;
     seen.note_if(is_pools_fault, "unavailable_because_of_a_pool");
 }
 

@@ -297,7 +297,7 @@ impl Model {
         let sale = &self.sales[promotion_id];
         let paid = |order: &SubOrder| matches!(order.state, OrderState::Confirmed { .. });
         let waiting_orders = u32::try_from(self.waiting_orders(promotion_id).len()).unwrap();
-        PromotionView {
+        let mut view = PromotionView {
             promotion: Promotion {
                 id: promotion_id.clone(),
                 terms: Arc::new(sale.terms.clone()),
@@ -320,9 +320,15 @@ impl Model {
             },
             attempts: self.attempts(promotion_id, context),
             waiting: Since(sale.terms.waiting_list.map(|_| waiting_orders)),
-            pool_remaining: Since(self.pool_remaining(promotion_id)),
+            pool_remaining: Since(None),
             kept: Since(None),
-        }
+            pools: Since(None),
+        };
+
+        let pool = |id| self.sales.contains_key(id).then(|| self.view(id, context));
+        view.set_pools(&sale.terms.pools.iter().map(pool).collect::<Vec<_>>());
+        view.limit_to_protocol(context.protocol_version);
+        PromotionView { pool_remaining: Since(self.pool_remaining(promotion_id)), ..view }
     }
 
     pub(super) fn view_answer(

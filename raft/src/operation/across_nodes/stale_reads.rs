@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use qiang_engine::codec::Since;
-use qiang_engine::promotion::Promotion;
+use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::waiting_list::Kept;
 use qiang_engine::{PromotionId, protocol};
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,20 @@ pub struct StaleRead {
     pub pool_remaining: Since<{ protocol::FAIR_SALES }, u64>,
     /// The units that are kept for waiting entries, if any are.
     pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
+}
+
+impl StaleRead {
+    /// The view of the promotion, without its attempts, which only the leader counts.
+    pub fn view(&self) -> Option<PromotionView> {
+        Some(PromotionView {
+            promotion: self.promotion.clone()?,
+            attempts: 0,
+            waiting: self.waiting.clone(),
+            pool_remaining: self.pool_remaining.clone(),
+            kept: self.kept.clone(),
+            pools: Since(None),
+        })
+    }
 }
 
 /// Reads promotions from the read view of a replica. The sequencer is not involved.

@@ -165,7 +165,10 @@ impl EarlyResponder {
         let view = self.read_view.with_promotion(promotion_id, |published| {
             published.view(published.attempts().at(published.terms(), &context))
         });
-        let view = view.map(|view| self.read_view.with_pools(view));
+        let mut view = view.map(|view| self.read_view.with_pools(view));
+        if let Some(view) = &mut view {
+            view.limit_to_protocol(context.protocol_version);
+        }
 
         // A promotion's waiting list and pools are read in separate steps. The results are
         // consistent only if no entry was published between those steps.

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
 use fxhash::FxBuildHasher;
-use qiang_engine::codec::Since;
 use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
@@ -184,7 +183,7 @@ impl ReadView {
         self.with_promotion(promotion_id, PublishedPromotion::promotion)
     }
 
-    /// A promotion with its waiting entries and its pools' stock, but without its attempts. The
+    /// A promotion with its waiting entries and its pools, but without its attempts. The
     /// parts are read one after another, so they may stem from different log entries.
     pub fn view(&self, promotion_id: &PromotionId) -> Option<PromotionView> {
         Some(self.with_pools(self.view_without_pools(promotion_id)?))
@@ -217,11 +216,16 @@ impl ReadView {
         self.by_pool.find(pools, after, limit)
     }
 
-    /// Adds the pools' stock to a view. It must not be called inside [`ReadView::with_promotion`],
+    /// Adds the pools to a view. It must not be called inside [`ReadView::with_promotion`],
     /// which holds a lock.
     pub(crate) fn with_pools(&self, mut view: PromotionView) -> PromotionView {
-        view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+        view.set_pools(&self.pools_of(&view.promotion));
         view
+    }
+
+    /// A promotion's pools in order. A purged pool is `None`.
+    pub fn pools_of(&self, promotion: &Promotion) -> Vec<Option<PromotionView>> {
+        promotion.terms.pools.iter().map(|pool| self.view_without_pools(pool)).collect()
     }
 
     /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.

@@ -6,15 +6,13 @@
 
 use std::sync::Arc;
 
-use qiang_engine::availability::Availability;
-use qiang_engine::command::Code;
+use qiang_engine::availability::{Availability, Cause, Conditions, Sources};
 use qiang_engine::promotion::{Channel, Price, PromotionState, PromotionView, Terms};
-use qiang_engine::{PromotionId, Rejection, UnixMs};
+use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 
-use super::promotion_view::current_price;
+use super::promotion_view::{current_price, error_code};
 use super::time::Time;
-use crate::Problem;
 
 /// How much a reader may learn about sales.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,17 +106,15 @@ impl AvailabilityView {
         mut view: PromotionView,
         pools: &[Option<PromotionView>],
         channel: Option<Channel>,
-        now: UnixMs,
+        conditions: Conditions,
         disclosure: Disclosure,
     ) -> Self {
-        // The pools were read after the promotion, and may have changed in between. Compute
-        // `pool_remaining` from them, so that it agrees with the availability.
-        let remaining = |pool: &Option<PromotionView>| {
-            pool.as_ref().map_or(0, |pool| pool.promotion.counters.remaining)
-        };
-        view.pool_remaining.0 = pools.iter().map(remaining).min();
+        // The pools were read after the promotion, and may have changed in between. The view's
+        // stock must agree with the availability.
+        view.set_pools(pools);
 
-        let availability = Availability::of(&view, pools, channel, now);
+        let now = conditions.now;
+        let availability = Sources::on_channel(&view, pools, channel).availability(conditions);
         let is_revealed = disclosure.reveals(&view, pools, now);
         let capped = |count: u64| count.min(disclosure.count_max);
         let state = view.state(now);
@@ -157,7 +153,11 @@ impl AvailabilityView {
     /// Turns the last view of a promotion that no longer exists into that of a deleted one.
     pub fn mark_deleted(&mut self) {
         self.state = PromotionState::Deleted;
-        self.availability = Availability { rejection: Some(Code::Deleted), is_list_open: false };
+        self.availability = Availability {
+            cause: Some(Cause::Deleted),
+            is_list_open: false,
+            has_sale_price: false,
+        };
     }
 
     pub fn promotion_id(&self) -> &PromotionId {
@@ -178,28 +178,17 @@ impl AvailabilityView {
         &self.terms
     }
 
-    /// Whether a new buyer can get the sale price: at once, or by entering the draw.
-    fn has_sale_price(&self) -> bool {
-        match self.availability.rejection {
-            None => true,
-            Some(Code::DrawPending) => {
-                self.availability.is_list_open && self.state == PromotionState::Active
-            }
-            Some(_) => false,
-        }
-    }
-
     pub fn json(&self) -> AvailabilityJson<'_> {
         let terms = &*self.terms;
-        let (price_state, current_price_cents) = current_price(terms, self.has_sale_price());
+        let (price_state, current_price_cents) =
+            current_price(terms, self.availability.has_sale_price);
 
         // A promotion without an original price stores its sale price in both amounts.
         let sale_cents = terms.price.as_ref().map(|price| price.promotion_cents);
         let is_secret = !self.is_revealed && current_price_cents == sale_cents;
 
-        let error_code = |code| Problem::from(Rejection::new(code, None)).code();
-        let reason =
-            self.availability.rejection.map(error_code).or(self.is_stale.then_some("unavailable"));
+        let cause = self.availability.cause.or(self.is_stale.then_some(Cause::Unavailable));
+        let reason = cause.map(error_code);
 
         AvailabilityJson {
             promotion_id: &self.promotion_id,

@@ -6,15 +6,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use qiang_engine::availability::{Cause, Conditions, Obstacle, Sources};
 use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::{Draw, Kept, WaitingList};
-use qiang_engine::{PromotionId, UnixMs};
+use qiang_engine::{PromotionId, Rejection, UnixMs};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Text;
 use super::money_json::RevenueJson;
 use super::time::Time;
+use crate::Problem;
 use crate::hex::HexBytes;
 
 /// The terms of a promotion, as shown in promotions and in flows.
@@ -246,6 +248,10 @@ pub struct PromotionJson<'a> {
     #[serde(flatten)]
     pub revenue: RevenueJson<'a>,
     pub state: Text<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub called_off_at: Option<Time>,
+    #[serde(flatten)]
+    pub buying: Option<BuyingJson<'a>>,
     pub price_state: Text<'a>,
     pub current_price_cents: Option<u64>,
     pub shard: u16,
@@ -253,8 +259,67 @@ pub struct PromotionJson<'a> {
     pub created_at: Time,
 }
 
+/// Whether anyone can buy, and why not.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BuyingJson<'a> {
+    pub buyable: bool,
+    /// The code of the first obstacle.
+    pub reason: Option<Text<'a>>,
+    pub obstacles: Vec<ObstacleJson<'a>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ObstacleJson<'a> {
+    pub code: Text<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Text<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<Time>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
+}
+
+impl<'a> From<Obstacle<'a>> for ObstacleJson<'a> {
+    fn from(Obstacle { cause, pool }: Obstacle<'a>) -> Self {
+        ObstacleJson {
+            code: error_code(cause).into(),
+            pool: pool.map(|id| id.as_str().into()),
+            until: match cause {
+                Cause::NotStarted { until } | Cause::DrawPending { until } => Some(Time(until)),
+                _ => None,
+            },
+            kept: cause == Cause::Kept,
+        }
+    }
+}
+
 impl<'a> PromotionJson<'a> {
-    /// Builds the view, with the promotion's state at `now`.
+    /// Builds the view that a node serves, which also says whether anyone can buy.
+    pub fn live(view: &'a PromotionView, conditions: Conditions) -> Self {
+        let stored = Self::new(view, conditions.now);
+        let Some(sources) = Sources::of(view) else {
+            return stored;
+        };
+
+        let availability = sources.availability(conditions);
+        let (price_state, current_price_cents) =
+            current_price(&view.promotion.terms, availability.has_sale_price);
+        let buying = BuyingJson {
+            buyable: availability.cause.is_none(),
+            reason: availability.cause.map(|cause| error_code(cause).into()),
+            obstacles: sources.obstacles(conditions).map(ObstacleJson::from).collect(),
+        };
+
+        PromotionJson {
+            buying: Some(buying),
+            price_state: price_state.into(),
+            current_price_cents,
+            ..stored
+        }
+    }
+
+    /// Builds the view of the stored promotion alone, with its state at `now`. The price follows
+    /// that state.
     pub fn new(view: &'a PromotionView, now: UnixMs) -> Self {
         let promotion = &view.promotion;
         let terms = &*promotion.terms;
@@ -280,6 +345,8 @@ impl<'a> PromotionJson<'a> {
             confirmed: counters.confirmed,
             revenue: RevenueJson::of(promotion),
             state: state.as_str().into(),
+            called_off_at: promotion.call_off_time().map(Time),
+            buying: None,
             price_state: price_state.into(),
             current_price_cents,
             shard: shard_of(&promotion.id).0,
@@ -287,6 +354,12 @@ impl<'a> PromotionJson<'a> {
             created_at: Time(promotion.created_at),
         }
     }
+}
+
+/// The error code that a grab gets.
+pub(super) fn error_code(cause: Cause) -> &'static str {
+    let rejected = |code| Problem::from(Rejection::new(code, None));
+    cause.rejection().map_or_else(Problem::unavailable, rejected).code()
 }
 
 /// Which price applies, and its amount in cents.
@@ -336,11 +409,13 @@ mod tests {
             waiting: Since(None),
             pool_remaining: Since(None),
             kept: Since(None),
+            pools: Since(None),
         }
     }
 
     fn to_json(view: &PromotionView, now: u64) -> Value {
-        serde_json::to_value(PromotionJson::new(view, UnixMs(now))).unwrap()
+        let conditions = Conditions { now: UnixMs(now), ..Conditions::default() };
+        serde_json::to_value(PromotionJson::live(view, conditions)).unwrap()
     }
 
     #[test]
@@ -369,7 +444,7 @@ mod tests {
             "rate": {"window_ms": 60000, "attempts": 5}, "payment_timeout_ms": 30000, "channels": ["app", "web"],
             "price": {"original_cents": 2, "promotion_cents": 1, "currency": "CNY"},
             "original": 100, "added": -10, "remaining": 40, "available": 40, "held": 50, "attempts": 7, "granted": 50, "returned": 0,
-            "revenue": [], "revenue_incomplete": false,
+            "revenue": [], "revenue_incomplete": false, "buyable": true, "reason": null, "obstacles": [],
             "confirmed": 0, "state": "active", "price_state": "promotion", "current_price_cents": 1,
             "shard": shard_of(&PromotionId::new("A").unwrap()).0, "version": 3,
             "created_at": "1970-01-01T00:00:01.000Z",
@@ -398,6 +473,26 @@ mod tests {
                 (&to_json["state"], &to_json["price_state"], &to_json["current_price_cents"]);
             assert_eq!(seen, (&json!(state), &json!(price_state), &json!(cents)));
         }
+    }
+
+    #[test]
+    fn an_unavailable_node_sells_nothing_and_keeps_the_price() {
+        let view = view(Terms::default(), 40);
+        let conditions = Conditions { is_unavailable: true, ..Conditions::default() };
+        let shown = json!(PromotionJson::live(&view, conditions));
+        assert_eq!([&shown["reason"], &shown["price_state"]], ["unavailable", "promotion"]);
+    }
+
+    #[test]
+    fn a_member_is_not_judged_without_its_pools() {
+        let pools = vec![PromotionId::new("hall").unwrap()];
+        let mut member = view(Terms { pools, ..Terms::default() }, 40);
+        member.set_pools(&[None]);
+        let purged = json!([{"code": "promotion_not_found", "pool": "hall"}]);
+        assert_eq!(to_json(&member, 0)["obstacles"], purged);
+
+        member.limit_to_protocol(qiang_engine::protocol::POOL_DETAILS - 1);
+        assert_eq!(to_json(&member, 0).get("buyable"), None);
     }
 
     #[test]

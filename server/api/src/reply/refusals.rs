@@ -1,7 +1,7 @@
 //! Maps the engine's refusals to the API's status codes and error codes.
 
 use qiang_engine::command::{Basis, Code};
-use qiang_engine::limits::{ITEMS_MAX, ORDER_LINES_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use qiang_engine::limits::{ITEMS_MAX, MEMBERS_NAMED_MAX, ORDER_LINES_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use qiang_engine::money::Cents;
 use qiang_engine::order::Order;
 use qiang_engine::promotion::Channel;
@@ -38,6 +38,7 @@ impl From<Rejection> for Problem {
         let problem = match &basis {
             Basis::Key(key) => of_key(code, name, key),
             Basis::Sku(sku_id) => sku_mismatch(name, &format!("the SKU {sku_id}")),
+            Basis::Members(members) => purged_pool(name, members),
             Basis::UnknownChannel(channel) => return unknown_channel(channel),
             Basis::SoldOut => sold_out_and_rate_limited(name),
             Basis::Order(_) if code == Code::OrderMismatch && !name.is_empty() => not_an_item(name),
@@ -53,7 +54,10 @@ impl From<Rejection> for Problem {
         };
 
         let problem = match basis {
-            Basis::NoOrder | Basis::UnknownChannel(_) | Basis::WithOrder(..) => problem,
+            Basis::NoOrder
+            | Basis::Members(_)
+            | Basis::UnknownChannel(_)
+            | Basis::WithOrder(..) => problem,
             Basis::Total(total) => problem
                 .with_member("total_cents", &Cents::from(total.cents).shown())
                 .with_member("currency", &total.currency.as_str()),
@@ -66,6 +70,18 @@ impl From<Rejection> for Problem {
 
         problem.about(promotion_id)
     }
+}
+
+/// The problem of a create whose id other promotions name as their pool.
+#[cold]
+fn purged_pool(pool: &str, members: &[PromotionId]) -> Problem {
+    let names: Vec<&str> = members.iter().map(PromotionId::as_str).collect();
+    let more = if names.len() < MEMBERS_NAMED_MAX { "" } else { ", …" };
+    let detail = format!(
+        "{pool} is the id of a purged pool, whose members would sell the new promotion's stock: choose another id, or delete the members ({}{more})",
+        names.join(", ")
+    );
+    Problem::new(409, "promotion_in_use", "Promotion is in use", detail)
 }
 
 /// The problem of a grab with `replace`, or of a confirm with items, whose order exists.
@@ -301,7 +317,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         }
         Code::PromotionInUse => {
             let detail = about(
-                "it has had an order or is a pool of another promotion, so it cannot be discarded",
+                "it has had an order or is a pool of another promotion, so its id cannot be freed or reused",
             );
             Problem::new(409, "promotion_in_use", "Promotion is in use", detail)
         }

@@ -47,9 +47,6 @@ pub struct SnapshotPromotionJson<'a> {
     /// not been written yet.
     #[serde(default)]
     pub revenue_counted: bool,
-    /// When it was last called off after its end time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub called_off_at: Option<Time>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -145,7 +142,6 @@ pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) 
         closed_at: promotion.closed.map(|(_, at)| Time(at)),
         created_terms: (&*promotion.created_terms).into(),
         revenue_counted: promotion.revenue.is_counted(),
-        called_off_at: promotion.called_off_at.map(Time),
     };
 
     write_line(&line, out)

@@ -5,7 +5,8 @@ use std::time::Instant;
 use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::batch_body::parse_requests;
-use qiang_engine::{Answer, UnixMs};
+use qiang_engine::Answer;
+use qiang_engine::availability::Conditions;
 
 use super::ServerContext;
 use super::sale::{result_bytes, success_status, write_answer};
@@ -30,7 +31,7 @@ pub(crate) async fn serve(
     out.extend_from_slice(b"{\"results\":[");
 
     let encode = |result| {
-        write_result(result, || context.service.now(), &mut out);
+        write_result(result, || context.service.conditions(), &mut out);
         out.push(b',');
     };
     context.sale.serve(trace, started_at, SaleList::Mixed, requests.into(), encode).await?;
@@ -41,10 +42,14 @@ pub(crate) async fn serve(
 }
 
 /// Appends one result of a batch.
-fn write_result(result: Result<Answer, Problem>, now: impl FnOnce() -> UnixMs, out: &mut Vec<u8>) {
+fn write_result(
+    result: Result<Answer, Problem>,
+    conditions: impl FnOnce() -> Conditions,
+    out: &mut Vec<u8>,
+) {
     let start = out.len();
     out.extend_from_slice(SUCCESS_START);
-    match result.and_then(|answer| write_answer(&answer, now, out)) {
+    match result.and_then(|answer| write_answer(&answer, conditions, out)) {
         Ok(label) => {
             // Replace the answer's opening brace, so that its fields continue this object.
             let end = start + SUCCESS_START.len();
@@ -66,7 +71,7 @@ mod tests {
     use qiang_engine::codec::Since;
     use qiang_engine::command::Granted;
     use qiang_engine::order::{GrantedItem, Prices};
-    use qiang_engine::{OrderId, PromotionId};
+    use qiang_engine::{OrderId, PromotionId, UnixMs};
     use serde_json::Value;
 
     #[test]
@@ -82,14 +87,14 @@ mod tests {
             current: Since(None),
         };
         let mut out = Vec::new();
-        write_result(Ok(Answer::Granted(granted)), || UnixMs(0), &mut out);
+        write_result(Ok(Answer::Granted(granted)), Conditions::default, &mut out);
         let read: Value = serde_json::from_slice(&out).unwrap();
         assert_eq!(
             (&read["status"], &read["order_id"], &read["replayed"]),
             (&200.into(), &"o-1".into(), &true.into())
         );
         out.clear();
-        write_result(Err(Problem::outcome_unknown()), || UnixMs(0), &mut out);
+        write_result(Err(Problem::outcome_unknown()), Conditions::default, &mut out);
         let read: Value = serde_json::from_slice(&out).unwrap();
         assert_eq!((&read["status"], &read["code"]), (&504.into(), &"outcome_unknown".into()));
     }

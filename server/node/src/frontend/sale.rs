@@ -17,9 +17,10 @@ use qiang_api::request::query::{Query, path_id};
 use qiang_api::request::sale_request::{Operation, SaleRequest};
 use qiang_api::request::settle_body::parse_settle;
 use qiang_api::{Problem, Route};
+use qiang_engine::availability::Conditions;
 use qiang_engine::command::{Code, Rejection};
 use qiang_engine::order::{Order, OrderState};
-use qiang_engine::{Answer, Command, OrderId, UnixMs};
+use qiang_engine::{Answer, Command, OrderId};
 
 use super::{ApiRequest, ServerContext};
 use crate::sale::{SaleList, success_label};
@@ -154,8 +155,8 @@ pub(crate) fn reply(
     outcome: Result<Answer, Problem>,
     body: &mut Vec<u8>,
 ) -> Reply {
-    let now = || context.service.now();
-    match outcome.and_then(|answer| write_answer(&answer, now, body)) {
+    let conditions = || context.service.conditions();
+    match outcome.and_then(|answer| write_answer(&answer, conditions, body)) {
         Ok(code) => Reply { code, ..Reply::new(success_status(code), Media::Json, Bytes::new()) },
         Err(problem) => {
             problem.write(body);
@@ -170,7 +171,7 @@ pub(crate) fn reply(
 /// The answer has no JSON view. Nothing was appended.
 pub(crate) fn write_answer(
     answer: &Answer,
-    now: impl FnOnce() -> UnixMs,
+    conditions: impl FnOnce() -> Conditions,
     out: &mut Vec<u8>,
 ) -> Result<&'static str, Problem> {
     match answer {
@@ -182,7 +183,7 @@ pub(crate) fn write_answer(
         Answer::Waiting(waiting) => write_json(&WaitingJson::from(waiting), out),
         Answer::Order(order) => write_json(&order_json(order)?, out),
         Answer::Settled(settlement) => write_json(&SettlementJson::from(&**settlement), out),
-        Answer::Promotion { view, .. } => write_json(&PromotionJson::new(view, now()), out),
+        Answer::Promotion { view, .. } => write_json(&PromotionJson::live(view, conditions()), out),
         _ => return Err(Problem::outcome_unknown()),
     }
     Ok(success_label(answer))

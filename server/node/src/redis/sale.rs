@@ -233,11 +233,10 @@ impl RedisFormat {
         scratch: &mut Vec<u8>,
         replies: &mut Replies,
     ) -> Result<&'static str, Problem> {
-        let now = || context.service.now();
         match &self.shape {
             ReplyShape::Json => outcome.and_then(|answer| {
                 scratch.clear();
-                let label = write_answer(&answer, now, scratch)?;
+                let label = write_answer(&answer, || context.service.conditions(), scratch)?;
                 replies.bulk(scratch);
                 Ok(label)
             }),
@@ -252,7 +251,7 @@ impl RedisFormat {
             }),
 
             ReplyShape::Hash { kind, fields, protocol } => {
-                counters::hash_of(outcome.as_ref(), *kind, now()).map(|hash| {
+                counters::hash_of(outcome.as_ref(), *kind, context.service.now()).map(|hash| {
                     replies.protocol = *protocol;
                     fields.write(hash, replies);
                     "ok"

@@ -121,7 +121,7 @@ fn read_page(
     }
 
     let next = if ids.next().is_some() { last } else { None };
-    SalesPage { sales, next, is_stale: false, now: storefront.now }
+    SalesPage { sales, next, is_stale: false, now: storefront.now() }
 }
 
 /// `None` if no SKU lists the promotion.
@@ -132,7 +132,7 @@ fn list_sale(
     is_current: bool,
 ) -> Option<ListedSale> {
     let terms = view.terms();
-    let now = storefront.now;
+    let now = storefront.now();
     // The record that closes a promotion is written shortly after its end time.
     if !view.is_on_channel() || terms.ends_at.is_some_and(|end| end <= now) {
         return None;
@@ -157,7 +157,7 @@ fn has_sale_before(
     starts_at: UnixMs,
 ) -> bool {
     let selection = SkuSelection::Current {
-        now: storefront.now,
+        now: storefront.now(),
         starts_by: UnixMs(starts_at.0 - 1),
         limit: PROMOTIONS_PER_SKU_MAX,
     };
@@ -168,6 +168,6 @@ fn has_sale_before(
     ids.iter()
         .rev()
         .filter_map(|id| storefront.one_in(replica, id))
-        .take_while(|view| view.terms().starts_at > Some(storefront.now))
+        .take_while(|view| view.terms().starts_at > Some(storefront.now()))
         .any(|view| view.is_on_channel())
 }

@@ -8,8 +8,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures::future::join_all;
 use qiang_api::request::offer::Offer;
-use qiang_engine::command::{Code, PlanCommand};
+use qiang_engine::command::{Basis, Code, PlanCommand};
 use qiang_engine::ids::PlanName;
+use qiang_engine::limits::MEMBERS_NAMED_MAX;
 use qiang_engine::plan::PlannedPromotion;
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
 use qiang_engine::routing::shard_of;
@@ -118,7 +119,33 @@ impl Service {
         let mut found = self.find(reads.collect()).await;
 
         let pools = pools.into_iter().zip(found.split_off(offers.len()));
-        predict(offers, &found, &pools.collect())
+        let mut outcomes = predict(offers, &found, &pools.collect());
+
+        for (offer, outcome) in offers.iter().zip(&mut outcomes) {
+            if *outcome == Ok(Imported::Valid) {
+                *outcome = self.check_no_members(&offer.promotion_id).map(|()| Imported::Valid);
+            }
+        }
+        outcomes
+    }
+
+    /// Predicts the refusal of a new promotion whose id is that of a purged pool. No promotion can
+    /// join such a pool, so the local replica knows all its members.
+    fn check_no_members(&self, id: &PromotionId) -> Result<(), Refusal> {
+        let replica = self.read_view();
+        let members: Vec<PromotionId> = replica
+            .members_of(&BTreeSet::from([id.clone()]), None, usize::MAX)
+            .into_iter()
+            .filter(|member| replica.get(member).is_some_and(|member| member.may_take_from(id)))
+            .take(MEMBERS_NAMED_MAX)
+            .collect();
+
+        // A replica that still has the pool has not applied the latest discards.
+        if members.is_empty() || replica.get(id).is_some() {
+            return Ok(());
+        }
+        let rejection = Rejection::new(Code::PromotionInUse, Some(id.clone()));
+        Err(Refusal::Rejected(Rejection { basis: Basis::Members(members), ..rejection }))
     }
 
     /// The existing promotion with the id of each offer.

@@ -70,6 +70,8 @@ struct Shared {
     config: RwLock<Arc<DecodedConfig>>,
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
+    /// Cached because every product page reads it.
+    is_default_rate_zero: AtomicBool,
     request_timeout: Duration,
     has_outage: AtomicBool,
     listings: ListingCache,
@@ -108,6 +110,7 @@ impl Shared {
 
         let grabs_max = newest.document.effective_grab_concurrency();
         self.grabs_max.store(grabs_max, Ordering::Relaxed);
+        self.is_default_rate_zero.store(newest.document.is_rate_zero(), Ordering::Relaxed);
         *config = newest.clone();
         newest
     }
@@ -144,6 +147,7 @@ impl Service {
         let config = newest_config(&node);
         let shared = Shared {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
+            is_default_rate_zero: AtomicBool::new(config.document.is_rate_zero()),
             config: RwLock::new(Arc::new(config)),
             request_timeout,
             has_outage: AtomicBool::new(false),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
 use qiang_api::request::availability_query::{AvailabilityQuery, LIST_PARAMETERS_MAX};
+use qiang_engine::availability::Conditions;
 use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{PromotionId, Refusal, UnixMs};
 use qiang_raft::{LeaderContact, ReadView, SkuLookup, SkuSelection};
@@ -137,13 +138,22 @@ pub(crate) struct Storefront<'a> {
     service: &'a Service,
     disclosure: Disclosure,
     channel: Option<Channel>,
-    pub(crate) now: UnixMs,
+    conditions: Conditions,
 }
 
 impl Service {
     /// Starts reading availabilities as they are now.
     pub(crate) fn storefront(&self, disclosure: Disclosure) -> Storefront<'_> {
-        Storefront { service: self, disclosure, channel: None, now: self.now() }
+        Storefront { service: self, disclosure, channel: None, conditions: self.conditions() }
+    }
+
+    /// What decides on this node whether anyone can buy, apart from a promotion and its pools.
+    pub(crate) fn conditions(&self) -> Conditions {
+        Conditions {
+            now: self.now(),
+            is_default_rate_zero: self.shared.is_default_rate_zero.load(Ordering::Relaxed),
+            is_unavailable: false,
+        }
     }
 
     /// How many availability requests this node has passed on to the leader.
@@ -153,6 +163,10 @@ impl Service {
 }
 
 impl Storefront<'_> {
+    pub(crate) fn now(self) -> UnixMs {
+        self.conditions.now
+    }
+
     /// Reads for buyers on this channel, instead of on any.
     pub(crate) fn on_channel(self, channel: Option<Channel>) -> Self {
         Self { channel, ..self }
@@ -208,13 +222,7 @@ impl Storefront<'_> {
     /// Reads a promotion from `replica`, however recent that is.
     pub(crate) fn one_in(self, replica: &ReadView, id: &PromotionId) -> Option<AvailabilityView> {
         let view = replica.view_without_pools(id)?;
-        let pools: Vec<_> = view
-            .promotion
-            .terms
-            .pools
-            .iter()
-            .map(|pool| replica.view_without_pools(pool))
-            .collect();
+        let pools = replica.pools_of(&view.promotion);
         self.disclose(view, &pools)
     }
 
@@ -225,7 +233,8 @@ impl Storefront<'_> {
         view: PromotionView,
         pools: &[Option<PromotionView>],
     ) -> Option<AvailabilityView> {
-        let view = AvailabilityView::new(view, pools, self.channel, self.now, self.disclosure);
+        let view =
+            AvailabilityView::new(view, pools, self.channel, self.conditions, self.disclosure);
         (view.is_revealed() || !self.disclosure.hides_unrevealed).then_some(view)
     }
 
@@ -243,14 +252,14 @@ impl Storefront<'_> {
         for (id, sku_positions) in matches {
             entries.extend(self.one_in(replica, &id).map(|view| (view, sku_positions)));
         }
-        AvailabilityList::new(entries, query, self.now)
+        AvailabilityList::new(entries, query, self.now())
     }
 
     /// The promotions of a SKU that the reader may find. `None` if it may find none.
     fn selection(self) -> Option<SkuSelection> {
         self.disclosure.preview_ms.map(|_| SkuSelection::Current {
-            now: self.now,
-            starts_by: self.disclosure.horizon(self.now),
+            now: self.now(),
+            starts_by: self.disclosure.horizon(self.now()),
             limit: PROMOTIONS_PER_SKU_MAX,
         })
     }
@@ -310,7 +319,7 @@ impl Storefront<'_> {
         let reads: Vec<_> = matches.iter().map(|(id, _)| self.one_on_leader(id)).collect();
         let views = try_join_all(reads).await?.into_iter().zip(&matches);
         let entries = views.filter_map(|(view, (_, sku_positions))| Some((view?, *sku_positions)));
-        Ok(AvailabilityList::new(entries.collect(), query, self.now))
+        Ok(AvailabilityList::new(entries.collect(), query, self.now()))
     }
 
     async fn one_on_leader(self, id: &PromotionId) -> Result<Option<AvailabilityView>, Refusal> {

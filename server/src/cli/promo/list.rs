@@ -137,11 +137,10 @@ fn start_of(promotion: &PromotionJson<'_>) -> Timestamp {
 
 fn runs_on(promotion: &PromotionJson<'_>, day: Date, zone: &TimeZone) -> bool {
     let first_day = zone.to_datetime(start_of(promotion)).date();
-    let goes_on = match promotion.terms.ends_at {
-        Some(end) => zone.to_datetime(end.timestamp()) > day.at(0, 0, 0, 0),
-        // A promotion that was called off has no recorded end time.
-        None => promotion.state != "ended" || first_day == day,
-    };
+    let ends = [promotion.terms.ends_at, promotion.called_off_at];
+    let end = ends.into_iter().flatten().map(Time::timestamp).min();
+    let goes_on =
+        first_day == day || end.is_none_or(|end| zone.to_datetime(end) > day.at(0, 0, 0, 0));
     promotion.state != "deleted" && first_day <= day && goes_on
 }
 

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_api::reply::money_json::{RevenueJson, TotalJson};
 use qiang_api::reply::pool_warning::PoolWarning;
-use qiang_api::reply::promotion_view::PromotionJson;
+use qiang_api::reply::promotion_view::{ObstacleJson, PromotionJson};
 use qiang_api::reply::time::Time;
 use qiang_programs::client::Received;
 use qiang_programs::program::Failure;
@@ -26,10 +26,12 @@ use crate::cli::output::Output;
 use crate::cli::values::Prompt;
 
 /// The fields of a promotion in display order.
-const MEMBERS: [&str; 33] = [
+const MEMBERS: [&str; 36] = [
     "promotion_id",
     "title",
     "state",
+    "buyable",
+    "reason",
     "original",
     "remaining",
     "available",
@@ -41,6 +43,7 @@ const MEMBERS: [&str; 33] = [
     "attempts",
     "starts_at",
     "ends_at",
+    "called_off_at",
     "waiting_list",
     "draw",
     "pools",
@@ -75,6 +78,14 @@ pub(super) fn print(
         json["draw"]["at"] = when(Some(draw.at.timestamp())).into();
     }
 
+    if let Some(at) = view.called_off_at {
+        json["called_off_at"] = when(Some(at.timestamp())).into();
+    }
+    if let Some(buying) = view.buying.as_ref().filter(|buying| !buying.buyable) {
+        let obstacles: Vec<String> = buying.obstacles.iter().map(obstacle).collect();
+        json["reason"] = obstacles.join(", ").into();
+    }
+
     json["revenue"] = revenue(&view.revenue, paid_and_refunded).into();
     json["current_price"] = Value::Null;
     if let Some(price) = &terms.price {
@@ -86,11 +97,20 @@ pub(super) fn print(
     if let Some(fields) = json.as_object_mut() {
         fields.remove("revenue_incomplete");
         fields.remove("current_price_cents");
+        fields.remove("obstacles");
         fields.remove("warnings");
         fields.remove("pool_warnings");
     }
 
     out.members(&json, &MEMBERS)
+}
+
+/// Formats an obstacle, such as `stopped (pool hall)`.
+fn obstacle(ObstacleJson { code, pool, .. }: &ObstacleJson<'_>) -> String {
+    match pool {
+        Some(pool) => format!("{code} (pool {pool})"),
+        None => code.to_string(),
+    }
 }
 
 /// The text of a code in `warnings`.
@@ -202,6 +222,16 @@ pub(super) fn print_reopened_units(id: &str) {
         "note: this reopens {id}. If your shop has taken back the unsold units, set them aside \
          again first"
     )));
+}
+
+/// Asks before a later end puts a `promotion` that was called off on sale again.
+pub(super) fn ask_about_reopening(promotion: &Value, prompt: Prompt) -> Result<(), Failure> {
+    let Some(at) = time_of(&promotion["called_off_at"]) else {
+        return Ok(());
+    };
+
+    let id = cell(&promotion["promotion_id"]);
+    prompt.confirm(&format!("Promotion {id} was called off at {}. Reopen it?", when(Some(at))))
 }
 
 /// Asks a person to confirm the likely mistakes in a request `body`, and a script only the costly

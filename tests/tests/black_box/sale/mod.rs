@@ -1,6 +1,8 @@
 //! The business rules: promotions, grabs, carts, orders, deadlines and flows.
 
 mod batches;
+mod buyable;
+mod called_off;
 mod carts;
 mod changes;
 mod channels;

@@ -7,12 +7,14 @@
 
 use super::view::{ShardStock, Stock};
 use crate::ids::{PromotionId, ShardIndex};
-use crate::model::command::{Code, Command, Rejection};
+use crate::limits::MEMBERS_NAMED_MAX;
+use crate::model::command::{Basis, Code, Command, Rejection};
 use crate::model::order::pool::PoolLink;
 use crate::model::promotion::Promotion;
-use crate::shard::ShardMask;
+use crate::protocol;
 use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::{DecisionContext, ShardMask};
 
 /// If more than this many members of a pool have waiting orders, a grab requires all shards. That
 /// many members occupy a large share of the shards anyway.
@@ -72,12 +74,41 @@ impl<'a> PoolRules<'a> {
         Ok(())
     }
 
+    /// Checks that a new promotion does not become the pool of others. Older releases purged pools
+    /// that still had members. It needs the [`PoolRules::shards_of_members`].
+    pub(crate) fn check_no_members(
+        self,
+        id: &PromotionId,
+        context: &DecisionContext,
+    ) -> Result<(), Rejection> {
+        let mut members: Vec<PromotionId> = self
+            .stock
+            .included_shards()
+            .filter(|(_, shard)| shard.promotions.has_member_of(id))
+            .flat_map(|(_, shard)| shard.promotions.iter())
+            .filter(|(_, promotion)| promotion.may_take_from(id))
+            .map(|(_, promotion)| promotion.id.clone())
+            .collect();
+        if members.is_empty() {
+            return Ok(());
+        }
+
+        members.sort_unstable();
+        members.truncate(MEMBERS_NAMED_MAX);
+        let may_name = context.protocol_version >= protocol::POOL_DETAILS;
+        let basis = if may_name { Basis::Members(members) } else { Basis::NoOrder };
+        Err(Rejection { basis, ..Rejection::new(Code::PromotionInUse, Some(id.clone())) })
+    }
+
+    /// The shards with promotions that name this pool. It needs all shards.
+    pub(crate) fn shards_of_members(self, id: &PromotionId) -> ShardMask {
+        let has_member = |index: &ShardIndex| self.stock.shard(*index).promotions.has_member_of(id);
+        self.stock.shard_indexes().filter(has_member).collect()
+    }
+
     /// Whether a promotion has members. It needs all shards.
     pub(crate) fn is_pool(self, id: &PromotionId) -> bool {
-        self.stock
-            .shard_indexes()
-            .map(|index| self.stock.shard(index))
-            .any(|shard| shard.promotions.has_member_of(id))
+        self.shards_of_members(id) != ShardMask::NONE
     }
 
     /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.

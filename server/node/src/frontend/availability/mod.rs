@@ -133,7 +133,7 @@ impl<'a> AvailabilityRequest<'a> {
     }
 
     fn reply_one(&self, view: &AvailabilityView, body: &mut Vec<u8>) -> Reply {
-        let time = write_time(self.storefront.now);
+        let time = write_time(self.storefront.now());
         let tag = Encoded::with(view, self.is_public, |encoded| {
             body.extend_from_slice(&encoded.fields);
             encoded.entity_tag.clone()
@@ -148,7 +148,7 @@ impl<'a> AvailabilityRequest<'a> {
         list: &AvailabilityList,
         body: &mut Vec<u8>,
     ) -> Reply {
-        let time = write_time(self.storefront.now);
+        let time = write_time(self.storefront.now());
         let mut fingerprint = Fingerprint::default().then(1 + u128::from(list.is_stale));
 
         body.extend_from_slice(b"{\"promotions\":[");

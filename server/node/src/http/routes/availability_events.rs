@@ -2,8 +2,9 @@
 //! shows, whatever has caused a change.
 //!
 //! One task produces the events of all open promotions, for all subscribers. It looks at a
-//! promotion only when the promotion or one of its pools has changed, started or ended. A
-//! subscriber that names a few promotions looks at those itself, because they may be closed.
+//! promotion only when the promotion or one of its pools has changed, started or ended, or
+//! when the node's conditions have changed. A subscriber that names a few promotions looks at those
+//! itself, because they may be closed.
 //!
 //! Invariant: a slow subscriber may miss intermediate changes, but gets the latest availability of
 //! each promotion. Nothing is sent while the replica is behind.
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use qiang_api::reply::availability_view::{AvailabilityJson, AvailabilityView, Disclosure};
 use qiang_api::reply::streamed::{Block, send_text};
 use qiang_api::reply::time::Time;
+use qiang_engine::availability::Conditions;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
@@ -87,6 +89,8 @@ struct Producer {
     /// The promotions without a first event. They wait for the changes of the others, so that a
     /// large import does not delay a sell-out.
     unreported: BTreeSet<PromotionId>,
+    /// Those of the last round, without their time.
+    conditions: Conditions,
 }
 
 impl Producer {
@@ -99,7 +103,12 @@ impl Producer {
     ) {
         let started_at = Instant::now();
         let replica = service.read_view();
-        let changed = tracker.take(service, Reader::Availability);
+        let mut changed = tracker.take(service, Reader::Availability);
+        let conditions = Conditions { now: UnixMs(0), ..service.conditions() };
+        if std::mem::replace(&mut self.conditions, conditions) != conditions {
+            changed = None;
+        }
+
         let ids = changed.unwrap_or_else(|| {
             self.views.0.keys().cloned().chain(replica.open_ids_after(None)).collect()
         });

@@ -42,7 +42,7 @@ pub(crate) fn get(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult
             .collect(),
         expiry_hold: context.service.node().expiry_hold().map(expiry_hold_view),
         awaits_take_over: context.service.node().take_over() == TakeOver::Awaited,
-        default_rate_is_zero: config.document.rate.is_some_and(|rate| rate.attempts == 0),
+        default_rate_is_zero: config.document.is_rate_zero(),
     };
     Ok(Reply::json(200, &token))
 }

@@ -11,6 +11,7 @@ use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::snapshot_lines::{
     SnapshotHeadJson, SnapshotOrderJson, SnapshotPromotionJson,
 };
+use qiang_api::reply::time::Time;
 use serde::de::DeserializeOwned;
 
 use super::money::revenue_of;
@@ -113,6 +114,9 @@ fn promotion_row(
         None
     };
 
+    // `closed_at` already shows a call-off before the end.
+    let is_after_end = |at: &Time| view.terms.ends_at.is_some_and(|end| end.0 <= at.0);
+
     PromotionRow {
         promotion_id: view.promotion_id.to_string(),
         shard: view.shard,
@@ -126,7 +130,7 @@ fn promotion_row(
         stopped: Some(line.stopped),
         closed: line.closed.map(String::from),
         closed_at: line.closed_at.map(time_column),
-        called_off_at: line.called_off_at.map(time_column),
+        called_off_at: view.called_off_at.filter(is_after_end).map(time_column),
         created_at: Some(time_column(view.created_at)),
         counted_from: cursor,
         version: Some(view.version),

@@ -14,6 +14,8 @@ const SHARED: &[&str] = &[
     "state",
     "remaining",
     "available",
+    "buyable",
+    "reason",
     "price_state",
     "current_price_cents",
     "price",
@@ -36,14 +38,8 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         expected["total_quantity"] = json!(units.iter().sum::<i64>());
         expected["stale"] = json!(false);
         let mut found = read(&sale.node, id);
-        // The promotion's own price follows only its state. A page also considers its pools.
-        let is_in_draw = found["reason"] == "draw_pending" && found["waiting_list_open"] == true;
-        if found["buyable"] == false && !is_in_draw {
-            expected["price_state"] = json!("original");
-            expected["current_price_cents"] = promotion["price"]["original_cents"].clone();
-        }
         check_listed(sale, promotion, &found, report);
-        remove(&mut found, &["server_time", "buyable", "reason", "waiting_list_open"]);
+        remove(&mut found, &["server_time", "waiting_list_open"]);
         report.compare("availability", id, &expected, &found);
 
         let path = format!("/v1/promotions/{id}?consistency=stale");

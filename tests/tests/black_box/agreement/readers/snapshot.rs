@@ -8,15 +8,8 @@ use crate::agreement::sale::Sale;
 use crate::agreement::state::{ById, State, list, remove, replicated, text};
 
 /// What a snapshot has in addition to the API's promotions, orders and items.
-const PROMOTION_EXTRAS: &[&str] = &[
-    "type",
-    "stopped",
-    "closed",
-    "closed_at",
-    "created_terms",
-    "revenue_counted",
-    "called_off_at",
-];
+const PROMOTION_EXTRAS: &[&str] =
+    &["type", "stopped", "closed", "closed_at", "created_terms", "revenue_counted"];
 const ORDER_EXTRAS: &[&str] = &[
     "type",
     "granted_pin",
@@ -44,6 +37,17 @@ pub fn read(node: &Client) -> State {
         all.insert(text(id).to_owned(), replicated(line.clone()));
     }
     state
+}
+
+/// A snapshot does not say whether anyone can buy, and its prices follow the state alone.
+fn as_stored(live: &Value) -> Value {
+    let mut promotion = live.clone();
+    remove(&mut promotion, &["buyable", "reason", "obstacles"]);
+    if live["state"] == "active" {
+        promotion["price_state"] = json!("promotion");
+        promotion["current_price_cents"] = live["price"]["promotion_cents"].clone();
+    }
+    promotion
 }
 
 pub fn check(sale: &Sale, state: &State, report: &mut Report) {
@@ -77,6 +81,8 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         // A snapshot has no positions.
         order["position"] = json!(state.orders.get(id).map(|order| &order["position"]));
     }
-    report.compare_all("snapshot", "promotions", &state.promotions, &found.promotions);
+    let stored: ById =
+        state.promotions.iter().map(|(id, live)| (id.clone(), as_stored(live))).collect();
+    report.compare_all("snapshot", "promotions", &stored, &found.promotions);
     report.compare_all("snapshot", "orders", &state.orders, &found.orders);
 }

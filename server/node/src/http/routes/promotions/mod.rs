@@ -117,9 +117,10 @@ async fn show_written(
     warnings: Vec<Warning>,
 ) -> Reply {
     // The state is that of the write, however long it takes to read the pools.
-    let now = context.service.now();
+    let conditions = context.service.conditions();
     let pool_warnings = pool_warnings::of_written(&context.service, &view.promotion).await;
-    let shape = WrittenJson { promotion: PromotionJson::new(view, now), warnings, pool_warnings };
+    let shape =
+        WrittenJson { promotion: PromotionJson::live(view, conditions), warnings, pool_warnings };
     Reply::json(status, &shape)
 }
 
@@ -128,26 +129,21 @@ async fn show_written(
 pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = context
-        .service
-        .node()
-        .replica()
-        .stale_promotion(&promotion_id)
-        .await
-        .ok_or_else(Problem::unavailable)?;
-    let promotion = stale.promotion.ok_or_else(unknown)?;
+    let replica = context.service.node().replica();
+    let read =
+        async |id: &PromotionId| replica.stale_promotion(id).await.ok_or_else(Problem::unavailable);
 
-    // Only the leader counts attempts.
-    let view = PromotionView {
-        promotion,
-        attempts: 0,
-        waiting: stale.waiting,
-        pool_remaining: stale.pool_remaining,
-        kept: stale.kept,
-    };
+    let stale = read(&promotion_id).await?;
+    let mut view = stale.view().ok_or_else(unknown)?;
+
+    let mut pools = Vec::new();
+    for pool in &view.promotion.terms.pools {
+        pools.push(read(pool).await?.view());
+    }
+    view.set_pools(&pools);
 
     let shape = StalePromotionJson {
-        promotion: PromotionJson::new(&view, context.service.now()),
+        promotion: PromotionJson::live(&view, context.service.conditions()),
         stale: StaleJson {
             applied_index: stale.applied_index,
             lag_entries: stale.lag_entries,
@@ -231,7 +227,7 @@ pub(crate) async fn call_off(
 
     let called_off = context.service.call_off(&promotion_id, refund, request.by()).await?;
     let body = CallOffProgressJson {
-        promotion: PromotionJson::new(&called_off.view, context.service.now()),
+        promotion: PromotionJson::live(&called_off.view, context.service.conditions()),
         done: called_off.is_done,
     };
     Ok(Reply::json(200, &body))
@@ -277,9 +273,9 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
     let has_more = views.len() > count_fitting;
     views.truncate(count_fitting);
 
-    let now = context.service.now();
+    let conditions = context.service.conditions();
     let page = PromotionsPage {
-        promotions: views.iter().map(|view| PromotionJson::new(view, now)).collect(),
+        promotions: views.iter().map(|view| PromotionJson::live(view, conditions)).collect(),
         next: if has_more {
             views.last().map(|view| view.promotion.id.to_string())
         } else {
@@ -302,7 +298,7 @@ fn count_fitting(views: &[PromotionView]) -> usize {
 
 async fn run(context: &ServerContext, promotion_id: &PromotionId, command: Command) -> ApiResult {
     let (view, _) = context.service.promotion(promotion_id, command).await?;
-    let promotion = PromotionJson::new(&view, context.service.now());
+    let promotion = PromotionJson::live(&view, context.service.conditions());
     Ok(Reply::json(200, &promotion))
 }
 

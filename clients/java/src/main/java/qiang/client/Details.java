@@ -1125,6 +1125,36 @@ public final class Details {
             return state();
         }
 
+        /** When it was called off. Only while it is <code>ended</code>. */
+        public Instant calledOffAt() {
+            return json.time("called_off_at");
+        }
+
+        public Instant getCalledOffAt() {
+            return calledOffAt();
+        }
+
+        /**
+         * Whether a grab of one unit would be granted, as in its availability. A member of a pool lacks this
+         * field until an upgrade is complete.
+         */
+        public Boolean buyable() {
+            return json.flagOrNull("buyable");
+        }
+
+        public Boolean getBuyable() {
+            return buyable();
+        }
+
+        /** The error code that such a grab would get. Null if <code>buyable</code>. */
+        public String reason() {
+            return json.string("reason");
+        }
+
+        public String getReason() {
+            return reason();
+        }
+
         public String priceState() {
             return json.string("price_state");
         }
@@ -1347,7 +1377,10 @@ public final class Details {
             return available();
         }
 
-        /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it. */
+        /**
+         * Whether a grab of one unit would be granted, unless a purchase limit or a rate limit above 0 refuses
+         * it.
+         */
         public Boolean buyable() {
             return json.flagOrNull("buyable");
         }
@@ -1359,9 +1392,9 @@ public final class Details {
         /**
          * The error code that such a grab would get from the promotion or a pool: <code>not_started</code>,
          * <code>ended</code>, <code>stopped</code>, <code>deleted</code>, <code>channel_closed</code>,
-         * <code>draw_pending</code>, <code>sold_out</code>, or <code>promotion_not_found</code> if a pool was
-         * purged. In a stale response, <code>unavailable</code> unless one of these applies. Null if
-         * <code>buyable</code>.
+         * <code>draw_pending</code>, <code>sold_out</code>, <code>rate_limited</code> if the rate limit is 0,
+         * or <code>promotion_not_found</code> if a pool was purged. In a stale response,
+         * <code>unavailable</code> unless one of these applies. Null if <code>buyable</code>.
          */
         public String reason() {
             return json.string("reason");

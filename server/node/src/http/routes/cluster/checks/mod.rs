@@ -3,6 +3,7 @@
 //!
 //! Invariant: a check passes only if it has seen that all is well. It changes nothing.
 
+mod blocked;
 mod comparison;
 mod findings;
 mod nodes;

@@ -338,7 +338,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
         found.fail("degraded lowers all limits", "Run `qiang config set degraded=false`");
     }
 
-    if config.rate.is_some_and(|rate| rate.attempts == 0) {
+    if config.is_rate_zero() {
         found.fail(
             "the default rate limit is 0, so every sale without its own refuses all grabs",
             "Run `qiang config set rate=null`",

@@ -1,5 +1,5 @@
-//! The check of the coming promotions, and of the prices of the running ones. It includes the hints
-//! of the console's calendar.
+//! The check of the coming promotions, and of the prices and pools of the running ones. It includes
+//! the hints of the console's calendar.
 //!
 //! Invariant: a mistake in a running promotion is only a warning, so it changes no exit code.
 
@@ -15,6 +15,7 @@ use qiang_engine::{PromotionId, Refusal, UnixMs};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
+use super::blocked::Blocked;
 use super::comparison::Comparison;
 use super::findings::{Findings, list};
 use crate::http::routes::promotions::pool_warnings::{self, Pools};
@@ -55,6 +56,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
     let now = service.now();
     let mut sales_by_warning: BTreeMap<Warning, Vec<String>> = BTreeMap::new();
     let mut late_pools = Vec::new();
+    let mut blocked = Blocked::new(service.conditions());
     for (view, others) in coming.iter().zip(overlapping) {
         let id = &view.promotion.id;
         if view.promotion.stopped {
@@ -67,6 +69,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             continue;
         }
 
+        blocked.add_coming(view);
         if view.available() == 0 {
             let remedy = "Add stock to it or to its pools";
             found.fail(format!("{id} has no units to sell"), remedy);
@@ -106,7 +109,8 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         tokio::task::consume_budget().await;
     }
 
-    let comparison = add_started(service, comparison, &mut sales_by_warning).await;
+    let comparison = add_started(service, comparison, &mut sales_by_warning, &mut blocked).await;
+    blocked.report(found);
 
     // A missing limit is often intended, so it comes last.
     let unlimited = sales_by_warning.remove(&Warning::NoLimitPerPin);
@@ -128,7 +132,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
 }
 
 /// Names one or more sales as the subject of a warning, whose verb is singular.
-fn subject(sales: &[String]) -> String {
+pub(super) fn subject(sales: &[String]) -> String {
     let names = list(sales.iter().map(String::as_str)).unwrap_or_default();
     if sales.len() > 1 { format!("each of {names}") } else { names }
 }
@@ -166,11 +170,12 @@ async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Compariso
 }
 
 /// Adds the running promotions and one page of the ended ones to the comparison, and the mistakes
-/// in the running sales' prices to `sales_by_warning`.
+/// in the running sales to `sales_by_warning` and `blocked`.
 async fn add_started(
     service: &Service,
     mut comparison: Comparison,
     sales_by_warning: &mut BTreeMap<Warning, Vec<String>>,
+    blocked: &mut Blocked,
 ) -> Result<Comparison, Refusal> {
     use PromotionState::{Active, Ended, SoldOut};
 
@@ -180,6 +185,9 @@ async fn add_started(
         let promotion = &view.promotion;
         let is_active = view.state(now) == Active;
         comparison.add_open(promotion, is_active);
+        if is_active {
+            blocked.add_running(&view);
+        }
 
         // A price that is far too low sells out at once. Its unpaid units can still be sold again.
         if (is_active || promotion.counters.held > 0)

@@ -1,0 +1,74 @@
+//! A sale says when it was called off, until it is reopened.
+
+use qiang_tests::{Node, rfc3339};
+use serde_json::{Value, json};
+
+/// `called_off_at` in the view, which must equal that in the snapshot.
+#[track_caller]
+fn called_off_at(node: &Node) -> Value {
+    let shown = node.promotion_by_id("A").view()["called_off_at"].clone();
+    let snapshot = node.get("/v1/changes/snapshot?orders=false").text;
+    let line = snapshot.lines().nth(1).expect("a promotion");
+    assert_eq!(serde_json::from_str::<Value>(line).expect("JSON")["called_off_at"], shown);
+    shown
+}
+
+fn time_of_last_call_off(node: &Node) -> Value {
+    let changes = node.changes("");
+    changes.iter().rfind(|change| change["call_off"].is_object()).expect("a call-off")["at"].clone()
+}
+
+#[test]
+fn a_call_off_has_its_time_before_and_after_the_end() {
+    let mut node = Node::start();
+    let sale = node.promotion("A").with("ends_at", json!(rfc3339(7_200_000))).create();
+    node.grab("o-1", "ann").of("A", 1).granted();
+    assert_eq!(called_off_at(&node), Value::Null);
+
+    sale.call_off(false).expect(200);
+    assert_eq!(called_off_at(&node), time_of_last_call_off(&node));
+
+    sale.patch(&json!({"ends_at": null})).expect(200);
+    sale.patch(&json!({"ends_at": rfc3339(-1_000)})).expect(200);
+    assert_eq!(called_off_at(&node), Value::Null);
+
+    sale.call_off(false).expect(200);
+    let at = time_of_last_call_off(&node);
+    assert_eq!(called_off_at(&node), at);
+
+    node.kill();
+    node.restart();
+    assert_eq!(called_off_at(&node), at);
+}
+
+#[test]
+fn a_closed_sale_is_listed_with_its_revenue_only_until_it_closed() {
+    let node = Node::start();
+    let ends_at = json!(rfc3339(7_200_000));
+    let [called_off, _] = ["A", "B"]
+        .map(|id| node.promotion(id).price(900, 500).with("ends_at", ends_at.clone()).create());
+    node.grab("o-1", "ann").of("B", 1).granted();
+    node.order("o-1").pay(&[("B", 1)]).expect(200);
+    called_off.call_off(false).expect(200);
+    node.cli(&["promo", "delete", "B", "--yes"]).ok();
+
+    let since = |ms| node.get(&format!("/v1/promotions?from={}", rfc3339(ms))).expect(200);
+    let today = since(-3_600_000);
+    assert!(today["promotions"][0]["called_off_at"].is_string());
+    assert_eq!(today["promotions"][1]["revenue"][0]["paid_cents"], 500);
+    assert_eq!(since(3_600_000)["promotions"], json!([]));
+}
+
+#[test]
+fn the_command_asks_before_it_reopens_a_sale_that_was_called_off() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    let reopen = ["promo", "update", "A", "--ends-at", "+2h"];
+
+    sale.patch(&json!({"ends_at": rfc3339(-1_000)})).expect(200);
+    node.cli(&reopen).ok();
+
+    sale.call_off(false).expect(200);
+    node.cli(&reopen).fails_naming(2, &["A was called off at", "--yes"]);
+    assert_eq!(sale.state(), "ended");
+}
