@@ -171,7 +171,7 @@ caught_by_audit() {
     data=$(mktemp -d)
     : >"$data/log"
     MUTANT=$1 "$patched/debug/qiang" serve --bootstrap --data-dir "$data/node" --listen "$address" \
-        --peer-listen 127.0.0.1:27500 >"$data/log" 2>&1 &
+        --peer-listen 127.0.0.1:27500 --trust-local-processes >"$data/log" 2>&1 &
     local server=$! deadline=$((SECONDS + 60))
     # A node listens before it is ready, and qiang-load refuses a node that is not.
     until grep -q 'serving;' "$data/log" && curl -fsS --noproxy '*' -o /dev/null "http://$address/readyz"; do

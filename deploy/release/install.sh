@@ -9,7 +9,7 @@ version=$1 commit=$2
 sell() {
     local qiang=$1 node
     [[ $("$qiang" --version 2>&1) == "qiang $version"$'\n'"commit $commit"* ]]
-    "${@:2}" &
+    "${@:2}" --trust-local-processes &
     node=$!
     for _ in {1..60}; do if "$qiang" health; then break; else sleep 1; fi; done
     "$qiang" promo create tea --quantity 1

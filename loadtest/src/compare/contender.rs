@@ -122,12 +122,13 @@ impl Contender {
         let targets = match self {
             Contender::OneNodeInCallgrind => {
                 let command = callgrind::command(qiang, servers.dir());
-                nodes.push(start_one(&mut servers, env, command, &secrets)?.0);
+                nodes.push(start_one(&mut servers, env, qiang, command, &secrets)?.0);
                 vec![nodes[0].address().clone()]
             }
 
             Contender::OneNode | Contender::OneNodeViaScript | Contender::OneNodeViaCommands => {
-                let (node, redis) = start_one(&mut servers, env, Command::new(qiang), &secrets)?;
+                let command = Command::new(qiang);
+                let (node, redis) = start_one(&mut servers, env, qiang, command, &secrets)?;
                 nodes.push(node);
                 if self == Contender::OneNodeViaScript {
                     scripts_at = Some(redis);

@@ -13,11 +13,15 @@ use super::sites::build_slow_sync;
 use crate::client::{AdminClient, Credentials, TargetAddress};
 use crate::error::LoadTestError;
 
-/// Starts a single node with `command`, which runs the binary. Returns an admin client for the
+/// The flag that lets a node start without tokens.
+const TRUST_FLAG: &str = "--trust-local-processes";
+
+/// Starts a single node with `command`, which runs `binary`. Returns an admin client for the
 /// node, and its Redis address.
 pub fn start_one(
     servers: &mut Servers,
     env: &BenchEnv,
+    binary: &Path,
     mut command: Command,
     secrets: &ServerSecrets,
 ) -> Result<(AdminClient, SocketAddr), LoadTestError> {
@@ -30,7 +34,7 @@ pub fn start_one(
         .args(["--listen", &address(port).to_string()])
         .args(["--peer-listen", &address(port + 1).to_string()])
         .args(["--redis-listen", &address(port + 2).to_string()]);
-    protect(&mut command, secrets);
+    protect(&mut command, binary, secrets);
 
     servers.start(&mut command)?;
     let node = admin_client(address(port), secrets)?;
@@ -39,14 +43,22 @@ pub fn start_one(
 }
 
 /// Sets the certificate and the tokens for clients.
-fn protect(command: &mut Command, secrets: &ServerSecrets) {
+fn protect(command: &mut Command, binary: &Path, secrets: &ServerSecrets) {
     if let Some(tls) = &secrets.tls {
         command.env("QIANG_HTTP__TLS_CERTIFICATE", &tls.certificate);
         command.env("QIANG_HTTP__TLS_KEY", &tls.key);
     }
     if let Some(file) = &secrets.token_file {
         command.env("QIANG_HTTP__TOKENS", format!("@{}", file.display()));
+    } else if has_trust_flag(binary) {
+        command.arg(TRUST_FLAG);
     }
+}
+
+/// A baseline of an older release rejects the flag, and does not need it.
+fn has_trust_flag(binary: &Path) -> bool {
+    let help = Command::new(binary).args(["help", "serve"]).output();
+    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(TRUST_FLAG))
 }
 
 fn admin_client(http: SocketAddr, secrets: &ServerSecrets) -> Result<AdminClient, LoadTestError> {
@@ -131,7 +143,7 @@ pub fn start_in_two_sites(
             .arg(servers.dir().join(format!("node-{id}")))
             .env("QIANG_PEER__ADVERTISE", &advertised)
             .env("LD_PRELOAD", &slow_sync);
-        protect(&mut command, secrets);
+        protect(&mut command, binary, secrets);
         if let Some(tls) = &secrets.tls {
             command.env("QIANG_PEER__TLS_CERTIFICATE", &tls.certificate);
             command.env("QIANG_PEER__TLS_KEY", &tls.key);

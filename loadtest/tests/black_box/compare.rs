@@ -289,7 +289,7 @@ fn a_preloaded_server_is_started_once_for_all_rounds() {
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][1]["failed"], 0, "{case}");
     }
-    assert_eq!(std::fs::read_to_string(starts).unwrap(), "serve\n");
+    assert_eq!(std::fs::read_to_string(starts).unwrap(), "help\nserve\n");
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl TestNode {
         let address = format!("127.0.0.1:{}", free_port());
         let log = File::create(home.path().join("node.log")).expect("a log file");
         let child = Command::new(binary())
-            .args(["serve", "--bootstrap", "--data-dir"])
+            .args(["serve", "--bootstrap", "--trust-local-processes", "--data-dir"])
             .arg(home.path().join("data"))
             .args(["--listen", &address])
             .args(["--peer-listen", &format!("127.0.0.1:{}", free_port())])

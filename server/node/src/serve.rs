@@ -33,7 +33,7 @@ use crate::auth::{Auth, AuthError};
 use crate::fast_path::FastPath;
 use crate::frontend::{Phase, ServerContext, ServerLimits, Workers};
 use crate::service::Service;
-use crate::settings::node_config::NodeConfig;
+use crate::settings::node_config::{HttpSection, NodeConfig};
 use crate::timeline::Timeline;
 use crate::{http, redis};
 
@@ -65,6 +65,11 @@ pub enum ServeError {
         /// The address.
         address: SocketAddr,
     },
+    /// No tokens are configured, and no setting accepts the consequence.
+    #[error(
+        "no tokens are configured, so every process on this machine would be an admin, and so would every visitor of a proxy here. Create a token with `qiang token new ops --role admin --append-to FILE`, and set http.tokens = \"@FILE\" (QIANG_HTTP__TOKENS=@FILE). If every local process may be an admin, as in a trial, you can set http.trust_local_processes = true (--trust-local-processes) instead"
+    )]
+    NoTokens,
     /// Other machines can reach the peer port, which has no TLS, and the network is not trusted.
     #[error(
         "peer.listen is {address} without TLS, so anyone who reaches it could read and change all data. Set peer.tls_certificate, peer.tls_key and peer.tls_authority. If only the other nodes can reach that port, you can set peer.trusted_network = true (QIANG_PEER__TRUSTED_NETWORK=true) instead. A cluster that runs without TLS needs the latter, because nodes with and without TLS cannot connect"
@@ -109,6 +114,7 @@ impl ServeError {
         matches!(
             self,
             ServeError::NotLoopback { .. }
+                | ServeError::NoTokens
                 | ServeError::OpenPeerPort { .. }
                 | ServeError::Auth(_)
                 | ServeError::AccessLog { .. }
@@ -134,6 +140,10 @@ pub async fn run(
     workers: Workers,
 ) -> Result<(), ServeError> {
     check_peer_port(&config)?;
+    if !is_demo {
+        check_tokens(&config.http)?;
+    }
+
     let auth = Arc::new(Auth::load(&config.http)?);
     let reachable = check_reachable_address(&config, &auth)?;
     let access_log = AccessLog::open(&config.log)
@@ -224,6 +234,15 @@ fn check_peer_port(config: &NodeConfig) -> Result<(), ServeError> {
         return Ok(());
     }
     Err(ServeError::OpenPeerPort { address })
+}
+
+/// Refuses a node without tokens, unless a setting allows that. A loopback address is no
+/// protection, because a proxy need not mark the requests that it forwards.
+fn check_tokens(http: &HttpSection) -> Result<(), ServeError> {
+    if http.has_tokens() || http.trust_local_processes || http.gateway_authenticates {
+        return Ok(());
+    }
+    Err(ServeError::NoTokens)
 }
 
 /// Returns a client address that other machines can reach, with the name of its setting. Such an
@@ -381,6 +400,7 @@ fn warnings(auth: &Auth) -> Vec<String> {
 /// The errors that would prevent a start.
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
     check_peer_port(config)?;
+    check_tokens(&config.http)?;
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
     load_secrets(config)?;

@@ -441,6 +441,10 @@ impl Node {
             Some(host) => host.command(&self.program),
             None => Command::new(&self.program),
         };
+        if self.knows_trust_setting() {
+            command.env("QIANG_HTTP__TRUST_LOCAL_PROCESSES", "true");
+        }
+
         command
             .arg("serve")
             .arg("--data-dir")
@@ -471,6 +475,12 @@ impl Node {
         }
 
         command
+    }
+
+    /// Whether the binary has `http.trust_local_processes`. An older release rejects that setting.
+    fn knows_trust_setting(&self) -> bool {
+        let help = || run(Command::new(&self.program).args(["help", "serve"])).stdout;
+        self.program == binary() || help().contains("--trust-local-processes")
     }
 
     /// Waits until `/readyz` returns 200.

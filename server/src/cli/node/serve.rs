@@ -19,10 +19,13 @@ use crate::cli::machine::variables;
 use crate::cli::output::Output;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  \
+#[command(
+    after_help = "Example:\n  qiang serve --data-dir trial --bootstrap --trust-local-processes\n  \
     qiang serve --config node.toml --dc a --peers qiang.internal:7500 --expect 4\n  \
     QIANG_HTTP__LISTEN=127.0.0.1:7401 qiang serve --config node.toml --print-config\n\n\
-    Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults.")]
+    Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults."
+)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ServeArgs {
     /// The node's settings, a TOML file
     #[arg(long, value_name = "FILE")]
@@ -40,6 +43,10 @@ pub(crate) struct ServeArgs {
     /// Address of the public HTTP interface
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<String>,
+    /// Start without tokens. Every process on this machine is then an admin, and so is every
+    /// visitor of a proxy here
+    #[arg(long)]
+    trust_local_processes: bool,
     /// Address for Redis clients; without it the Redis protocol is disabled
     #[arg(long, value_name = "ADDRESS")]
     redis_listen: Option<String>,
@@ -70,7 +77,8 @@ pub(crate) struct ServeArgs {
     /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
-    /// This node belongs to `qiang demo`, so its checks expect no archiver and no sink
+    /// This node belongs to `qiang demo`, so it needs no tokens, and its checks expect no archiver
+    /// and no sink
     #[arg(long, hide = true)]
     demo: bool,
 }
@@ -161,11 +169,13 @@ impl ServeArgs {
             None => None,
         };
 
+        let trust = self.trust_local_processes.then(|| true.to_string());
         let given = [
             ("--node-id", "node.id", self.node_id.map(|id| id.to_string())),
             ("--dc", "node.dc", self.dc.clone()),
             ("--data-dir", "node.data_dir", data_dir.map(str::to_owned)),
             ("--listen", "http.listen", self.listen.clone()),
+            ("--trust-local-processes", "http.trust_local_processes", trust),
             ("--redis-listen", "redis.listen", self.redis_listen.clone()),
             ("--peer-listen", "peer.listen", self.peer_listen.clone()),
             ("--peer-advertise", "peer.advertise", self.peer_advertise.clone()),

@@ -123,7 +123,7 @@ impl NewNodeArgs {
             return format!("qiang serve --config /etc/qiang/node.toml {node_flags}");
         }
 
-        let mut words = vec!["qiang serve", node_flags.as_str()];
+        let mut words = vec!["qiang serve", node_flags.as_str(), "--trust-local-processes"];
         for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
             if let Some(value) = value {
                 words.extend([flag, value.as_str()]);

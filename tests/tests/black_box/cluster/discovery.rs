@@ -226,7 +226,7 @@ fn unusable_discovery_settings_are_named() {
         ("--peers a:1 --bootstrap", "use --expect"),
     ] {
         let mut command = Command::new(binary());
-        command.args(["serve", "--data-dir"]).arg(node.data_dir());
+        command.args(["serve", "--trust-local-processes", "--data-dir"]).arg(node.data_dir());
         run(command.args(flags.split(' '))).fails_naming(2, &[named]);
     }
     assert!(!node.data_dir().exists(), "nothing was created");

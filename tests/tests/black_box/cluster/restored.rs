@@ -277,6 +277,7 @@ fn a_restore_needs_one_of_replace_and_copy() {
     for flag in ["--replace", "--copy"] {
         let run = restore(&[flag]);
         assert_eq!(run.ok().contains("node.toml"), flag == "--replace", "{run}");
+        assert_eq!(run.stdout.contains("--trust-local-processes"), flag == "--copy", "{run}");
         assert_eq!(run.stderr.contains("take-over"), flag == "--replace", "{run}");
     }
     for flags in [&[][..], &["--replace", "--copy"]] {

@@ -54,7 +54,7 @@ test -z "$(find /etc/qiang{,/*} /var/lib/qiang* ./*.key backup.qiang -maxdepth 0
 
 # With a peer port on a trusted network, the node does not claim that it serves only this machine.
 QIANG_PEER__TRUSTED_NETWORK=true QIANG_PEER__ADVERTISE=127.0.0.1:7500 \
-    serve root qiang serve --data-dir open --peer-listen 0.0.0.0:7500 --bootstrap
+    serve root qiang serve --data-dir open --peer-listen 0.0.0.0:7500 --bootstrap --trust-local-processes
 stop
 grep -q 'the peer port is not' node.log
 test -z "$(grep 'only this machine' node.log)"

@@ -444,7 +444,7 @@ fn a_configuration_file_is_checked_and_its_unknown_keys_are_named() {
     let file = home.path().join("node.toml");
     let path = file.to_str().expect("a UTF-8 path");
 
-    let printed = qiang(&["serve", "--print-config"]);
+    let printed = qiang(&["serve", "--trust-local-processes", "--print-config"]);
     fs::write(&file, printed.ok()).expect("written");
     qiang(&["config", "check", path]).ok();
 
@@ -502,7 +502,8 @@ fn a_node_starts_from_a_configuration_file() {
 fn a_public_address_without_tokens_is_refused() {
     let node = Node::builder().flags(&["--listen", "0.0.0.0:0"]).prepare();
     let run = run(Command::new(binary())
-        .args(["serve", "--bootstrap", "--listen", "0.0.0.0:0", "--data-dir"])
+        .args(["serve", "--bootstrap", "--trust-local-processes"])
+        .args(["--listen", "0.0.0.0:0", "--data-dir"])
         .arg(node.data_dir()));
     run.fails_naming(2, &["0.0.0.0"]);
     assert!(!node.data_dir().exists(), "nothing was created");
@@ -516,6 +517,7 @@ fn a_port_that_is_taken_is_named() {
         .args([
             "serve",
             "--bootstrap",
+            "--trust-local-processes",
             "--listen",
             &node.http_address(),
             "--peer-listen",

@@ -529,6 +529,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
         &peer,
         "--join",
         join,
+        "--demo",
     ];
     let serve: Vec<String> = serve.iter().map(|word| (*word).to_owned()).collect();
     let _five = ExtraProcess::start(&serve, &demo.files().home.path().join("five.log"));

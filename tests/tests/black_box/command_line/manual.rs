@@ -171,6 +171,7 @@ fn the_cluster_api_examples_work_as_printed() {
 fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
     let sections = [
         "operations/install.md#Other systems",
+        "reference/manual-setup.md#Create the first token",
         "reference/manual-setup.md#A single node",
         "reference/manual-setup.md#Create a certificate",
         "reference/manual-setup.md#Open a node to the network",

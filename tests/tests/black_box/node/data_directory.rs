@@ -145,7 +145,8 @@ fn a_directory_of_another_node_is_refused() {
     let data_dir = path_str(node.data_dir()).to_owned();
     let other = run(Command::new(binary())
         .args(["serve", "--data-dir", &data_dir, "--node-id", "2", "--dc", "a"])
-        .args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]));
+        .args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"])
+        .arg("--trust-local-processes"));
     refused_naming(&other, &[&data_dir]);
     assert_eq!(data(node.data_dir()), before);
     node.restart();

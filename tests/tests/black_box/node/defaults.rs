@@ -9,6 +9,8 @@ use std::process::Command;
 /// A peer port beyond loopback. No test opens it.
 const OPEN_PORT: &str = "[peer]\nlisten = '192.0.2.1:7500'\n";
 
+const TRUSTS_LOCAL_PROCESSES: &str = "http.trust_local_processes = true\n";
+
 /// Runs `qiang` with these arguments, followed by the path of a file with these settings.
 #[track_caller]
 fn with_settings(arguments: &[&str], settings: &str) -> Run {
@@ -22,6 +24,31 @@ fn with_settings(arguments: &[&str], settings: &str) -> Run {
 
 fn rights(path: &Path) -> u32 {
     fs::metadata(path).expect("an existing path").mode() & 0o777
+}
+
+#[test]
+fn a_node_without_tokens_is_refused_and_learns_how_to_create_one() {
+    let packaged = include_str!("../../../../server/package/node.toml");
+    let packaged = packaged.replace("/var/lib/qiang", "qiang-data");
+    for settings in ["", &packaged] {
+        for command in [&["config", "check"][..], &["serve", "--bootstrap", "--config"]] {
+            with_settings(command, settings)
+                .fails_naming(2, &["qiang token new", "http.tokens", "trust_local_processes"]);
+        }
+    }
+}
+
+#[test]
+fn a_node_starts_with_tokens_or_if_its_operator_has_chosen_to_have_none() {
+    let distrusting = || Node::builder().env("QIANG_HTTP__TRUST_LOCAL_PROCESSES", "false");
+    for (node, status_without_token) in [
+        (distrusting().env("QIANG_HTTP__ADMIN_TOKENS", &"t".repeat(40)), 401),
+        (distrusting().env("QIANG_HTTP__GATEWAY_AUTHENTICATES", "true"), 200),
+        (distrusting().flags(&["--trust-local-processes"]), 200),
+        (distrusting().flags(&["--demo"]), 200),
+    ] {
+        assert_eq!(node.start().get("/v1/orders").status, status_without_token);
+    }
 }
 
 #[test]
@@ -46,7 +73,8 @@ fn a_peer_port_is_accepted_on_loopback_with_tls_or_on_a_trusted_network() {
     let with_tls = format!("{OPEN_PORT}{}", tls.concat());
     let trusted = format!("{OPEN_PORT}trusted_network = true\n");
     for settings in ["", &with_tls, &trusted] {
-        let checked = with_settings(&["config", "check"], settings);
+        let settings = format!("{TRUSTS_LOCAL_PROCESSES}{settings}");
+        let checked = with_settings(&["config", "check"], &settings);
         checked.ok();
         assert_eq!(checked.stderr, "");
     }

@@ -12,7 +12,8 @@ use std::time::Duration;
 #[track_caller]
 fn check(settings: &str) -> Run {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    std::fs::write(&file, settings).expect("room for it");
+    std::fs::write(&file, format!("http.trust_local_processes = true\n{settings}"))
+        .expect("room for it");
     run(Command::new(binary()).args(["config", "check"]).arg(file.path()))
 }
 
@@ -83,7 +84,7 @@ fn log_under_systemd(format: &str, is_journal: bool) -> String {
     let address = || format!("127.0.0.1:{}", free_port());
     let status = Command::new(binary())
         .args(["serve", "--dc", "b", "--listen", &address(), "--peer-listen", &address()])
-        .arg("--config")
+        .args(["--trust-local-processes", "--config"])
         .arg(&settings)
         .arg("--data-dir")
         .arg(home.path().join("data"))

@@ -96,9 +96,12 @@ section! {
         /// characters. "@" followed by a path reads the tokens from that file, one per line.
         /// SIGHUP reloads the file.
         admin_tokens: TokenList = TokenList::default(),
-        /// Whether a node without tokens serves requests that a proxy has forwarded. They get
-        /// admin rights, so set it only if the proxy authenticates every client. It has no effect
-        /// on a node with tokens.
+        /// Whether the node may start without tokens. Every process on its machine is then an
+        /// admin, and so is every visitor of a proxy there. It has no effect on a node with tokens.
+        trust_local_processes: bool = false,
+        /// Whether the node may start without tokens, and serves requests that a proxy has
+        /// forwarded. They get admin rights, so set it only if the proxy authenticates every
+        /// client. It has no effect on a node with tokens.
         gateway_authenticates: bool = false,
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
         /// together with `tls_key` to enable TLS for clients. Both files are reloaded when they
