@@ -3,6 +3,8 @@
 //! Invariant: wherever a crash truncates the write-ahead log (WAL), recovery keeps a prefix of the
 //! written batches, across all column families.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -149,15 +151,14 @@ impl RocksDb {
             .is_err_and(|error| error.kind() == ErrorKind::Corruption)
     }
 
-    /// A table file that the manifest lists, but that does not exist.
-    pub(crate) fn missing_table(&self) -> Result<Option<String>, OpenError> {
+    /// The names of the table files that the manifest lists.
+    pub(crate) fn listed_tables(&self) -> Result<BTreeSet<OsString>, OpenError> {
         let tables = self
             .db
             .live_files()
             .map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
 
-        let mut names = tables.iter().map(|table| table.name.trim_start_matches('/'));
-        Ok(names.find(|name| !self.path.join(name).exists()).map(str::to_owned))
+        Ok(tables.iter().map(|table| table.name.trim_start_matches('/').into()).collect())
     }
 
     /// The number of the first WAL file that recovery reads. Older files are only kept for

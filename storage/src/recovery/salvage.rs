@@ -19,6 +19,7 @@ use crate::database::{KeyValueDb, RocksDb};
 use crate::log::reader::{self, MetaValue};
 use crate::log::state::LogState;
 use crate::log::tail::TailCache;
+use crate::recovery::manifest_check;
 use crate::recovery::temp_directory::TempDirectory;
 use crate::recovery::torn_manifest::TornManifest;
 use crate::recovery::wal_check::{self, BLOCK_BYTES, FIRST, FULL, HEADER_BYTES, LAST, WalRecord};
@@ -35,7 +36,7 @@ pub struct Damage {
     pub is_end_lost: bool,
 }
 
-/// Opens a possibly damaged database read-only, and returns the damage that the WAL check finds.
+/// Opens a possibly damaged database read-only, and returns the damage that a start would find.
 /// `synced` is the sync watermark, if it is known.
 pub(crate) fn open(
     database: &Path,
@@ -58,7 +59,9 @@ pub(crate) fn open(
     match opened {
         Ok(opened) => {
             let last = opened.last_change();
-            let damage = wal_check_result.err().map(|error| Damage {
+            let checked = wal_check_result
+                .and_then(|()| manifest_check::check(database, options, &env::temp_dir()));
+            let damage = checked.err().map(|error| Damage {
                 finding: error.finding(),
                 is_end_lost: synced.is_some_and(|synced| last < synced),
             });

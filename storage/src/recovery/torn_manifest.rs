@@ -22,7 +22,8 @@ use std::os::unix::fs::symlink;
 use std::path::{self, Path, PathBuf};
 
 use crate::database::RocksDb;
-use crate::directory::{DATABASE_CURRENT, sync_directory};
+use crate::directory::sync_directory;
+use crate::recovery::manifest_check;
 use crate::recovery::temp_directory::TempDirectory;
 use crate::recovery::wal_check::{self, BLOCK_BYTES, FULL, HEADER_BYTES, LAST, WalRecord};
 use crate::{OpenError, Options};
@@ -95,26 +96,18 @@ impl TornManifest {
         Ok(())
     }
 
-    /// Runs the checks of every start. It also checks that no file is gone which only a dropped
-    /// record had made obsolete, because later writes would hide that gap from the watermark.
+    /// Checks that the database is complete without the torn record.
     fn check_preview(&self, options: &Options, synced: Option<u64>) -> Result<(), OpenError> {
         let preview = self.preview.path();
-        let incomplete = |detail: String| OpenError::Corrupt { file: self.path.clone(), detail };
         wal_check::check(preview, options, synced)?;
 
         let recovered = RocksDb::open_read_only(preview, options)?;
         let lost = "the newest changes are lost";
         wal_check::check_end(preview, recovered.last_change(), synced.unwrap_or(0), lost)?;
-        if let Some(table) = recovered.missing_table()? {
-            return Err(incomplete(format!("the table file {table} is missing")));
-        }
 
-        let flushed = last_flushed_change(preview, options)?;
-        match wal_check::first_change(preview, recovered.first_live_wal()?)? {
-            Some(first) if first > flushed + 1 => {
-                Err(incomplete(format!("the changes between {flushed} and {first} are missing")))
-            }
-            _ => Ok(()),
+        match manifest_check::find_loss(&recovered, options, preview)? {
+            Some(detail) => Err(OpenError::Corrupt { file: self.path.clone(), detail }),
+            None => Ok(()),
         }
     }
 
@@ -143,25 +136,9 @@ impl TornManifest {
     }
 }
 
-/// The last change in the table files. RocksDB reports it if the WAL files hold only zeros.
-fn last_flushed_change(preview: &Path, options: &Options) -> Result<u64, OpenError> {
-    let blanks = TempDirectory::create_in(preview)?;
-    let create_blanks = || -> io::Result<()> {
-        for (wal, _) in wal_check::files(preview)? {
-            let blank = File::create(blanks.path().join(wal.file_name().unwrap_or_default()))?;
-            blank.set_len(fs::metadata(&wal)?.len())?;
-        }
-        Ok(())
-    };
-    create_blanks().map_err(|error| OpenError::from_io("writing", blanks.path(), &error))?;
-
-    Ok(RocksDb::open_damaged(preview, options, Some(blanks.path()))?.last_change())
-}
-
 /// The path and the content of the manifest that is in use.
 fn read_current(database: &Path) -> io::Result<(PathBuf, Vec<u8>)> {
-    let name = fs::read_to_string(database.join(DATABASE_CURRENT))?;
-    let path = database.join(name.trim_end());
+    let path = manifest_check::current_manifest(database)?;
     let content = fs::read(&path)?;
     Ok((path, content))
 }

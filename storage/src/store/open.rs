@@ -15,7 +15,7 @@ use crate::directory::{self, DataDirectory, INCOMING};
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::torn_manifest::TornManifest;
-use crate::recovery::wal_check;
+use crate::recovery::{manifest_check, wal_check};
 use crate::reserve::flush::{flush_bytes, flush_bytes_max};
 use crate::snapshot;
 use crate::writer::WriterThread;
@@ -42,6 +42,12 @@ impl Store {
         let reserve = Reserve::new(dir);
         let memtable_bytes = options.memtable_bytes as u64;
         let _claim = reserve.claim(open_bytes(&directory, options, &reserve)?);
+
+        // This check may need some of the claimed space.
+        if !directory.is_new() {
+            manifest_check::check(&path, options, dir)?;
+        }
+
         let database = RocksDb::open(&path, options, directory.is_new())?;
         directory.deny_others();
 
@@ -84,9 +90,12 @@ impl Store {
         let directory = DataDirectory::acquire_existing(dir)?;
         directory.check_database(directory::has_database)?;
 
-        let database = match check_integrity(&directory, &options, &env::temp_dir())? {
-            Some(torn) => torn.open_read_only(&options)?,
-            None => RocksDb::open_read_only(&directory.database(), &options)?,
+        let temp_dir = env::temp_dir();
+        let database = if let Some(torn) = check_integrity(&directory, &options, &temp_dir)? {
+            torn.open_read_only(&options)?
+        } else {
+            manifest_check::check(&directory.database(), &options, &temp_dir)?;
+            RocksDb::open_read_only(&directory.database(), &options)?
         };
         Ok(Self::from_parts(
             Arc::new(StoreCore::new(KeyValueDb::Rocks(database), directory, None)),

@@ -120,6 +120,12 @@ pub fn content(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     found
 }
 
+/// The manifest that is in use.
+pub fn manifest(dir: &Path) -> std::path::PathBuf {
+    let name = std::fs::read_to_string(dir.join("db/CURRENT")).unwrap();
+    dir.join("db").join(name.trim_end())
+}
+
 /// The newest write-ahead log (WAL) file.
 pub fn newest_wal(dir: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(dir.join("db")).unwrap();

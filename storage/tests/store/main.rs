@@ -19,6 +19,7 @@ mod model;
 mod refusals;
 mod rights;
 mod salvage;
+mod short_manifest;
 mod simulation;
 mod snapshots;
 mod torn_manifest;

@@ -11,7 +11,7 @@ use qiang_storage::{OpenError, Options, Store};
 use tempfile::TempDir;
 
 use crate::common::{
-    DEADLINE, append, check, content, copy_dir, identity, log, newest_wal, open, small,
+    DEADLINE, append, check, content, copy_dir, identity, log, manifest, newest_wal, open, small,
 };
 
 /// A closed store whose manifest ends with the records of a flush.
@@ -77,11 +77,6 @@ impl Flushed {
     fn near_the_end(&self) -> usize {
         self.records.end - 6
     }
-}
-
-fn manifest(dir: &Path) -> PathBuf {
-    let name = fs::read_to_string(dir.join("db/CURRENT")).unwrap();
-    dir.join("db").join(name.trim_end())
 }
 
 #[track_caller]
