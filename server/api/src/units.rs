@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
+use jiff::{SignedDuration, Span, SpanRelativeTo, SpanRound, Unit};
 
 /// The one syntax of all durations and relative times: `500ms`, `30s`, `15m`, `1h30m`, `7d`. A day
 /// has 24 hours.
@@ -45,6 +46,21 @@ pub fn milliseconds(text: &str) -> Result<u64, String> {
             "write a whole number of milliseconds, or a duration such as 500ms, 30s or 7d"
                 .to_owned()
         })
+}
+
+/// Writes a duration with its units in full, such as `1 day, 6 hours`.
+pub fn in_words(duration: SignedDuration) -> String {
+    let in_days = SpanRound::new().largest(Unit::Day).days_are_24_hours();
+    let printer = SpanPrinter::new()
+        .designator(Designator::Verbose)
+        .spacing(Spacing::BetweenUnitsAndDesignators)
+        .comma_after_designator(true);
+
+    match Span::try_from(duration).and_then(|span| span.round(in_days)) {
+        Ok(span) => printer.span_to_string(&span),
+        // A span has at most 20,000 years.
+        Err(_) => printer.duration_to_string(&duration),
+    }
 }
 
 /// Parses a size into bytes. `G`, `Gi` and `GiB` are powers of 1024, as in systemd and Kubernetes'

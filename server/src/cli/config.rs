@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use jiff::SignedDuration;
+use qiang_api::cluster_config::RETENTION_MS_MIN;
 use qiang_api::units;
 use qiang_programs::client::{Client, ClientResponse};
 use qiang_programs::program::Failure;
@@ -15,7 +17,11 @@ use serde_json::{Map, Value, json};
 use super::Session;
 use super::cells::field_cell;
 use super::output::Output;
-use super::values::{TimeArg, read_json};
+use super::values::{Prompt, TimeArg, read_json};
+
+/// Each retention, and the data that it keeps.
+const RETENTIONS: [(&str, &str); 2] =
+    [("order_retention_ms", "Closed orders"), ("flow_retention_ms", "Flows")];
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -32,7 +38,7 @@ pub(crate) enum ConfigCommand {
         qiang config set rate.window_ms=1s rate.attempts=60000\n  qiang config set --file config.json\n\n\
         Values are parsed as JSON; anything else is a string. Other fields keep their values. If another \
         client changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
-        A duration takes a unit, as in flow_retention_ms=7d.\n\
+        A duration takes a unit, as in flow_retention_ms=7d. A shorter retention needs confirmation.\n\
         The field channels also accepts names separated by commas. The field expiry_held_until accepts a time, \
         or a time from now such as +30m; null ends the hold."
     )]
@@ -116,25 +122,16 @@ pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result
     let Session { client, prompt, out } = session;
     match command {
         ConfigCommand::Get => print(&client.get("/v1/config").await?, out),
-        ConfigCommand::Set(args) => print(&set(args, client).await?, out),
+        ConfigCommand::Set(args) => print(&set(args, client, *prompt).await?, out),
         ConfigCommand::History => history(&client.get("/v1/config/history").await?, out),
-
-        ConfigCommand::Rollback(args) => {
-            prompt.confirm(&format!(
-                "Roll back to version {} of the configuration on every node?",
-                args.version
-            ))?;
-            let body = json!({"version": args.version});
-            print(&client.post("/v1/config/rollback", Some(&body)).await?, out)
-        }
-
+        ConfigCommand::Rollback(args) => print(&rollback(&args, client, *prompt).await?, out),
         ConfigCommand::Check(args) => check(&args, out),
     }
 }
 
 /// Reads the configuration, changes the given fields, and writes it back with compare-and-set on
 /// its version. It sends the whole document, because an older node resets omitted fields.
-async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> {
+async fn set(args: SetArgs, client: &Client, prompt: Prompt) -> Result<ClientResponse, Failure> {
     let mut settings = match &args.file {
         Some(file) => settings_in(file)?,
         None => args.settings,
@@ -144,7 +141,54 @@ async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> 
     }
 
     let current: Value = client.get("/v1/config").await?.json()?;
-    client.put("/v1/config", &changed(&current, settings)?).await
+    let document = changed(&current, settings)?;
+    if let Some(warning) = retention_warning(&current, &document) {
+        prompt.confirm(&format!("{warning} Go ahead?"))?;
+    }
+
+    client.put("/v1/config", &document).await
+}
+
+/// Restores an earlier version, unless the configuration changes while the user decides.
+async fn rollback(
+    args: &RollbackArgs,
+    client: &Client,
+    prompt: Prompt,
+) -> Result<ClientResponse, Failure> {
+    let version = args.version;
+    let current: Value = client.get("/v1/config").await?.json()?;
+    let history: Value = client.get("/v1/config/history").await?.json()?;
+    let mut versions = history["versions"].as_array().into_iter().flatten();
+    let past = versions.find(|past| past["version"] == version);
+
+    let question = format!("Roll back to version {version} of the configuration on every node?");
+    match past.and_then(|past| retention_warning(&current, past)) {
+        Some(warning) => prompt.confirm(&format!("{warning} {question}"))?,
+        None => prompt.confirm(&question)?,
+    }
+
+    let body = json!({"version": version, "expected_version": current["version"]});
+    client.post("/v1/config/rollback", Some(&body)).await
+}
+
+/// Names each retention that is shorter in `after`. The lengths are in words, because `6m` may have
+/// been meant as months. A length that the node will refuse needs no warning.
+fn retention_warning(before: &Value, after: &Value) -> Option<String> {
+    let shortened = |(field, data): (&str, &str)| {
+        // The API also accepts a whole number that is written as `6e4`.
+        let [old_ms, new_ms] = [before[field].as_f64()?, after[field].as_f64()?];
+        if !(RETENTION_MS_MIN as f64..old_ms).contains(&new_ms) {
+            return None;
+        }
+
+        let [old, new] =
+            [old_ms, new_ms].map(|ms| units::in_words(SignedDuration::from_millis(ms as i64)));
+        Some(format!("{data} will be kept for {new} instead of {old}."))
+    };
+
+    let sentences: Vec<String> = RETENTIONS.into_iter().filter_map(shortened).collect();
+    (!sentences.is_empty())
+        .then(|| format!("{} Older ones are deleted permanently.", sentences.join(" ")))
 }
 
 /// Reads the top-level fields of a JSON file.
@@ -301,6 +345,35 @@ mod tests {
         let current = json!({"version": 3, "degraded": false});
         assert!(matches!(changed(&current, vec![setting("version=4")]), Err(Failure::Refused(_))));
         assert_eq!(changed(&current, vec![setting("version=3")]).unwrap(), current);
+    }
+
+    #[test]
+    fn only_a_shorter_retention_gets_a_warning_with_its_length_in_words() {
+        let current = json!({"order_retention_ms": 2_592_000_000_u64, "flow_retention_ms": 90_000});
+        let warning =
+            |text| retention_warning(&current, &changed(&current, vec![setting(text)]).unwrap());
+
+        for (text, words) in [
+            (
+                "order_retention_ms=6m",
+                "Closed orders will be kept for 6 minutes instead of 30 days.",
+            ),
+            ("order_retention_ms=25h", "for 1 day, 1 hour instead"),
+            ("flow_retention_ms=6e4", "Flows will be kept for 1 minute instead of 1 minute, 30 s"),
+        ] {
+            let warning = warning(text).unwrap();
+            assert!(warning.contains(words), "{warning}");
+        }
+        for text in [
+            "degraded=true",
+            "order_retention_ms=30d",
+            "order_retention_ms=1e300",
+            "order_retention_ms=-1e300",
+            "order_retention_ms=5",
+            "order_retention_ms=null",
+        ] {
+            assert_eq!(warning(text), None, "{text}");
+        }
     }
 
     #[test]

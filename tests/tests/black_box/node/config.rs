@@ -83,10 +83,31 @@ fn an_omitted_field_keeps_its_value_and_its_default_clears_it() {
     assert_eq!(read_config(&node), expected);
 
     let cleared = ["channels=", "rate=null", "outage_hold_ms_max=2m", "order_retention_ms=30d"];
-    node.cli(&[&["config", "set"], cleared.as_slice()].concat()).ok();
+    node.cli(&[&["config", "set", "--yes"], cleared.as_slice()].concat()).ok();
     let mut expected = defaults;
     expected["version"] = 4.into();
     assert_eq!(read_config(&node), expected);
+}
+
+#[test]
+fn a_shorter_retention_needs_confirmation() {
+    let node = Node::start();
+    node.cli(&["config", "set", "order_retention_ms=365d"]).ok();
+    let before = read_config(&node);
+
+    let file = node.scratch("config.json");
+    fs::write(&file, r#"{"flow_retention_ms": "12m"}"#).expect("written");
+    for (arguments, words) in [
+        (&["set", "order_retention_ms=6m"][..], "6 minutes instead of 365 days"),
+        (&["set", "--file", file.to_str().expect("a UTF-8 path")], "12 minutes instead of 90 days"),
+        (&["rollback", "0"], "30 days instead of 365 days"),
+    ] {
+        node.cli(&[&["config"], arguments].concat()).fails_naming(2, &[words, "--yes"]);
+    }
+    assert_eq!(read_config(&node), before);
+
+    node.cli_with_slow_yes(&["config", "set", "order_retention_ms=6m"]).ok();
+    assert_eq!(read_config(&node)["order_retention_ms"], 360_000);
 }
 
 /// Fakes a newer version of the binary by renaming one configuration field in it.

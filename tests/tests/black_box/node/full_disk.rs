@@ -79,7 +79,7 @@ fn a_sale_stops_while_a_lower_retention_can_still_free_the_disk() {
     node.order(&granted[0]).confirm().expect(200);
 
     clock.restart_ahead(&mut node, 0);
-    node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "flow_retention_ms=60000", "--yes"]).ok();
     wait_until(Duration::from_mins(2), "the old flows are deleted", || {
         let response = node.get("/v1/changes?view=flows&after=1");
         (response.status == 410).then_some(()).ok_or(response.status.to_string())
@@ -203,7 +203,7 @@ fn a_long_sale_builds_no_snapshot_and_retention_still_frees_a_disk_that_fills_at
     disk.fill();
     node.resume();
     sell_until_the_need_is_reached(&node);
-    node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "flow_retention_ms=60000", "--yes"]).ok();
 
     wait_until(Duration::from_mins(10), "the old flows are deleted", || {
         let response = node.get("/v1/changes?view=flows&after=1");

@@ -205,7 +205,7 @@ fn an_early_rollback_outlasts_a_short_order_retention() {
         return;
     };
     let (mut node, address) = serving(clock.apply_to(Node::builder()));
-    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "order_retention_ms=60000", "--yes"]).ok();
     let call = |script: &str, arguments: &str| {
         let mut redis = RedisClient::connect(&address);
         let sha = load(&mut redis, script);

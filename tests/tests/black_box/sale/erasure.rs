@@ -93,7 +93,7 @@ pub(crate) fn assert_shows_no_leaver(node: &Client) {
 /// Starts a node on which an order of the account, `purged`, can be [purged](purge) at once.
 pub(crate) fn with_order_to_purge(clock: &FakeClock) -> Node {
     let node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "order_retention_ms=60000", "--yes"]).ok();
     let sale = node.promotion("old").create();
     node.grab("purged", LEAVER).ip(IPV4).of("old", 1).granted();
     node.order("purged").confirm().expect(200);

@@ -282,7 +282,7 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         return;
     };
     let mut node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "order_retention_ms=60000", "--yes"]).ok();
     for id in ["again", "gone"] {
         let sale = node.promotion(id).quantity(5).per_pin(3).create();
         node.grab(id, "alice").of(id, 3).granted();

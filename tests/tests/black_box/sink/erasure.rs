@@ -122,7 +122,7 @@ fn the_keys_that_an_account_added_between_two_transfers_are_erased() {
         return;
     };
     let mut node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
+    node.cli(&["config", "set", "order_retention_ms=60000", "--yes"]).ok();
     let old = ["old-cap", "old-shirt"];
     pass_on_with_a_key(&node, "purged", old);
     node.order("purged").confirm().expect(200);
