@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::status::check_quorum;
 use super::wait::{POLL_INTERVAL, wait};
-use super::{WaitArgs, done, revision};
+use super::{WaitArgs, done, revision, sales};
 use crate::cli::Session;
 use crate::cli::cells::shown;
 use crate::cli::output::table;
@@ -74,17 +74,17 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
     done(out, revision, &format!("node {node} leads all shards"))
 }
 
-/// Whether `node` leads yet. Fails if it is no longer the planned leader.
+/// Whether `node` leads and accepts writes yet. Fails if it is no longer the planned leader.
 pub(super) fn transferred(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
-    let sales =
+    let shard =
         view.shards.first().ok_or_else(|| Failure::Server("the node shows no shard".to_owned()))?;
-    if sales.planned_leader != Some(node) {
+    if shard.planned_leader != Some(node) {
         return Err(Failure::Refused(
             "another client changed the leader of the shards in the meantime".to_owned(),
         ));
     }
 
-    let leads = sales.is_led_as_planned();
+    let leads = shard.is_led_as_planned() && !sales::lack_leader(view);
     Ok(Stage { blocked_by: view.absence_of_leader(node), ..Stage::of(usize::from(leads), 1) })
 }
 
@@ -175,9 +175,10 @@ async fn plan_substitute(client: &Client, node: u64) -> Result<Option<u64>, Fail
     }
 }
 
-/// Whether the planned leader leads yet.
+/// Whether the planned leader leads and accepts writes yet.
 pub(super) fn moved(view: &ClusterView) -> Stage {
-    let has_moved = view.shards.iter().all(GroupView::is_led_as_planned);
+    let has_moved =
+        view.shards.iter().all(GroupView::is_led_as_planned) && !sales::lack_leader(view);
     Stage { blocked_by: absent_leader(view), ..Stage::of(usize::from(has_moved), 1) }
 }
 

@@ -11,7 +11,7 @@ use qiang_api::units;
 use qiang_programs::client::Client;
 use qiang_programs::client::health::health_of;
 use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_programs::program::terminal::{print_stderr, printable};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -20,6 +20,9 @@ use crate::cli::Session;
 use crate::init::Host;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The time before the first line about an obstacle, and the least time between two such lines.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct ReadinessArgs {
@@ -57,6 +60,7 @@ pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(
 }
 
 /// Reads the status until `check` accepts it, or for `seconds`. `check` also gets the previous one.
+/// Meanwhile, it prints what it waits for.
 async fn poll<T>(
     client: &Client,
     seconds: u32,
@@ -67,6 +71,8 @@ async fn poll<T>(
 
     let mut missing = "no node has responded".to_owned();
     let mut earlier = None;
+    let mut printed = String::new();
+    let mut next_notice_at = Instant::now() + NOTICE_INTERVAL;
     while let Ok(response) = timeout_at(deadline, client.cluster(false)).await {
         (missing, earlier) = match response {
             Ok(view) => match check(&view, earlier.as_ref().unwrap_or(&view)) {
@@ -78,6 +84,12 @@ async fn poll<T>(
             }
             Err(failure) => return Err(failure),
         };
+
+        if missing != printed && Instant::now() >= next_notice_at {
+            print_stderr(format_args!("waiting for up to {seconds} s: {}", printable(&missing)));
+            printed.clone_from(&missing);
+            next_notice_at = Instant::now() + NOTICE_INTERVAL;
+        }
 
         if timeout_at(deadline, sleep(POLL_INTERVAL)).await.is_err() {
             break;

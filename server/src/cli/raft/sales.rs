@@ -51,6 +51,11 @@ fn stopped_shards(view: &ClusterView, node: &NodeView) -> Option<String> {
     (!is_explained).then(|| format!("its shards have stopped ({}): restart it", printable(why)))
 }
 
+/// Whether no leader accepts writes. That includes a new leader that is not ready for them yet.
+pub(super) fn lack_leader(view: &ClusterView) -> bool {
+    stop_for(view, &[Cause::NoLeader]).is_some()
+}
+
 /// Fails if sales have stopped for one of these causes.
 pub(super) fn fail_for(view: &ClusterView, causes: &[Cause]) -> Result<(), Failure> {
     stop_for(view, causes).map_or(Ok(()), |message| Err(Failure::Check(message)))

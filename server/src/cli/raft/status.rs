@@ -1,12 +1,14 @@
 //! `qiang status`: prints one row per node, including unreachable nodes.
 
 use std::iter::once;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use jiff::Timestamp;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_programs::client::cluster_view::{check_replicas_agree, outsider_warning};
+use qiang_programs::client::{Client, ClientResponse};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_raft::{Cause, IN_RECOVERY, WITNESS_DC};
@@ -24,19 +26,23 @@ pub(crate) struct StatusArgs {
     stale: bool,
 }
 
+/// How long the status waits for a change of the leader to end. A planned one takes milliseconds,
+/// and buyers' requests wait for it too, so it does not stop sales.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 const COLUMNS: [&str; 10] =
     [">ID", "NAME", "DC", "ADDRESS", "STATE", "VOTER", "ROLE", ">COMMIT", ">LAG", ">DISK-FREE"];
 
 pub(crate) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
-    let path = if args.stale {
+    let response = if args.stale {
         client.require_one_node("qiang status --stale")?;
-        "/v1/cluster?local=true"
+        client.get("/v1/cluster?local=true").await?
     } else {
-        "/v1/cluster"
+        status_after_handover(client).await?
     };
-
-    let response = client.get(path).await?;
     let view: ClusterView = response.read()?;
 
     out.outlive_reader();
@@ -76,6 +82,28 @@ pub(crate) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         print_stderr(advice);
     }
     Ok(())
+}
+
+/// Reads the cluster's status. During a change of the leader, it reads it again.
+async fn status_after_handover(client: &Client) -> Result<ClientResponse, Failure> {
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
+    loop {
+        let response = client.get("/v1/cluster").await?;
+        if !may_be_in_handover(&response.read()?) || Instant::now() >= deadline {
+            return Ok(response);
+        }
+        tokio::time::sleep(HANDOVER_POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a group has no working leader, although most voters could elect one.
+pub(super) fn may_be_in_handover(view: &ClusterView) -> bool {
+    let lacks_leader =
+        sales::lack_leader(view) || view.groups().any(|group| group.has_quorum == Some(false));
+
+    let voters = || view.nodes.iter().filter(|node| node.voter);
+    let present = voters().filter(|node| !node.is_absent());
+    lacks_leader && 2 * present.count() > voters().count()
 }
 
 /// Fails with the cluster's worst problem, and names the voters that must keep running. That advice

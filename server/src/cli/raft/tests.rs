@@ -526,6 +526,27 @@ fn leaders_have_moved_when_every_shard_is_led_as_planned() {
     assert!(leaders::moved(&view(&cluster)).is_over());
 }
 
+#[test]
+fn a_handover_lasts_until_the_new_leader_accepts_writes() {
+    let mut cluster = cluster();
+    assert!(!status::may_be_in_handover(&view(&cluster)));
+
+    cluster["not_selling"] = json!({"cause": "no_leader", "detail": "no leader accepts writes"});
+    assert!(!leaders::moved(&view(&cluster)).is_over());
+    assert!(!leaders::transferred(&view(&cluster), 1).unwrap().is_over());
+    assert!(status::may_be_in_handover(&view(&cluster)));
+
+    // The meta group's leader moves a moment later.
+    cluster["not_selling"] = json!(null);
+    cluster["meta"]["has_quorum"] = json!(false);
+    assert!(status::may_be_in_handover(&view(&cluster)));
+
+    for lost in [2, 3] {
+        cluster["nodes"][lost]["state"] = json!("unreachable");
+    }
+    assert!(!status::may_be_in_handover(&view(&cluster)));
+}
+
 /// Node 3 leads in place of node 1, whose `field` has changed to `value`.
 fn with_stand_in(field: &str, value: Value) -> Value {
     let mut cluster = cluster();

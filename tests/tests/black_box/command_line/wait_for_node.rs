@@ -1,4 +1,5 @@
-//! `qiang raft wait --node` waits for one node, and only that option overlooks a dead one.
+//! `qiang raft wait --node` waits for one node, and only that option overlooks a dead one. A wait
+//! prints its obstacle.
 
 use qiang_tests::{Cluster, Node};
 
@@ -19,4 +20,15 @@ fn a_new_node_is_ready_although_another_one_is_dead() {
     wait("--node 9 --timeout 1").fails_naming(6, &["node 9 is not ready"]);
     wait("--nodes 4 --timeout 1").fails_naming(6, &["not safe to restart"]);
     wait("--nodes 4 --node 4").exits(2);
+}
+
+#[test]
+fn while_no_node_runs_the_wait_says_so_once_before_its_timeout() {
+    let node = Node::builder().prepare();
+    let wait = node.cli(&["raft", "wait", "--timeout", "5"]);
+    wait.exits(6);
+
+    let notices: Vec<&str> =
+        wait.stderr.lines().filter(|line| line.starts_with("waiting")).collect();
+    assert!(matches!(notices[..], [notice] if notice.contains(&node.http_address())), "{wait}");
 }
