@@ -1,5 +1,6 @@
 """Installs, breaks, upgrades and rolls back the Helm chart with all its options."""
 
+import re
 import secrets
 import threading
 import time
@@ -130,8 +131,41 @@ class Release:
         check(len(before - {pod.uid for pod in self.pods()}) == 1, "more than one node was restarted")
 
 
+def keep_the_peer_port_of_an_earlier_secret(api: ControlPlane) -> None:
+    """Renders another release beside its Secret: first with generated certificates, and then without any."""
+    name = "other-qiang"
+
+    def render(*values: str) -> str:
+        flags = [f"--set={value}" for value in ["allowSharedZone=true", *values]]
+        return api.helm("template", name, ROOT / "deploy/helm/qiang", "--dry-run=server", *flags)
+
+    def generated_keys(manifests: str) -> dict[str, str]:
+        return dict(re.findall(r'^  (peer-[\w.]+): "(.+)"$', manifests, re.MULTILINE))
+
+    generated = generated_keys(render())
+    owner = {"meta.helm.sh/release-name": name, "meta.helm.sh/release-namespace": NAMESPACE}
+    metadata = {"name": name, "labels": {"app.kubernetes.io/managed-by": "Helm"}, "annotations": owner}
+    api.call("POST", "secrets", {"metadata": metadata, "data": generated})
+    for manifests in [render(), render("settings.peer.trusted_network=true")]:
+        check(generated_keys(manifests) == generated, "the certificates have changed")
+        check("QIANG_PEER__TLS_KEY" in manifests, "the nodes have lost TLS")
+
+    api.call("PUT", f"secrets/{name}", {"metadata": metadata, "data": {"peer-secret": generated["peer-secret"]}})
+    check("peer-tls" not in render("settings.peer.trusted_network=true"), "the nodes have switched to TLS")
+    try:
+        render()
+    except Failure as failure:
+        check("trusted_network" in str(failure), failure)
+    else:
+        raise Failure("the chart accepted an earlier Secret without certificates")
+
+    api.call("DELETE", f"secrets/{name}")
+    say("ok: an earlier Secret keeps its certificates, and never gets new ones")
+
+
 def rehearse(machine, load_seconds):
     release = Release(machine)
+    keep_the_peer_port_of_an_earlier_secret(release.api)
     database, ca = release.install()
     # As in the manual: a forwarded port, and the Service's name in /etc/hosts.
     add_local_name(machine.work, SERVICE)

@@ -27,8 +27,9 @@ witness:
   enabled: false
   nodeSelector: {}
 
-# The data centres and the witness need different nodeSelectors, unless this is true. Set it for a
-# test cluster, and for a release that was installed without them: new zones could strand its volumes.
+# Each two of the data centres and the witness need a common label with different values in their
+# nodeSelectors, unless this is true. Set it for a test cluster, and for a release that was installed
+# without such labels: new zones could strand its volumes.
 allowSharedZone: false
 
 # The data centre that keeps selling alone if the other one fails. It excludes a witness.
@@ -65,15 +66,17 @@ settings: {}
 auth:
   # A Secret with the keys peer-secret and tokens, plus feed-token for the sink and the archiver,
   # monitor-token for the ServiceMonitor, and admin-token for a primary. If empty, the chart
-  # generates one.
+  # generates one. With your own, also set tls.peerSecret or settings.peer.trusted_network.
   existingSecret: ""
   # More lines for the generated token file, as printed by `qiang token new`.
   tokens: []
 
-# Names of Secrets with the keys tls.crt, tls.key and ca.crt. Empty means no TLS.
+# Names of Secrets with the keys tls.crt, tls.key and ca.crt.
 tls:
+  # If empty, clients connect without TLS.
   httpSecret: ""
-  # Set it at the first installation: nodes with and without TLS cannot connect to each other.
+  # If empty, a first installation that generates the tokens also generates certificates for the nodes.
+  # Set it only at the first installation: nodes cannot connect to nodes with another CA, or without TLS.
   peerSecret: ""
 
 # The Service for clients. It sends requests to ready nodes of the data centres.
@@ -85,8 +88,8 @@ service:
 redis:
   enabled: false
 
-# Admit only this release's nodes to the peer port. Tokens do not protect that port, so without
-# tls.peerSecret the chart needs this policy, and your network plugin must enforce it.
+# Admit only this release's nodes to the peer port. Many clusters ignore such a policy, so the chart
+# relies on it only if you set settings.peer.trusted_network, in place of TLS between the nodes.
 networkPolicy:
   enabled: true
 

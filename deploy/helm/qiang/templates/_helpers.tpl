@@ -150,7 +150,7 @@ resources:
 
 {{/*
 Refuses two sites that are not kept apart, because the loss of their zone would lose acknowledged orders. That is the
-case if they name the same zone, or if one's nodeSelector admits every machine of the other.
+case if they name the same zone, or if one machine can match both nodeSelectors.
 */}}
 {{- define "qiang.checkZones" -}}
 {{- $sites := include "qiang.sites" . | fromYaml -}}
@@ -160,25 +160,40 @@ case if they name the same zone, or if one's nodeSelector admits every machine o
 {{- $otherSelector := $other.nodeSelector | default dict -}}
 {{- $zone := get $selector "topology.kubernetes.io/zone" -}}
 {{- $hasSameZone := and $zone (deepEqual $zone (get $otherSelector "topology.kubernetes.io/zone")) -}}
-{{- $admitsOther := true -}}
+{{- $mayShareMachine := true -}}
 {{- range $label, $value := $selector -}}
-{{- if not (and (hasKey $otherSelector $label) (deepEqual $value (get $otherSelector $label))) }}{{ $admitsOther = false }}{{ end -}}
+{{- if and (hasKey $otherSelector $label) (not (deepEqual $value (get $otherSelector $label))) }}{{ $mayShareMachine = false }}{{ end -}}
 {{- end -}}
-{{- if or $hasSameZone $admitsOther -}}
-{{- fail (printf "%q and %q may run in one zone, and lose their data together. Give each data centre and the witness a nodeSelector with a zone of its own, as in values-three-zones.yaml. For a test cluster, set allowSharedZone=true. Set it also for an existing release, because new zones could strand its volumes" $name $otherName) -}}
+{{- if or $hasSameZone $mayShareMachine -}}
+{{- fail (printf "%q and %q may run in one zone, and lose their data together. Give each data centre and the witness a nodeSelector with a zone of its own, under the same label, as in values-three-zones.yaml. For a test cluster, set allowSharedZone=true. Set it also for an existing release, because new zones could strand its volumes" $name $otherName) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end }}
 
-{{/* "true" if the nodes need peer.trusted_network. Refuses a peer port that nothing protects. */}}
-{{- define "qiang.trustsNetwork" -}}
+{{/*
+What protects the peer port: "secret" for tls.peerSecret, "generated" for the chart's own certificates, or "settings".
+Refuses a port that nothing protects. The NetworkPolicy does not count, because many clusters ignore it.
+
+Nodes with and without TLS cannot connect to each other, so only a first installation begins to generate certificates.
+*/}}
+{{- define "qiang.peerProtection" -}}
 {{- $peer := (.Values.settings).peer | default dict -}}
-{{- if not (or .Values.tls.peerSecret $peer.tls_certificate) -}}
-{{- if ne (dig "trusted_network" .Values.networkPolicy.enabled $peer | toString) "true" -}}
-{{- fail "any pod could read and change all data through the peer port. Set networkPolicy.enabled=true, or tls.peerSecret at the first installation. If a policy of your own admits only the nodes to port 7500, set settings.peer.trusted_network=true" -}}
-{{- end -}}
-true
+{{- $makesTokens := not .Values.auth.existingSecret -}}
+{{- $old := dict -}}
+{{- if $makesTokens }}{{ $old = (lookup "v1" "Secret" .Release.Namespace (include "qiang.name" .)).data | default dict }}{{ end -}}
+{{- if .Values.tls.peerSecret -}}
+secret
+{{- else if $peer.tls_certificate -}}
+settings
+{{- else if hasKey $old "peer-tls.crt" -}}
+generated
+{{- else if eq (toString $peer.trusted_network) "true" -}}
+settings
+{{- else if and $makesTokens (not .Release.IsUpgrade) (not $old) -}}
+generated
+{{- else -}}
+{{- fail "any pod could read and change all data through the peer port, because many clusters ignore a NetworkPolicy. For a first installation, set tls.peerSecret. Nodes that already run without TLS cannot connect to nodes with it: make sure that your network plugin enforces the policy for port 7500, and set settings.peer.trusted_network=true" -}}
 {{- end -}}
 {{- end }}
 

@@ -1,6 +1,7 @@
 {{- include "qiang.checkLayout" . }}
 {{- if not .Values.allowSharedZone }}{{ include "qiang.checkZones" . }}{{ end }}
-{{- $trustsNetwork := include "qiang.trustsNetwork" . }}
+{{- $peerProtection := include "qiang.peerProtection" . }}
+{{- $mountsPeerTls := ne $peerProtection "settings" }}
 {{- $name := include "qiang.name" . }}
 {{- $domain := include "qiang.domain" . }}
 {{- $scheme := include "qiang.scheme" . | upper }}
@@ -65,14 +66,6 @@ spec:
       containers:
         - name: qiang
           {{- include "qiang.container" $ | nindent 10 }}
-          {{- if $trustsNetwork }}
-          # An older image rejects this setting and does not need it. A tag need not show the version.
-          command:
-            - bash
-            - -c
-            - qiang "$@" --print-config >/dev/null 2>&1 || unset QIANG_PEER__TRUSTED_NETWORK; exec qiang "$@"
-            - qiang
-          {{- end }}
           args:
             - serve
             - --dc={{ $dc }}
@@ -107,16 +100,12 @@ spec:
             - {name: QIANG_SERVER, value: "https://$(QIANG_NODE__NAME).{{ $domain }}:7400"}
             - {name: QIANG_CA, value: /etc/qiang/http-tls/ca.crt}
             {{- end }}
-            {{- if $.Values.tls.peerSecret }}
+            {{- if $mountsPeerTls }}
             - {name: QIANG_PEER__TLS_CERTIFICATE, value: /etc/qiang/peer-tls/tls.crt}
             - {name: QIANG_PEER__TLS_KEY, value: /etc/qiang/peer-tls/tls.key}
             - {name: QIANG_PEER__TLS_AUTHORITY, value: /etc/qiang/peer-tls/ca.crt}
             {{- end }}
-            {{- if $trustsNetwork }}
-            - {name: QIANG_PEER__TRUSTED_NETWORK, value: "true"}
-            {{- end }}
             {{- range $section, $keys := $.Values.settings }}
-            {{- if and $keys (eq $section "peer") }}{{ $keys = omit $keys "trusted_network" }}{{ end }}
             {{- range $key, $value := $keys }}
             {{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ end }}
             - name: {{ printf "QIANG_%s__%s" $section $key | upper }}
@@ -161,7 +150,7 @@ spec:
             {{- if $.Values.tls.httpSecret }}
             - {name: http-tls, mountPath: /etc/qiang/http-tls, readOnly: true}
             {{- end }}
-            {{- if $.Values.tls.peerSecret }}
+            {{- if $mountsPeerTls }}
             - {name: peer-tls, mountPath: /etc/qiang/peer-tls, readOnly: true}
             {{- end }}
       volumes:
@@ -177,9 +166,18 @@ spec:
         - name: http-tls
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}
         {{- end }}
-        {{- with $.Values.tls.peerSecret }}
+        {{- if eq $peerProtection "secret" }}
         - name: peer-tls
-          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+          secret: {secretName: {{ $.Values.tls.peerSecret | quote }}, defaultMode: 0440}
+        {{- else if eq $peerProtection "generated" }}
+        - name: peer-tls
+          secret:
+            secretName: {{ $name | quote }}
+            defaultMode: 0440
+            items:
+              - {key: peer-ca.crt, path: ca.crt}
+              - {key: peer-tls.crt, path: tls.crt}
+              - {key: peer-tls.key, path: tls.key}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

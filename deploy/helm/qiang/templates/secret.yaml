@@ -19,4 +19,16 @@ data:
   {{ $role }}-token: {{ b64enc $token | quote }}
   {{- end }}
   tokens: {{ concat $lines .Values.auth.tokens | join "\n" | b64enc | quote }}
+  {{- $peerTls := pick $old "peer-ca.crt" "peer-tls.crt" "peer-tls.key" }}
+  {{- if and (not $peerTls) (eq (include "qiang.peerProtection" .) "generated") }}
+  {{- /* Nothing renews the certificates, so they last 100 years. The CA's key is not kept. */}}
+  {{- $days := 36525 }}
+  {{- $ca := genCAWithKey "qiang peers" $days (genPrivateKey "ecdsa") }}
+  {{- $names := list (printf "*.%s" (include "qiang.domain" .)) }}
+  {{- $node := genSignedCertWithKey "qiang node" nil $names $days $ca (genPrivateKey "ecdsa") }}
+  {{- $peerTls = dict "peer-ca.crt" (b64enc $ca.Cert) "peer-tls.crt" (b64enc $node.Cert) "peer-tls.key" (b64enc $node.Key) }}
+  {{- end }}
+  {{- range $key, $value := $peerTls }}
+  {{ $key }}: {{ quote $value }}
+  {{- end }}
 {{- end }}
