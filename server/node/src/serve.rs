@@ -2,6 +2,7 @@
 //! service, HTTP, fast path and signal handlers.
 
 mod cluster_start;
+mod data_format;
 #[cfg(test)]
 mod idle_connections_tests;
 mod memory_monitor;
@@ -394,7 +395,7 @@ fn warnings(auth: &Auth) -> Vec<String> {
     auth.certificate_warning().into_iter().chain(auth.token_warnings()).collect()
 }
 
-/// Reads the files named in the settings, and returns the warnings that a start would log.
+/// Reads the files named in the settings, and returns the warnings about a start.
 ///
 /// # Errors
 /// The errors that would prevent a start.
@@ -404,7 +405,9 @@ pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
     load_secrets(config)?;
-    Ok(warnings(&auth))
+
+    let format_warning = data_format::check(config)?;
+    Ok(warnings(&auth).into_iter().chain(format_warning).collect())
 }
 
 /// Binds to `address`. Port 0 is replaced by the port that the system chose.

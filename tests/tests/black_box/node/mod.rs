@@ -6,6 +6,7 @@ mod data_directory;
 mod defaults;
 mod deleted_logs;
 mod durability;
+mod format_check;
 mod full_disk;
 mod legacy_format;
 mod log;
