@@ -22,7 +22,8 @@ pub const IN_RECOVERY: &str =
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each ends at its own time")]
 pub struct DiskHealth {
-    /// In the last 12 s, its syncs took too long for an election that needs this node's vote.
+    /// In the last 12 s, its syncs took too long for an election that needs this node's vote. A
+    /// blocked disk is also slow.
     pub is_slow: bool,
     /// Its current or last sync has waited for seconds, so a commit cannot rely on it now.
     pub is_blocked: bool,
@@ -36,11 +37,6 @@ impl DiskHealth {
     /// Whether the node must get neither the leadership nor a vote.
     pub fn is_failing(self) -> bool {
         self.is_blocked || self.is_stalled
-    }
-
-    /// Whether a failover cannot rely on it. A node of 0.5.0 does not call a blocked disk slow.
-    pub fn is_too_slow(self) -> bool {
-        self.is_slow || self.is_blocked
     }
 }
 

@@ -38,9 +38,8 @@ pub const HOLD_MS_MAX: u64 = DAY_MS;
 /// The default of `outage_hold_ms_max`. It outlasts the backoff of a shop's first retries.
 pub const OUTAGE_HOLD_MS_DEFAULT: u64 = 120_000;
 
-/// The fields that are omitted while they have their defaults, so that nodes of older versions
-/// accept the document.
-const OMITTED_FIELDS: [&str; 3] = ["channels", "expiry_held_until", "outage_hold_ms_max"];
+/// The only field that a document omits while it is not set.
+const HOLD_FIELD: &str = "expiry_held_until";
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -59,16 +58,13 @@ pub struct ClusterConfig {
     pub degraded: bool,
     /// The percentage of the limits that applies while degraded, from 1 to 100.
     pub degraded_percent: u32,
-    /// The names of sales channels in addition to the built-in ones. An empty list is omitted, so
-    /// that nodes of older versions accept the document.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// The names of sales channels in addition to the built-in ones.
     pub channels: Vec<String>,
     /// No unpaid order expires before this time.
     #[serde(deserialize_with = "any_time", skip_serializing_if = "Option::is_none")]
     pub expiry_held_until: Option<Time>,
     /// After an outage, expiry is held for as long as the outage lasted, but at most for this many
     /// milliseconds.
-    #[serde(skip_serializing_if = "is_default_outage_hold")]
     pub outage_hold_ms_max: u64,
     /// How long a closed order is retained, in milliseconds. For a paid order, this period starts
     /// when its promotions have ended. A returned order is retained for at least a day if any of
@@ -119,8 +115,7 @@ impl ClusterConfig {
         };
 
         let defaults = json!(Self::default());
-        let is_unknown =
-            |name: &str| !OMITTED_FIELDS.contains(&name) && defaults.get(name).is_none();
+        let is_unknown = |name: &str| name != HOLD_FIELD && defaults.get(name).is_none();
         let unknown = fields.clone().into_iter().filter(|(name, _)| is_unknown(name)).collect();
         fields.retain(|name, _| !is_unknown(name));
 
@@ -238,11 +233,6 @@ impl ClusterConfig {
         let percent = u64::from(self.degraded_percent.min(100));
         (configured * percent).div_ceil(100).max(1)
     }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_default_outage_hold(ms: &u64) -> bool {
-    *ms == OUTAGE_HOLD_MS_DEFAULT
 }
 
 /// Deserializes a time with any offset, or null.

@@ -165,7 +165,7 @@ impl CommitWatch {
         let timeout = groups.shards.health().request_timeout.unwrap_or(GRAB_TIMEOUT);
         let took = commit.map(|(took, _)| took);
         self.reported_block = match self.late_commits.observe(took, timeout) {
-            Some(true) => block.or(self.known_block(groups, DiskHealth::is_too_slow)),
+            Some(true) => block.or(self.known_block(groups, |disk| disk.is_slow)),
             Some(false) => None,
             None => block,
         };

@@ -217,7 +217,7 @@ impl Observations<'_> {
         };
 
         let is_slow =
-            |member: &Member| member.health.disk.is_too_slow() && !member.health.disk.is_hanging;
+            |member: &Member| member.health.disk.is_slow && !member.health.disk.is_hanging;
         let clauses = [
             clause(|member| member.health.disk.is_hanging, "syncs hang on ", ""),
             clause(is_slow, "syncs are slow on ", ""),
@@ -241,7 +241,7 @@ impl Observations<'_> {
         let fails_requests = |stop: &&NotSelling| match stop.cause {
             // While disks are only slow, grabs may still commit in time.
             Cause::DiskStalled => {
-                disks().any(|disk| disk.is_stalled) || !disks().any(DiskHealth::is_too_slow)
+                disks().any(|disk| disk.is_stalled) || !disks().any(|disk| disk.is_slow)
             }
             Cause::NoCommit => true,
             Cause::NoLeader => self.groups.first().is_some_and(is_led),
@@ -300,7 +300,7 @@ impl Observations<'_> {
         RestartObstacles {
             problem: problem.map(str::to_owned),
             has_stalled_disk: Some(disk.is_stalled),
-            has_slow_disk: Some(disk.is_too_slow()),
+            has_slow_disk: Some(disk.is_slow),
             silent_nodes: self.silent_nodes.clone(),
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::http::roles::{RoleNode, token};
 use qiang_tests::{Browser, Node};
+use serde_json::json;
 
 const CONFIRMATION: &str = "I have reviewed these warnings";
 
@@ -36,5 +37,5 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.open(&node, "config").sees("Current Version 0").press("Edit");
     page.fill("Custom channels", "").press("Apply").sees("channels will be declined: kiosk");
     page.press(CONFIRMATION).press("Apply").sees("Configuration version 2 applied");
-    assert!(config()["channels"].is_null());
+    assert_eq!(config()["channels"], json!([]));
 }

@@ -51,7 +51,7 @@ fn a_declared_channel_sells_and_its_orders_outlive_the_declaration() {
     assert!(granted.iter().all(|event| event["channel"] == "box-office"));
     assert_eq!(granted.len(), 3);
 
-    assert_eq!(declare(&node, &json!([])).expect(200).get("channels"), None);
+    assert_eq!(declare(&node, &json!([])).expect(200)["channels"], json!([]));
     at_the_door("o-4", "door").invalid_field("channel");
     node.kill();
     node.restart();

@@ -226,7 +226,4 @@ fn a_sick_disk_is_an_obstacle_to_restarts_even_if_its_node_is_ready() {
     assert_eq!(facts.verdict().restart.has_slow_disk, Some(false));
     facts.disk.is_slow = true;
     assert_eq!(facts.verdict().restart.has_slow_disk, Some(true));
-    // A node of 0.5.0 reports a blocked disk like this.
-    (facts.disk.is_slow, facts.disk.is_blocked) = (false, true);
-    assert_eq!(facts.verdict().restart.has_slow_disk, Some(true));
 }
