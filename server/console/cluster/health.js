@@ -14,7 +14,7 @@ import { isWaiting, primaryProblems } from "./primary.js";
 export const WITNESS_DC = "witness";
 
 /** States of nodes that take no part. */
-const AWAY = ["unreachable", "faulted", "fenced", "diverged", "removed"];
+const AWAY = ["unreachable", "outdated", "faulted", "fenced", "diverged", "removed"];
 
 /** @param {ClusterNode} node */
 export const isAway = ({ state }) => AWAY.includes(state);

@@ -86,6 +86,7 @@ export const en = {
   "state.diverged": "Diverged",
   "state.fenced": "Fenced",
   "state.unreachable": "Unreachable",
+  "state.outdated": "Version too old",
   "state.removed": "Removed",
   "state.check_ok": "Passed",
   "state.check_not_applicable": "Not applicable",

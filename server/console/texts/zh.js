@@ -85,6 +85,7 @@ export const zh = {
   "state.diverged": "日志已分叉",
   "state.fenced": "已隔离",
   "state.unreachable": "失联",
+  "state.outdated": "版本过旧",
   "state.removed": "已移除",
   "state.check_ok": "通过",
   "state.check_not_applicable": "不适用",

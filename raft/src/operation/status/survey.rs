@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_storage::GroupId;
+use qiang_storage::{GroupId, node_number};
 
 use super::Reporter;
 use crate::base::cluster::member::NodeInfo;
@@ -43,6 +43,14 @@ impl Reporter {
 
         self.compare_replicas(survey.iter().map(|(id, (_, report))| (*id, report.as_ref())));
         survey
+    }
+
+    /// Why `node` rejects this node's connections, if its binary lacks the cluster's protocol.
+    pub fn protocol_rejection(&self, node: u64) -> Option<String> {
+        // A handshake's rejection has no code, and older binaries have this text.
+        let rejection = format!("node {} speaks protocol", node_number(node));
+        let why = self.groups.peers.connect_failure(node)?.why;
+        why.contains(&rejection).then(|| why.to_string())
     }
 
     /// The nodes that can take part in commits. Being reachable is not enough: for example, a node

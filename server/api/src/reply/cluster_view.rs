@@ -446,7 +446,10 @@ impl NodeView {
 
     /// Whether the node is unable to take part in any group.
     pub fn is_absent(&self) -> bool {
-        matches!(self.state.as_str(), "unreachable" | "faulted" | "fenced" | "diverged" | "removed")
+        matches!(
+            self.state.as_str(),
+            "unreachable" | "outdated" | "faulted" | "fenced" | "diverged" | "removed"
+        )
     }
 }
 

@@ -17,10 +17,10 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
 
     let voters = view.nodes.iter().filter(|node| node.voter && is_member);
     // An awaited or diverged voter may have the only copy of some orders, and so may a faulted one.
-    // The error says whether to keep it.
+    // The error says whether to keep it. An outdated voter has its own line.
     let is_missing = |node: &&NodeView| {
         node.is_absent()
-            && node.state != "diverged"
+            && !matches!(node.state.as_str(), "diverged" | "outdated")
             && view.awaited_voter != Some(node.id)
             && !view.may_have_only_copy(node)
     };

@@ -227,14 +227,25 @@ fn is_in_recovery(node: &NodeView) -> bool {
     node.problem.as_deref() == Some(IN_RECOVERY)
 }
 
-/// One line for each node that is faulted, fenced or stopped by a recovery, has a full memory or
-/// disk, or has too much clock skew.
+fn is_outdated(node: &NodeView) -> bool {
+    node.state == "outdated"
+}
+
+/// One line for each node that is faulted, fenced, outdated or stopped by a recovery, has a full
+/// memory or disk, or has too much clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &view.nodes {
         let mut add = |text: &str| lines.push(format!("node {}: {text}", node.id));
         if let Some(why) = node.fenced.as_ref().or(node.fault.as_ref()) {
             add(&printable(why));
+        }
+
+        if is_outdated(node) {
+            let why = printable(node.problem.as_deref().unwrap_or_default());
+            add(&format!(
+                "its binary is too old for the cluster ({why}): keep its data, and restart it with the binary of the other nodes"
+            ));
         }
 
         if is_in_recovery(node) {
@@ -329,6 +340,8 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     let responds_or_is_kept = |node: &NodeView| responds(node) || view.may_have_only_copy(node);
     let remedy = if view.awaits_recovery() || view.nodes.iter().any(is_in_recovery) {
         "A recovery has not finished: if none is running now, run `qiang raft recover` again"
+    } else if view.nodes.iter().any(is_outdated) {
+        "Restart the outdated nodes with the binary of the others, and start any node that is down"
     } else if view.nodes.iter().all(responds) {
         "All nodes respond, so check the speed of their disks and the network between them"
     } else if view.nodes.iter().all(responds_or_is_kept) {

@@ -547,6 +547,24 @@ fn a_handover_lasts_until_the_new_leader_accepts_writes() {
     assert!(!status::may_be_in_handover(&view(&cluster)));
 }
 
+#[test]
+fn a_node_with_an_older_protocol_needs_a_newer_binary_and_no_replacement() {
+    let mut cluster = cluster();
+    cluster["nodes"][2]["state"] = json!("outdated");
+    cluster["nodes"][2]["problem"] = json!("node 3 speaks protocol 20, not 21");
+    let problems = status::node_problems(&view(&cluster));
+    assert!(
+        problems[0].contains("protocol 20, not 21): keep its data, and restart"),
+        "{problems:?}"
+    );
+    let warnings = redundancy::warnings(&view(&cluster), jiff::Timestamp::now());
+    assert!(warnings.is_empty(), "{warnings:?}");
+
+    set_for_shards(&mut cluster, "has_quorum", &json!(false));
+    let error = status::check_quorum(&view(&cluster)).unwrap_err().to_string();
+    assert!(error.contains("Restart the outdated nodes") && !error.contains("recover"), "{error}");
+}
+
 /// Node 3 leads in place of node 1, whose `field` has changed to `value`.
 fn with_stand_in(field: &str, value: Value) -> Value {
     let mut cluster = cluster();

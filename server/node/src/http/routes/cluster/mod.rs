@@ -113,9 +113,11 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
         let cluster = node.cluster();
         let survey = node.status().survey().await;
         let responses = survey.into_iter().map(|(id, (info, node_report))| {
-            let response = node_report.map_or(NodeResponse::Unreachable, |node_report| {
-                NodeResponse::Report(Box::new(node_report))
-            });
+            let response = match (node_report, node.status().protocol_rejection(id)) {
+                (Some(node_report), _) => NodeResponse::Report(Box::new(node_report)),
+                (None, Some(rejection)) => NodeResponse::Outdated(rejection),
+                (None, None) => NodeResponse::Unreachable,
+            };
             (id, (info, response))
         });
         ClusterReport::from_all_nodes(&cluster, node.node_id(), responses.collect())

@@ -37,6 +37,8 @@ pub(super) enum NodeResponse {
     Report(Box<NodeReport>),
     /// The node did not respond.
     Unreachable,
+    /// The node runs, but its binary lacks the cluster's protocol. This is its rejection.
+    Outdated(String),
     /// The node was not queried.
     NotQueried,
 }
@@ -45,7 +47,9 @@ impl NodeResponse {
     fn report(&self) -> Option<&NodeReport> {
         match self {
             NodeResponse::Report(report) => Some(report),
-            NodeResponse::Unreachable | NodeResponse::NotQueried => None,
+            NodeResponse::Unreachable | NodeResponse::Outdated(_) | NodeResponse::NotQueried => {
+                None
+            }
         }
     }
 }
@@ -283,7 +287,10 @@ impl ClusterReport {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
             }),
-            problem: obstacles.problem,
+            problem: match response {
+                NodeResponse::Outdated(rejection) => Some(rejection.clone()),
+                _ => obstacles.problem,
+            },
             disk_stalled: obstacles.has_stalled_disk,
             disk_slow: obstacles.has_slow_disk,
             silent_nodes: obstacles.silent_nodes,
@@ -306,6 +313,7 @@ impl ClusterReport {
             // Healthy nodes reject the requests of a fenced node.
             NodeResponse::Unreachable if is_outside => return "unknown",
             NodeResponse::Unreachable => return "unreachable",
+            NodeResponse::Outdated(_) => return "outdated",
             NodeResponse::NotQueried => return "unknown",
             NodeResponse::Report(report) => report,
         };
