@@ -21,6 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::any_name::AnyNameVerifier;
+use super::refused_certificate::{explain_refused_certificate, tls_error_in};
 use super::{BoxFuture, Dial, Stream, Tcp, TrafficClass};
 
 /// The cryptography of all TLS connections, of peers and of clients.
@@ -31,6 +32,9 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
 
 /// Timeout of an incoming TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The setting with the CAs that a node trusts.
+const CA_SETTING: &str = "peer.tls_authority";
 
 /// The PEM files of a node's TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,9 +147,10 @@ impl Tls {
         let as_client =
             next.client_verifier.verify_client_cert(certificate, intermediates, UnixTime::now());
         let as_server = next.server_verifier.verify(certificate, intermediates, UnixTime::now());
-        as_client
-            .and(as_server)
-            .map_err(|error| format!("the other nodes would reject it: {error}"))?;
+        as_client.and(as_server).map_err(|error| {
+            let why = explain_refused_certificate(&error, CA_SETTING);
+            format!("the other nodes would reject it: {}", why.unwrap_or_else(|| error.to_string()))
+        })?;
 
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
@@ -175,7 +180,7 @@ impl Tls {
                 "the client did not complete the TLS handshake in time",
             )
         };
-        Ok(Box::new(accepting.await.map_err(timeout_error)??))
+        Ok(Box::new(accepting.await.map_err(timeout_error)?.map_err(explain_certificate)?))
     }
 
     fn connect(
@@ -214,12 +219,18 @@ impl Dial for Tls {
     }
 }
 
-/// Adds the likely mistake to the error of a handshake with something that does not speak TLS.
+/// Gives the refusal of a peer's certificate its cause and a remedy.
+fn explain_certificate(error: io::Error) -> io::Error {
+    match explain_refused_certificate(&error, CA_SETTING) {
+        Some(text) => io::Error::new(error.kind(), text),
+        None => error,
+    }
+}
+
+/// Adds the likely mistake to the error of a handshake that this node has begun.
 fn explain_handshake(error: io::Error) -> io::Error {
-    let cause: Option<&tokio_rustls::rustls::Error> =
-        error.get_ref().and_then(|cause| cause.downcast_ref());
-    if !matches!(cause, Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
-        return error;
+    if !matches!(tls_error_in(&error), Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
+        return explain_certificate(error);
     }
 
     let text = format!(

@@ -3,14 +3,9 @@
 //!
 //! Invariant: this module does not verify signatures. Clients do, with their certificate authority.
 
-use std::net::IpAddr;
+mod fields;
 
 use jiff::{SignedDuration, Timestamp};
-use x509_cert::der::Decode as _;
-use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
-use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
-use x509_cert::time::Time;
 
 /// The name in every certificate of `qiang init`, with which a proxy can verify any node. No name
 /// under `.invalid` resolves, so it is nobody's address, and it never counts as a node's host.
@@ -46,17 +41,9 @@ impl Certificate {
 
     /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let fields = x509_cert::Certificate::from_der(der).ok()?.tbs_certificate;
-        let names = fields.get::<SubjectAltName>().ok()?.map(|(_, names)| names.0);
-        let purposes = fields.get::<ExtendedKeyUsage>().ok()?.map(|(_, purposes)| purposes.0);
-
-        let hosts = names.iter().flatten().filter_map(host);
-        Some(Certificate {
-            not_before: timestamp(fields.validity.not_before),
-            not_after: timestamp(fields.validity.not_after),
-            hosts: hosts.filter(|host| host != SHARED_NAME).collect(),
-            is_for_servers: purposes.is_none_or(|purposes| purposes.contains(&ID_KP_SERVER_AUTH)),
-        })
+        let mut certificate = fields::read(der)?;
+        certificate.hosts.retain(|host| host != SHARED_NAME);
+        Some(certificate)
     }
 
     /// The end of the validity period.
@@ -127,25 +114,6 @@ impl Certificate {
         let is_below = |name: &str| domain.is_some() && name.strip_prefix("*.") == domain;
         self.hosts.iter().any(|name| name == host || is_below(name))
     }
-}
-
-/// The DNS name or IP address, if the name is of either kind.
-fn host(name: &GeneralName) -> Option<String> {
-    match name {
-        GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
-        GeneralName::IpAddress(octets) => {
-            let address = <[u8; 4]>::try_from(octets.as_bytes())
-                .map(IpAddr::from)
-                .or_else(|_| <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from));
-            Some(address.ok()?.to_string())
-        }
-        _ => None,
-    }
-}
-
-fn timestamp(time: Time) -> Timestamp {
-    // The end of the year 9999 means "never expires" and is beyond the range of `Timestamp`.
-    Timestamp::try_from(time.to_system_time()).unwrap_or(Timestamp::MAX)
 }
 
 #[cfg(test)]

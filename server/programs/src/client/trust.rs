@@ -76,34 +76,25 @@ fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 
 /// Describes the TLS handshake failure behind a connection error, if there is one.
 pub(super) fn handshake_failure(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(tls_error) = error.downcast_ref() {
-            return Some(describe(tls_error));
-        }
-
-        let io = error.downcast_ref::<io::Error>();
-        if io.is_some_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
-            return Some(NOT_TLS.to_owned());
-        }
-
-        // `io::Error::source` skips the wrapped error, so use `get_ref`.
-        cause = match io.and_then(io::Error::get_ref) {
-            Some(inner) => Some(inner),
-            None => error.source(),
-        };
+    if let Some(explanation) = peer::explain_refused_certificate(error, "--ca or QIANG_CA") {
+        return Some(explanation);
     }
-    None
+
+    match peer::tls_error_in(error) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            Some(NOT_TLS.to_owned())
+        }
+        Some(tls_error) => Some(tls_error.to_string()),
+        None => has_hung_up(error).then(|| NOT_TLS.to_owned()),
+    }
 }
 
-fn describe(tls_error: &rustls::Error) -> String {
-    match tls_error {
-        rustls::Error::InvalidCertificate(_) => format!(
-            "{tls_error}; give the certificate of the CA that signed it with --ca or QIANG_CA"
-        ),
-        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_TLS.to_owned(),
-        _ => tls_error.to_string(),
-    }
+fn has_hung_up(error: &(dyn Error + 'static)) -> bool {
+    let Some(io) = error.downcast_ref::<io::Error>() else {
+        return error.source().is_some_and(has_hung_up);
+    };
+    io.kind() == io::ErrorKind::UnexpectedEof
+        || io.get_ref().is_some_and(|inner| has_hung_up(inner))
 }
 
 #[cfg(test)]

@@ -377,7 +377,8 @@ fn uses_tls(kind: DatabaseKind) {
     let address = node.http_address();
     let (other, new) = (TestCa::new(), ["--create-tables"]);
     let mut deceived = database.tls_sink(&other.file("authority.pem"), &address, &new);
-    run(&mut deceived).fails_naming(3, &["certificate"]);
+    let setting = if kind == DatabaseKind::Postgres { "sslrootcert" } else { "root_cert_path" };
+    run(&mut deceived).fails_naming(3, &["no trusted CA has signed the certificate", setting]);
     let mut misled = database.tls_sink("/no/such.pem", &address, &new);
     run(&mut misled).fails_naming(2, &["/no/such.pem"]);
     if kind != DatabaseKind::Postgres {

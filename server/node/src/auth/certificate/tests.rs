@@ -1,6 +1,6 @@
 //! Certificate parsing, and the checks before a certificate is replaced.
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
+use rcgen::{CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 
 use super::*;
 
@@ -33,6 +33,24 @@ fn both_time_formats_names_and_addresses_are_parsed() {
     let read = certificate(&["Node.example", "10.0.0.1", "::1"], (1999, 2051));
     assert_eq!(read, expected);
     assert_eq!(certificate(&[], (2026, 9999)).not_after, Timestamp::MAX);
+}
+
+#[test]
+fn unusual_values_in_a_valid_certificate_are_accepted() {
+    let mut params = CertificateParams::new(["a".to_owned()]).unwrap();
+    params.not_before = date_time_ymd(1960, 1, 1);
+    params.serial_number = Some(vec![0x7f; 30].into());
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::Other(vec![1, 3, 6, 1, 4, 1, 32473, u64::MAX]),
+        ExtendedKeyUsagePurpose::ServerAuth,
+    ];
+    params.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 999, 1], vec![5, 0])];
+    let issued = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+
+    let read = Certificate::read(issued.der()).unwrap();
+    assert_eq!(read.not_before, at("1960-01-01T00:00:00Z"));
+    assert_eq!(read.hosts, ["a"]);
+    assert!(read.is_for_servers);
 }
 
 #[test]

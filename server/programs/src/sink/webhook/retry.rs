@@ -8,6 +8,7 @@ use hyper::{HeaderMap, StatusCode};
 use hyper_util::client::legacy;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
+use qiang_raft::peer::explain_refused_certificate;
 
 /// A request that the receiver has not accepted.
 pub(super) struct FailedAttempt {
@@ -64,6 +65,10 @@ fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
 
 /// Why a request got no response. hyper's own message names only the stage that failed.
 pub(super) fn cause_of(error: &legacy::Error) -> String {
+    if let Some(why) = explain_refused_certificate(error, "--webhook-ca") {
+        return format!("cannot connect: {why}");
+    }
+
     let causes: Vec<String> = std::iter::successors(error.source(), |cause| (*cause).source())
         .map(ToString::to_string)
         .collect();

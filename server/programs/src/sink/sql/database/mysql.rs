@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mysql::prelude::Queryable;
 use mysql::{Conn, DriverError, Opts, OptsBuilder, SslOpts, UrlError, Value};
+use qiang_raft::peer::explain_refused_certificate;
 
 use super::mysql_tls::{SslMode, TlsPolicy};
 use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, Param, ResultRow, RowParams};
@@ -201,20 +202,28 @@ fn value(param: Param) -> Value {
 
 /// Whether the socket's read or write timeout has expired.
 fn is_timeout(error: &mysql::Error) -> bool {
-    let cause = match error {
+    io_error_in(error).is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// The driver's errors do not have a `source`.
+fn io_error_in(error: &mysql::Error) -> Option<&io::Error> {
+    match error {
         mysql::Error::IoError(error) => Some(error),
-        mysql::Error::CodecError(error) => {
-            std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<io::Error>())
-        }
+        mysql::Error::CodecError(error) => std::error::Error::source(error)?.downcast_ref(),
         _ => None,
-    };
-    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
+    }
 }
 
 /// Classifies an error by its MySQL error code.
 fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
     if is_timeout(error) {
         return DatabaseError::timed_out(timeout);
+    }
+
+    let refusal = io_error_in(error)
+        .and_then(|cause| explain_refused_certificate(cause, "root_cert_path=FILE"));
+    if let Some(why) = refusal {
+        return DatabaseError::new(ErrorCause::Connection, why);
     }
 
     let mysql::Error::MySqlError(server_error) = error else {

@@ -7,6 +7,7 @@ use std::future::Future;
 use std::sync::Once;
 use std::time::Duration;
 
+use qiang_raft::peer::explain_refused_certificate;
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
@@ -210,6 +211,10 @@ fn typed_params<'a>(arrays: &'a [ColumnArray<'_>]) -> Vec<(&'a (dyn ToSql + Sync
 
 /// Classifies an error by its SQLSTATE.
 fn classify(error: &tokio_postgres::Error) -> DatabaseError {
+    if let Some(why) = explain_refused_certificate(error, "sslrootcert=FILE") {
+        return DatabaseError::new(ErrorCause::Connection, why);
+    }
+
     let Some(server_error) = error.as_db_error() else {
         // The driver's own message only names the stage that failed, so use the innermost cause.
         let mut innermost: &dyn std::error::Error = error;
