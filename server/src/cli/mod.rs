@@ -23,7 +23,6 @@ mod machine;
 mod node;
 mod order;
 mod output;
-mod passwords;
 mod progress;
 mod promo;
 mod raft;
@@ -44,6 +43,7 @@ use qiang_api::tokens::TokenSource;
 use qiang_programs::client::Client;
 use qiang_programs::client::address::ServerAddress;
 use qiang_programs::program::terminal::print_stderr;
+use qiang_programs::program::url_secrets;
 use qiang_programs::program::{Failure, exit_on_signal_as_init, failure};
 use qiang_server::settings::node_config::NodeConfig;
 use qiang_server::stderr;
@@ -225,7 +225,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
         Err(mut error) => {
-            passwords::hide_in(&mut error);
+            url_secrets::hide_in(&mut error);
             hints::add_to(&mut error);
 
             // clap prints help and version to stdout with code 0, and usage errors to stderr with

@@ -312,7 +312,7 @@ fn a_rotated_secret_is_used_without_a_restart() {
 }
 
 #[test]
-fn a_password_in_the_url_is_sent_and_never_shown() {
+fn a_password_is_sent_from_its_variable_and_never_shown() {
     let node = Node::start();
     node.promotion("A").create();
     let service = Service::refusing(1, BROKEN);
@@ -321,8 +321,12 @@ fn a_password_in_the_url_is_sent_and_never_shown() {
     let refused = run(&mut hook_to(&address, &node, &state));
     refused.fails_naming(2, &["https://"]);
 
-    let mut hook = hook_to(&format!("http://{address}"), &node, &state);
-    hook.args(["--feed=changes", "--concurrency=2"]);
+    let visible = run(&mut hook_to(&format!("http://{address}"), &node, &state));
+    visible.fails_naming(2, &["QIANG_WEBHOOK_PASSWORD"]);
+
+    let url = format!("http://{}", address.replace(":hidden", ""));
+    let mut hook = hook_to(&url, &node, &state);
+    hook.args(["--feed=changes", "--concurrency=2"]).env("QIANG_WEBHOOK_PASSWORD", "hidden");
     hook.stderr(std::fs::File::create(&log).expect("a file"));
     let _running = Hook(hook.spawn().expect("a webhook"));
     let headers = &service.wait_for(1)[0].headers;
@@ -333,7 +337,8 @@ fn a_password_in_the_url_is_sent_and_never_shown() {
         status.contains("webhook 127.0.0.1").then(|| status.clone()).ok_or(status)
     });
     let log = wait_for_text(&log, "responded with 500", 1);
-    let shown = [refused.stderr, log, status, wait_for_text(&state, "cursors", 1)].concat();
+    let shown =
+        [refused.stderr, visible.stderr, log, status, wait_for_text(&state, "cursors", 1)].concat();
     assert!(!shown.contains("hidden"), "{shown}");
 }
 

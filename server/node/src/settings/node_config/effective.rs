@@ -17,12 +17,13 @@ use super::{NodeConfig, SECTIONS};
 /// Variables with the `QIANG_` prefix that are not node settings. Some configure how the CLI
 /// reaches a node, a database or a webhook. The others select the build cache of `./dev`, and the
 /// binary that the tests and the load generator run.
-const NOT_SETTINGS: [&str; 7] = [
+const NOT_SETTINGS: [&str; 8] = [
     "QIANG_SERVER",
     "QIANG_TOKEN",
     "QIANG_CA",
     "QIANG_DATABASE_PASSWORD",
     "QIANG_WEBHOOK_SECRET",
+    "QIANG_WEBHOOK_PASSWORD",
     "QIANG_CACHE_DIR",
     "QIANG_BINARY",
 ];

@@ -42,20 +42,17 @@ mod stocks;
 mod tables;
 mod writer;
 
-use std::ffi::OsStr;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::builder::{TypedValueParser, ValueParserFactory};
-use clap::error::ErrorKind;
-use qiang_api::secret_file;
+use clap::builder::ValueParserFactory;
 
 use self::database::{Database, DatabaseError, mysql, postgres};
 use self::dialect::Dialect;
-use crate::program::Failure;
-use crate::program::terminal::print_warning;
+use crate::program::url_secrets::{UrlParser, UrlParts, password_refusal};
+use crate::program::{Failure, Password};
 
 pub(super) use rebuild::{RebuiltState, read};
 pub(super) use writer::{SqlWriter, WriterOptions};
@@ -67,7 +64,7 @@ const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
 /// may have to wait for another client's lock.
 pub const DATABASE_TIMEOUT_S: u32 = 120;
 
-/// A validated database URL. When it is displayed, any password in its parameters is hidden.
+/// A validated database URL. It has no password, so it may be displayed.
 #[derive(Debug, Clone)]
 pub struct DatabaseUrl {
     url: String,
@@ -89,24 +86,10 @@ impl FromStr for DatabaseUrl {
             }
         };
 
-        let authority = rest.split(['/', '?']).next().unwrap_or_default();
-        let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
-
-        // A `/` or a `?` in a password ends the authority early. Its start then looks like a port,
-        // and the `@` is outside the value of a parameter.
-        let after_authority = &rest[authority.len()..];
-        let (path, parameters) = after_authority.split_once('?').unwrap_or((after_authority, ""));
-        let first_name = parameters.split('=').next().unwrap_or_default();
-        let port = authority.rsplit_once(':').and_then(|(_, ports)| ports.split(',').next());
-        let is_bad_port =
-            port.is_some_and(|port| port.parse::<u16>().is_err() && !port.ends_with(']'));
-        let has_cut_password = path.contains('@')
-            || first_name.contains('@')
-            || is_bad_port && parameters.contains('@');
-        if user.contains(':') || has_cut_password {
-            return Err(format!(
-                "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file. Write an @ in the database's name as %40"
-            ));
+        // libpq and its relatives have `password`, `sslpassword` and `pass`.
+        let parts = UrlParts::split(rest, PASSWORD)?;
+        if parts.parameters().any(|(name, _)| name.to_lowercase().contains("pass")) {
+            return Err(password_refusal(PASSWORD));
         }
 
         let scheme = if dialect == Dialect::MySql { "mysql" } else { "postgres" };
@@ -116,48 +99,15 @@ impl FromStr for DatabaseUrl {
 
 impl fmt::Display for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (address, parameters) = self.url.split_once('?').unwrap_or((&self.url, ""));
-        f.write_str(address)?;
-
-        let mut separator = '?';
-        for parameter in parameters.split_terminator('&') {
-            match parameter.split_once('=') {
-                Some((name, _)) if name.to_lowercase().contains("pass") => {
-                    write!(f, "{separator}{name}=***")?;
-                }
-                _ => write!(f, "{separator}{parameter}")?,
-            }
-            separator = '&';
-        }
-        Ok(())
-    }
-}
-
-/// Parses a [`DatabaseUrl`] for clap. clap's own errors would quote the URL with its password.
-#[derive(Debug, Clone)]
-pub struct DatabaseUrlParser;
-
-impl TypedValueParser for DatabaseUrlParser {
-    type Value = DatabaseUrl;
-
-    fn parse_ref(
-        &self,
-        command: &clap::Command,
-        _: Option<&clap::Arg>,
-        value: &OsStr,
-    ) -> Result<DatabaseUrl, clap::Error> {
-        value.to_string_lossy().parse().map_err(|why| {
-            let message = format!("invalid address of the database: {why}");
-            command.clone().error(ErrorKind::ValueValidation, message)
-        })
+        f.write_str(&self.url)
     }
 }
 
 impl ValueParserFactory for DatabaseUrl {
-    type Parser = DatabaseUrlParser;
+    type Parser = UrlParser<Self>;
 
-    fn value_parser() -> DatabaseUrlParser {
-        DatabaseUrlParser
+    fn value_parser() -> Self::Parser {
+        UrlParser::default()
     }
 }
 
@@ -171,7 +121,7 @@ impl DatabaseUrl {
     }
 
     fn connect(&self, login: &DatabaseLogin) -> Result<Box<dyn Database>, DatabaseError> {
-        let password = login.current_password();
+        let password = login.password.current();
         let password = password.as_deref();
         let timeout = login.timeout;
         let connected: Result<Box<dyn Database>, DatabaseError> = match self.dialect {
@@ -190,9 +140,7 @@ impl DatabaseUrl {
 
 /// How to connect to a database, apart from its URL.
 pub struct DatabaseLogin {
-    /// The password at the start.
-    password: Option<String>,
-    password_file: Option<PathBuf>,
+    password: Password,
     /// A call fails if the database does not respond within this time.
     timeout: Duration,
 }
@@ -201,38 +149,17 @@ impl DatabaseLogin {
     /// Reads the password from a file, or else from the environment.
     pub fn new(password_file: Option<&PathBuf>, timeout_s: u32) -> Result<Self, Failure> {
         let timeout = Duration::from_secs(timeout_s.into());
-        let password = password(password_file)?;
-        Ok(DatabaseLogin { password, password_file: password_file.cloned(), timeout })
+        let password = Password::read(password_file.map(PathBuf::as_path), PASSWORD)?;
+        Ok(DatabaseLogin { password, timeout })
     }
-
-    /// The password for a new connection. The file is read again, because the password may have
-    /// been rotated since the start.
-    fn current_password(&self) -> Option<String> {
-        // A pipe, as in `<(command)`, can be read only once.
-        let Some(path) = self.password_file.as_ref().filter(|path| path.is_file()) else {
-            return self.password.clone();
-        };
-
-        password(Some(path)).unwrap_or_else(|failure| {
-            print_warning(format_args!("{failure}; using the password from the start"));
-            self.password.clone()
-        })
-    }
-}
-
-fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
-    let Some(path) = file else {
-        return Ok(std::env::var(PASSWORD).ok());
-    };
-
-    let text = secret_file::read(path).map_err(|error| {
-        Failure::Usage(format!("cannot read the password from {}: {error}", path.display()))
-    })?;
-    Ok(Some(text.trim_end_matches(['\n', '\r']).to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsStr;
+
+    use clap::builder::TypedValueParser;
+
     use super::*;
 
     #[test]
@@ -248,18 +175,12 @@ mod tests {
             "postgres://shop:secret?@db/shop",
             "mysql://shop:12/secret@db/shop",
             "postgres://shop:12?secret@db/shop",
+            "postgres://shop@db/shop?port=5&password=secret&sslmode=require",
         ] {
             let command = clap::Command::new("sink");
-            let why = DatabaseUrlParser.parse_ref(&command, None, OsStr::new(wrong));
+            let why = DatabaseUrl::value_parser().parse_ref(&command, None, OsStr::new(wrong));
             let why = why.unwrap_err().to_string();
             assert!(!why.contains("secret"), "{why}");
         }
-    }
-
-    #[test]
-    fn a_password_among_the_parameters_is_not_shown() {
-        let url = "postgres://shop@db/shop?port=5&password=secret&sslmode=require";
-        let shown = url.parse::<DatabaseUrl>().unwrap().to_string();
-        assert_eq!(shown, url.replace("secret", "***"));
     }
 }

@@ -8,6 +8,7 @@
 //! ids.
 
 mod held_back;
+mod login;
 mod refresh;
 mod retry;
 mod schedule;
@@ -36,6 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use self::held_back::{HeldBack, Subject};
+use self::login::Login;
 use self::refresh::Refresher;
 use self::retry::{FailedAttempt, cause_of};
 use self::schedule::Verdict;
@@ -74,8 +76,8 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
     qiang sink webhook https://shop.example/qiang --feed changes --concurrency 8 --state webhook.json"
 )]
 pub struct WebhookOptions {
-    /// The URL that every change or flow is posted to. USER:PASSWORD@ before its host is sent as
-    /// basic authentication
+    /// The URL that every change or flow is posted to. With USER@ before its host, the sink sends
+    /// basic authentication, with the password in `QIANG_WEBHOOK_PASSWORD` or --password-file
     #[arg(value_name = "URL")]
     pub url: WebhookUrl,
     /// The checkpoint file, which stores the delivery position
@@ -86,6 +88,10 @@ pub struct WebhookOptions {
     /// sink follows changes of the file
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+    /// Read the password of the URL's user from this file instead of `QIANG_WEBHOOK_PASSWORD`. The
+    /// sink reads it again after each response with status 401
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
     /// The dead-letter file, for flows that are given up
     #[arg(long, value_name = "FILE", default_value = "undelivered.ndjson")]
     pub dead_letters: PathBuf,
@@ -115,6 +121,7 @@ type DeliveryResult = Result<(), Failure>;
 struct Webhook {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     url: WebhookUrl,
+    login: Option<Login>,
     signer: Signer,
     history: String,
     feed: Feed,
@@ -135,6 +142,7 @@ pub(super) async fn run(
     progress: Arc<SinkProgress>,
 ) -> DeliveryResult {
     let signer = Signer::new(options.secret_file.as_deref())?;
+    let login = Login::new(options.url.user.as_deref(), options.password_file.as_deref())?;
     let (mut file, mut state) =
         StateFile::open(&options.state, &client, feed, &options.flows).await?;
 
@@ -142,6 +150,7 @@ pub(super) async fn run(
     let hook = Arc::new(Webhook {
         http: http_client(options.webhook_ca.as_ref())?,
         url: options.url,
+        login,
         signer,
         history: state.history.clone(),
         feed,
@@ -395,6 +404,12 @@ impl Webhook {
             return Err(Failure::Refused(message));
         }
 
+        if head.status == StatusCode::UNAUTHORIZED
+            && let Some(login) = &self.login
+        {
+            login.reload();
+        }
+
         if !head.status.is_success() {
             return Ok(Some(FailedAttempt::with_response(head.status, &head.headers)));
         }
@@ -411,8 +426,8 @@ impl Webhook {
         let signature = self.signer.sign(&id, timestamp, &flow.line);
 
         let mut request = Request::builder().method(Method::POST).uri(&self.url.uri);
-        if let Some(authorization) = &self.url.authorization {
-            request = request.header(AUTHORIZATION, authorization);
+        if let Some(login) = &self.login {
+            request = request.header(AUTHORIZATION, login.header());
         }
 
         request
