@@ -273,12 +273,19 @@ groups:
         annotations:
           summary: "{{ $labels.promotion }} has kept units for a waiting order for 30 minutes, so nobody can buy them"
 
-      # The next three rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
+      # The next four rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
       - alert: QiangSinkStalled
         expr: qiang_sink_stalled_seconds > 300
         labels: {severity: warning}
         annotations:
           summary: "the sink {{ $labels.instance }} has made no progress for five minutes"
+
+      # A webhook that rejects changes still makes progress with the others, so it need not stall.
+      - alert: QiangSinkBehind
+        expr: qiang_sink_lag_seconds >= 300
+        labels: {severity: warning}
+        annotations:
+          summary: "the sink {{ $labels.instance }} has not delivered a change from five minutes ago"
 
       - alert: QiangSinkDeadLetters
         expr: increase(qiang_sink_dead_letters_total[1d]) > 0

@@ -514,6 +514,19 @@ tests:
           - exp_labels: {severity: warning, job: sink, instance: s1}
             exp_annotations: {summary: "the sink s1 has made no progress for five minutes"}
 
+  - name: one sink keeps up, and the oldest change of another is rejected
+    interval: 1m
+    input_series:
+      - {series: 'qiang_sink_lag_seconds{job="sink", instance="s1"}', values: 0+60x5}
+      - {series: 'qiang_sink_lag_seconds{job="sink", instance="s2"}', values: 2x5}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QiangSinkBehind}
+      - eval_time: 5m
+        alertname: QiangSinkBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sink, instance: s1}
+            exp_annotations: {summary: "the sink s1 has not delivered a change from five minutes ago"}
+
   - name: a dead letter is reported at once, and also after a restart of the sink
     interval: 1m
     input_series:

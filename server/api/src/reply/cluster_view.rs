@@ -12,7 +12,7 @@ use super::time::Time;
 /// As in the alert `QiangCertificateExpires`.
 const EXPIRES_SOON: SignedDuration = SignedDuration::from_hours(14 * 24);
 
-/// As in the alerts `QiangSinkStalled` and `QiangBackupStalled`.
+/// As in the alerts `QiangSinkStalled`, `QiangSinkBehind` and `QiangBackupStalled`.
 const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ use super::source::FlowSource;
 use super::state::SinkState;
 use crate::client::Client;
 use crate::client::change_reader::{ChangeFilter, ChangeReader};
+use crate::client::flow_reader::FlowFilter;
 use crate::program::Failure;
 
 const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
@@ -55,6 +56,8 @@ impl SinkSource {
         options: &FlowOptions,
         progress: &Arc<SinkProgress>,
     ) -> Self {
+        progress.on_start(&cursors);
+
         let flow_filter = state.wanted(options);
         if state.feed == Feed::Flows {
             let source =
@@ -62,16 +65,10 @@ impl SinkSource {
             return SinkSource::Flows(source);
         }
 
-        let filter = ChangeFilter {
-            types: options.types.clone(),
-            promotion_id: flow_filter.promotion_id,
-            ..ChangeFilter::default()
-        };
         let after = cursors.values().copied().min().unwrap_or_default();
         SinkSource::Changes(Box::new(ChangeSource {
-            reader: ChangeReader::new(client, after, flow_filter.history, filter),
+            reader: change_reader(client, after, &flow_filter, &options.types),
             cursors,
-            has_caught_up: false,
             progress: progress.clone(),
         }))
     }
@@ -103,20 +100,11 @@ pub(super) struct ChangeSource {
     reader: ChangeReader,
     /// For each lane, the position that this source has reached.
     cursors: Cursors,
-    /// Whether the previous page reached the end of the feed.
-    has_caught_up: bool,
     progress: Arc<SinkProgress>,
 }
 
 impl ChangeSource {
     async fn next(&mut self) -> Result<SinkPage, Failure> {
-        // The caller has delivered the previous page by now.
-        if self.has_caught_up {
-            for lane in self.cursors.keys() {
-                self.progress.on_all_read(*lane);
-            }
-        }
-
         let page = self.reader.follow(LONG_POLL_WAIT).await?;
         let mut flows = Vec::with_capacity(page.changes().len());
         for change in page.changes() {
@@ -131,13 +119,28 @@ impl ChangeSource {
         }
 
         self.progress.on_read(&flows);
+        self.progress.on_read_until(&self.cursors);
         if flows.is_empty() {
             self.progress.on_advanced();
         }
 
-        self.has_caught_up = page.is_last();
         Ok(SinkPage { flows, cursors: self.cursors.clone() })
     }
+}
+
+/// A reader of the changes after the cursor `after` that a sink delivers.
+pub(super) fn change_reader(
+    client: &Client,
+    after: u64,
+    wanted: &FlowFilter,
+    types: &[String],
+) -> ChangeReader {
+    let filter = ChangeFilter {
+        types: types.to_vec(),
+        promotion_id: wanted.promotion_id.clone(),
+        ..ChangeFilter::default()
+    };
+    ChangeReader::new(client, after, wanted.history.clone(), filter)
 }
 
 /// Wraps a change in a `SinkFlow`. The field `shard` holds the change's lane.

@@ -11,9 +11,10 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::FlowOptions;
+use super::backlog::BacklogCounter;
 use super::change_source::SinkSource;
 use super::feed::Feed;
 use super::flow::SinkFlow;
@@ -82,6 +83,10 @@ pub(super) async fn run(
     let cursors = state.cursors.clone();
     let mut source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
 
+    // The task ends when the set is dropped.
+    let mut counting = JoinSet::new();
+    counting.spawn(BacklogCounter::new(&client, &state, &options.flows, &progress).run());
+
     loop {
         let mut page = source.next(BATCH_FLOWS).await?;
 
@@ -93,7 +98,7 @@ pub(super) async fn run(
         file.write(&state)?;
 
         for run in page.flows.chunk_by(|one, next| one.shard == next.shard) {
-            progress.on_delivered(run[0].index, &run[run.len() - 1], run.len() as u64);
+            progress.on_delivered(&run[run.len() - 1], run.len() as u64);
         }
         progress.show();
     }

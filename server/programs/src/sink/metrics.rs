@@ -23,7 +23,7 @@ fn page(progress: &SinkProgress) -> String {
         "# HELP qiang_sink_flows Flows delivered since the start.\n\
          # TYPE qiang_sink_flows counter\n\
          qiang_sink_flows_total {flows}\n\
-         # HELP qiang_sink_lag_flows Flows that are not delivered yet, estimated.\n\
+         # HELP qiang_sink_lag_flows Flows that are not delivered yet.\n\
          # TYPE qiang_sink_lag_flows gauge\n\
          qiang_sink_lag_flows {lag_flows}\n\
          # HELP qiang_sink_lag_seconds Age of the oldest flow that is not delivered yet.\n\

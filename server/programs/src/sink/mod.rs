@@ -3,12 +3,14 @@
 //!
 //! `source` reads flows from a node. `sql` writes them to a database, `webhook` posts them to a
 //! URL, and `kafka` sends them to a topic. `progress` and `metrics` report the position and lag.
-//! The webhook and Kafka sinks keep their checkpoint in a `state` file. They can also deliver
-//! change events instead of flows: `feed` defines that choice, and `change_source` reads them.
+//! The webhook and Kafka sinks keep their checkpoint in a `state` file, and count their `backlog`.
+//! They can also deliver change events instead of flows: `feed` defines that choice, and
+//! `change_source` reads them.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
 
+mod backlog;
 mod change_source;
 mod feed;
 mod flow;
@@ -38,7 +40,7 @@ use qiang_raft::backup;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 pub use self::sql::{DATABASE_TIMEOUT_S, DatabaseLogin, DatabaseUrl};
 
@@ -53,9 +55,6 @@ use crate::program::{Failure, StopSignals};
 
 /// The time allowed for the current transaction to finish after a stop signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How often the end of the log is polled, to estimate the lag.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the sink reports its progress to a node.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -178,7 +177,6 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
     flows.types = feed.types_named(&flows.types)?;
 
     let progress = start_progress(&name, flows, client).await?;
-    tokio::spawn(poll_log_end(client.clone(), progress.clone()));
 
     let client = client.clone();
     let sink_progress = progress.clone();
@@ -339,17 +337,5 @@ async fn report_progress(name: String, client: Client, progress: Arc<SinkProgres
         drop(client.post("/v1/cluster/sinks", Some(&report)).await);
 
         sleep(REPORT_INTERVAL).await;
-    }
-}
-
-/// Polls the end of the log for as long as the sink runs.
-async fn poll_log_end(client: Client, progress: Arc<SinkProgress>) {
-    let mut ticks = interval(POLL_INTERVAL);
-    loop {
-        ticks.tick().await;
-        let shard_ends = client.committed_indexes().await.unwrap_or_default();
-        if let Some(end) = shard_ends.into_iter().filter(|end| *end < u64::MAX).max() {
-            progress.on_log_end(end);
-        }
     }
 }

@@ -12,6 +12,7 @@ use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use jiff::Timestamp;
 use qiang_engine::routing::SHARDS;
 
+use super::change_source::Cursors;
 use super::flow::SinkFlow;
 use crate::program::terminal::print_stderr;
 
@@ -20,16 +21,16 @@ const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, Default)]
 struct ShardProgress {
-    /// The first log index that this process delivered.
-    began_at: Option<u64>,
-    index: u64,
-    at: Option<Timestamp>,
     flows: u64,
-    is_behind: bool,
     /// The flows that were read but not delivered.
     queued: WaitingFlows,
     /// When this shard started waiting for its next delivery. `None` if no flows are queued.
     stalled_since: Option<Instant>,
+    /// The cursors up to which the flows were read for delivery, and counted.
+    read_until: u64,
+    counted_until: u64,
+    /// The flows between those two cursors.
+    unread: WaitingFlows,
 }
 
 /// Flows that are known to be undelivered.
@@ -41,6 +42,11 @@ struct WaitingFlows {
 }
 
 impl WaitingFlows {
+    fn add(&mut self, flow: &SinkFlow) {
+        self.flows += 1;
+        self.since = self.since.or_else(|| flow.at.parse().ok());
+    }
+
     /// Removes the oldest `flows` flows. `at` is the time of the last removed flow.
     fn remove(&mut self, flows: u64, at: Option<Timestamp>) {
         self.flows = self.flows.saturating_sub(flows);
@@ -57,8 +63,6 @@ struct ProgressState {
     backlog: WaitingFlows,
     /// Since when a webhook sink has been stuck on a change of the backlog.
     backlog_stalled_since: Option<Instant>,
-    /// The last known log index.
-    log_ends_at: u64,
     /// When the sink last delivered a flow, or last found that there was nothing more to read.
     advanced_at: Instant,
     dead_letters: u64,
@@ -76,7 +80,7 @@ pub(super) struct SinkProgress {
 /// How far the sink is behind.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Lag {
-    /// Undelivered flows, estimated from the average number of flows per log entry so far.
+    /// The undelivered flows.
     pub(super) flows: u64,
     /// About the age of the oldest undelivered flow.
     pub(super) seconds: f64,
@@ -91,7 +95,6 @@ impl SinkProgress {
                 written: 0,
                 backlog: WaitingFlows::default(),
                 backlog_stalled_since: None,
-                log_ends_at: 0,
                 advanced_at: Instant::now(),
                 dead_letters: 0,
                 line_at: Instant::now(),
@@ -105,11 +108,17 @@ impl SinkProgress {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that a shard has no more flows to read. Flows already read may still be undelivered.
-    pub(super) fn on_all_read(&self, shard: u16) {
-        self.state().shards[usize::from(shard)].is_behind = false;
-        self.on_advanced();
-        self.show();
+    /// Records that the sink starts to read after these cursors, with nothing queued.
+    pub(super) fn on_start(&self, cursors: &Cursors) {
+        let mut state = self.state();
+        for (shard, cursor) in cursors {
+            let shard = &mut state.shards[usize::from(*shard)];
+            *shard = ShardProgress {
+                flows: shard.flows,
+                read_until: *cursor,
+                ..ShardProgress::default()
+            };
+        }
     }
 
     /// Records that the sink has delivered something, or has nothing left to read.
@@ -127,10 +136,43 @@ impl SinkProgress {
         for flow in flows {
             let shard = &mut state.shards[usize::from(flow.shard)];
             shard.stalled_since.get_or_insert_with(Instant::now);
-            let queued = &mut shard.queued;
-            queued.flows += 1;
-            queued.since = queued.since.or_else(|| flow.at.parse().ok());
+            shard.queued.add(flow);
+
+            shard.read_until = flow.cursor;
+            if flow.cursor <= shard.counted_until {
+                shard.unread.remove(1, flow.at.parse().ok());
+            }
         }
+    }
+
+    /// Records that these lanes have no further changes up to their cursors.
+    pub(super) fn on_read_until(&self, cursors: &Cursors) {
+        let mut state = self.state();
+        for (lane, cursor) in cursors {
+            state.shards[usize::from(*lane)].read_until = *cursor;
+        }
+    }
+
+    /// Adds the flows that are neither read nor counted yet to the lag.
+    pub(super) fn on_counted(&self, flows: &[SinkFlow]) {
+        let mut state = self.state();
+        for flow in flows {
+            let shard = &mut state.shards[usize::from(flow.shard)];
+            if flow.cursor > shard.read_until.max(shard.counted_until) {
+                shard.counted_until = flow.cursor;
+                shard.unread.add(flow);
+            }
+        }
+    }
+
+    /// The cursor up to which the sink has read a shard or a lane.
+    pub(super) fn read_until(&self, shard: u16) -> u64 {
+        self.state().shards[usize::from(shard)].read_until
+    }
+
+    /// Whether a shard has flows that were read but not delivered.
+    pub(super) fn has_queued(&self, shard: u16) -> bool {
+        self.state().shards[usize::from(shard)].queued.flows > 0
     }
 
     /// Records that a change has moved from its lane to the backlog.
@@ -163,25 +205,14 @@ impl SinkProgress {
         state.backlog.remove(flows, last_at.and_then(|at| at.parse().ok()));
     }
 
-    pub(super) fn on_log_end(&self, index: u64) {
-        self.state().log_ends_at = index;
-        self.show();
-    }
-
-    /// Records that `flows` flows of one shard were delivered. `first` is the log index of the
-    /// first of them, and `last` is the last of them.
-    pub(super) fn on_delivered(&self, first: u64, last: &SinkFlow, flows: u64) {
+    /// Records that `flows` flows of one shard were delivered. `last` is the last of them.
+    pub(super) fn on_delivered(&self, last: &SinkFlow, flows: u64) {
         let mut state = self.state();
-        state.log_ends_at = state.log_ends_at.max(last.index);
         state.advanced_at = Instant::now();
 
         let shard = &mut state.shards[usize::from(last.shard)];
-        shard.began_at.get_or_insert(first);
-        shard.index = last.index;
-        shard.at = last.at.parse().ok();
         shard.flows += flows;
-        shard.is_behind = true;
-        shard.queued.remove(flows, shard.at);
+        shard.queued.remove(flows, last.at.parse().ok());
         shard.stalled_since = (shard.queued.flows > 0).then(Instant::now);
     }
 
@@ -217,18 +248,9 @@ impl SinkProgress {
         let mut lag =
             Lag { flows: state.backlog.flows, seconds: age(state.backlog.since).max(0.0) };
 
-        for shard in &state.shards {
-            let mut flows = shard.queued.flows;
-            let mut since = shard.queued.since;
-            if shard.is_behind {
-                let entries = shard.index - shard.began_at.unwrap_or(shard.index) + 1;
-                let entries_left = state.log_ends_at.saturating_sub(shard.index);
-                flows = flows.max(entries_left * shard.flows / entries);
-                since = since.or(shard.at);
-            }
-
-            lag.flows += flows;
-            lag.seconds = lag.seconds.max(age(since));
+        for waiting in state.shards.iter().flat_map(|shard| [&shard.queued, &shard.unread]) {
+            lag.flows += waiting.flows;
+            lag.seconds = lag.seconds.max(age(waiting.since));
         }
 
         lag
@@ -292,27 +314,31 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_estimated_from_remaining_entries_and_flows_per_entry() {
-        let progress = SinkProgress::new();
-        progress.on_log_end(1000);
-        progress.on_delivered(1, &flow(3, 40), 80);
-        progress.on_delivered(41, &flow(3, 100), 120);
-        let lag = progress.lag();
-        assert_eq!((progress.flows(), lag.flows), (200, 1800));
-        assert!(lag.seconds > 0.0);
-        progress.on_all_read(3);
-        assert_eq!(progress.lag(), Lag { flows: 0, seconds: 0.0 });
+    fn a_flow_counts_once_whether_it_is_read_or_counted_first() {
+        let flows: Vec<SinkFlow> = (1..=6).map(|index| flow(3, index)).collect();
+        for read_first in 0..=flows.len() {
+            for counted in 0..=flows.len() {
+                let progress = SinkProgress::new();
+                progress.on_read(&flows[..read_first]);
+                progress.on_counted(&flows[..counted]);
+                progress.on_counted(&flows[..counted]);
+                assert_eq!(progress.lag().flows, read_first.max(counted) as u64);
+
+                progress.on_read(&flows[read_first..]);
+                assert_eq!(progress.lag().flows, 6);
+                progress.on_delivered(&flows[5], 6);
+                assert_eq!(progress.lag(), Lag { flows: 0, seconds: 0.0 });
+            }
+        }
     }
 
     #[test]
     fn flows_that_were_read_count_as_lag_until_they_are_delivered() {
         let progress = SinkProgress::new();
         progress.on_read(&[flow(3, 1), flow(3, 2)]);
-        progress.on_all_read(3);
         assert_eq!(progress.lag().flows, 2);
         assert!(progress.lag().seconds > 0.0);
-        progress.on_delivered(1, &flow(3, 2), 2);
-        progress.on_all_read(3);
+        progress.on_delivered(&flow(3, 2), 2);
         assert_eq!(progress.lag().flows, 0);
         assert!(progress.lag().seconds <= 0.0);
     }
@@ -325,11 +351,11 @@ mod tests {
         assert_eq!(progress.stalled_since(), started);
         progress.on_read(&[flow(3, 1), flow(4, 1)]);
         let read = Instant::now();
-        progress.on_delivered(1, &flow(4, 1), 1);
-        progress.on_all_read(3);
+        progress.on_delivered(&flow(4, 1), 1);
+        progress.on_advanced();
         assert!(progress.stalled_since() <= read);
         let delivered = Instant::now();
-        progress.on_delivered(1, &flow(3, 1), 1);
+        progress.on_delivered(&flow(3, 1), 1);
         assert!(progress.stalled_since() >= delivered);
     }
 

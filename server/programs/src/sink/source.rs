@@ -87,7 +87,7 @@ async fn read_shard(
         reader = advanced_reader;
 
         if flows.is_empty() {
-            progress.on_all_read(reader.shard());
+            progress.on_advanced();
             continue;
         }
 

@@ -44,6 +44,7 @@ use self::schedule::Verdict;
 use self::signer::Signer;
 use self::url::WebhookUrl;
 use super::FlowOptions;
+use super::backlog::BacklogCounter;
 use super::change_source::{Cursors, SinkPage, SinkSource};
 use super::feed::Feed;
 use super::flow::SinkFlow;
@@ -174,6 +175,9 @@ pub(super) async fn run(
         senders.spawn(hook.clone().send_all(sender, source));
     }
 
+    let counter = BacklogCounter::new(&client, &state, &options.flows, &progress);
+    senders.spawn(async { match counter.run().await {} });
+
     let mut checkpoint_ticks = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
@@ -259,7 +263,7 @@ impl Webhook {
                 self.cursors().insert(flow.shard, flow.cursor);
 
                 if is_done {
-                    self.progress.on_delivered(flow.index, flow, 1);
+                    self.progress.on_delivered(flow, 1);
                 } else {
                     self.progress.on_held_back(flow);
                     self.retry_while(sender, HeldBack::is_full).await?;

@@ -4,11 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::change_reader::{ChangeFilter, ChangeReader};
 use crate::client::flow_reader::{FlowFilter, HttpFlowReader};
 use crate::client::{Client, until_responds};
 use crate::program::Failure;
-use crate::sink::change_source::as_flow;
+use crate::sink::change_source::{as_flow, change_reader};
 use crate::sink::feed::Feed;
 use crate::sink::flow::SinkFlow;
 
@@ -69,12 +68,7 @@ impl Refresher {
             return SinkFlow::received(client, page.lines());
         }
 
-        let filter = ChangeFilter {
-            types: self.types.clone(),
-            promotion_id: wanted.promotion_id.clone(),
-            ..ChangeFilter::default()
-        };
-        let page = ChangeReader::new(client, after, wanted.history.clone(), filter)
+        let page = change_reader(client, after, wanted, &self.types)
             .with_limit(limit)
             .next(Duration::ZERO)
             .await?;
