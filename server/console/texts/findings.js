@@ -132,7 +132,7 @@ const CHINESE = {
   "no archiver has reported a backup": "没有归档程序上报过备份",
   "the archive {} was complete {} s ago": "归档 {0} 在 {1} 秒前是完整的",
   "Start its archiver, or read its log": "启动归档程序，或查看它的日志",
-  "the archive {} has lost files, or its volume does not respond": "归档 {0} 丢失了文件，或它的数据卷没有响应",
+  "the archive {} has lost files, or cannot be written": "归档 {0} 丢失了文件，或无法写入",
   "If this persists, read its archiver's log, and check its volume": "如果问题持续，请查看归档程序的日志，并检查数据卷",
   "Name each sink that you run with `qiang check --sink NAME`": "用 `qiang check --sink NAME` 指定每个同步程序",
   "no sink has reported": "没有同步程序上报",

@@ -341,15 +341,16 @@ impl<'a> Archiver<'a> {
             let written = if let Ok(written) = timeout(FILE_TIMEOUT, &mut writing).await {
                 written
             } else {
-                self.metrics.on_stalled_write();
+                self.metrics.on_failed_write();
                 self.retries.report_unresponsive(self.dir.path());
                 writing.await
             };
 
-            match written {
-                Ok(()) => return Ok(()),
-                Err(failure) => self.retries.tolerate(failure, RETRY_AFTER).await?,
-            }
+            let Err(failure) = written else {
+                return Ok(());
+            };
+            self.metrics.on_failed_write();
+            self.retries.tolerate(failure, RETRY_AFTER).await?;
         }
     }
 

@@ -64,7 +64,7 @@ impl ArchiveMetrics {
         self.is_failing.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn on_stalled_write(&self) {
+    pub(super) fn on_failed_write(&self) {
         self.is_failing.store(true, Ordering::Relaxed);
     }
 
@@ -74,7 +74,8 @@ impl ArchiveMetrics {
         self.is_failing.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the archive has had a loss or a stalled write, and has not caught up since.
+    /// Whether the archive has had a loss, or a write that failed or stalled, and has not caught
+    /// up since.
     pub(super) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }

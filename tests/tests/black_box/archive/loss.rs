@@ -1,13 +1,13 @@
 //! The archiver starts over when its files are deleted, or when its volume is replaced or hangs.
 
 use super::{Archive, WITHIN, feed_end, has_order, name_of, sell, text};
-use qiang_tests::{Node, binary, run, skip, succeeds, wait_until};
+use qiang_tests::{Node, SmallDisk, binary, free_port, run, skip, succeeds, wait_until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const STARTS_OVER: &str = "The archiver starts over";
-const CHECK_FAILS: &str = "has lost files, or its volume does not respond";
+const CHECK_FAILS: &str = "has lost files, or cannot be written";
 const GAP_METRIC: &str = "qiang_archive_gap_timestamp_seconds";
 
 fn node_with_sale() -> Node {
@@ -379,4 +379,30 @@ fn a_deleted_base_backup_fails_the_check_until_the_archiver_has_replaced_it() {
     fs::rename(&away, &incomplete).expect("the folder");
     wait_for_check(&node, "ok       backup");
     assert_restores(&archive, &["before"]);
+}
+
+#[test]
+fn a_full_volume_fails_the_check_until_the_archive_has_caught_up() {
+    let disk = match SmallDisk::mount(16) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&format!("a full archive volume: {why}")),
+    };
+    let node = node_with_sale();
+    let mut archive = Archive {
+        home: tempfile::tempdir().expect("a temporary directory"),
+        process: None,
+        metrics_address: format!("127.0.0.1:{}", free_port()),
+    };
+    let volume = disk.path().join("archive");
+    fs::create_dir(&volume).expect("a directory");
+    std::os::unix::fs::symlink(volume, archive.dir()).expect("a link");
+    archive.start(&node.http_address(), &[]);
+    archive_orders(&archive, &node, &["before"]);
+
+    let filler = disk.fill();
+    sell(&node, "during");
+    wait_for_check(&node, CHECK_FAILS);
+
+    fs::remove_file(filler).expect("the test's own file");
+    wait_for_check(&node, "was complete");
 }

@@ -43,7 +43,7 @@ fn named<'a>(
     readers
 }
 
-/// Whether the archiver has reported lost files or an unresponsive volume after its last progress.
+/// Whether the archiver has reported lost files or a failed write after its last progress.
 fn is_failing(archive: &ReaderView, reports: &Reports<'_>) -> bool {
     reports
         .iter()
@@ -77,10 +77,7 @@ pub(super) fn backup(
         let remedy = "Start its archiver, or read its log";
         if is_failing(archive, reports) {
             found.fail(
-                format!(
-                    "the archive {} has lost files, or its volume does not respond",
-                    archive.name
-                ),
+                format!("the archive {} has lost files, or cannot be written", archive.name),
                 "If this persists, read its archiver's log, and check its volume",
             );
         } else if archive.is_stalled(now) {
