@@ -42,13 +42,6 @@ impl Subject {
             _ => Subject::Other,
         }
     }
-
-    /// Whether an accepted change of this subject shows that the receiver works for `failed`. A
-    /// receiver whose handling of orders is down may still accept the changes that it ignores.
-    fn is_evidence_for(&self, failed: &Subject) -> bool {
-        self != failed
-            && (matches!(self, Subject::Order(_)) || !matches!(failed, Subject::Order(_)))
-    }
 }
 
 impl fmt::Display for Subject {
@@ -70,6 +63,20 @@ struct Queue {
     schedule: Schedule,
     /// Whether the receiver has been down at every attempt of the change that began the queue.
     is_in_outage: bool,
+}
+
+impl Queue {
+    /// Whether an accepted change, of `subject`, shows that the receiver works for this queue's
+    /// first change. A receiver whose handling of payments is down may still accept the types that
+    /// it ignores, so an order's change needs one of its own type.
+    fn has_evidence_in(&self, accepted: &SinkFlow, subject: &Subject) -> bool {
+        let failed = &self.changes[0];
+        let is_comparable = match self.subject {
+            Subject::Order(_) => accepted.type_name == failed.type_name,
+            Subject::Promotion(_) | Subject::Other => true,
+        };
+        is_comparable && failed.cursor < accepted.cursor && *subject != self.subject
+    }
 }
 
 pub(super) struct HeldBack {
@@ -180,7 +187,7 @@ impl HeldBack {
         }
 
         for queue in &mut self.queues {
-            if queue.changes[0].cursor < change.cursor && subject.is_evidence_for(&queue.subject) {
+            if queue.has_evidence_in(change, &subject) {
                 queue.schedule.on_other_accepted();
             }
         }
@@ -258,7 +265,8 @@ mod tests {
         let line = format!(
             r#"{{"cursor":"{cursor}","type":"any","at":"2026-06-18T00:00:00.000Z","{field}":"{id}"}}"#
         );
-        SinkFlow { cursor, line, ..SinkFlow::default() }
+        let type_name = if field == "order_id" { "order.confirmed" } else { "promotion.changed" };
+        SinkFlow { cursor, line, type_name: type_name.to_owned(), ..SinkFlow::default() }
     }
 
     fn of_order(cursor: u64) -> SinkFlow {
@@ -308,11 +316,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_change_of_another_order_leads_to_a_dead_letter() {
+    fn only_a_later_change_of_the_same_type_and_another_order_leads_to_a_dead_letter() {
         for (accepted, is_given_up) in [
             (of_order(4), false),
             (change(6, "order_id", "5"), false),
             (change(6, "promotion_id", "A"), false),
+            (SinkFlow { type_name: "order.granted".to_owned(), ..of_order(6) }, false),
             (of_order(6), true),
         ] {
             let start = Instant::now();
