@@ -84,11 +84,13 @@ pub(super) struct HeldBack {
     give_up_after: Duration,
     /// Whether a rejected change blocks its sender too.
     keeps_order: bool,
+    /// The end of the `Retry-After` of a rate limit, which applies to all senders.
+    paused_until: Option<Instant>,
 }
 
 impl HeldBack {
     pub(super) fn new(give_up_after: Duration, keeps_order: bool) -> Self {
-        HeldBack { queues: Vec::new(), give_up_after, keeps_order }
+        HeldBack { queues: Vec::new(), give_up_after, keeps_order, paused_until: None }
     }
 
     fn position(&self, sender: u16, change: &SinkFlow) -> Option<usize> {
@@ -148,6 +150,9 @@ impl HeldBack {
         let queue = &mut self.queues[position];
         queue.is_in_outage &= is_outage;
         let verdict = queue.schedule.on_failed(failed, failing, now);
+        if failed.kind == FailureKind::RateLimit {
+            self.paused_until = self.paused_until.max(Some(queue.schedule.not_before));
+        }
 
         if self.keeps_order && verdict != Verdict::GiveUp {
             self.align_retries(sender, now);
@@ -210,12 +215,21 @@ impl HeldBack {
 
     /// The sender's oldest change that is due.
     pub(super) fn next_due(&self, sender: u16, now: Instant) -> Option<SinkFlow> {
+        if self.is_paused(now) {
+            return None;
+        }
+
         self.queues
             .iter()
             .filter(|queue| queue.sender == sender && queue.schedule.due_at <= now)
             .map(|queue| &queue.changes[0])
             .min_by_key(|change| change.cursor)
             .cloned()
+    }
+
+    /// Whether the receiver has asked all senders to wait.
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
     }
 
     /// Whether the sender must send no new change.
@@ -332,6 +346,24 @@ mod tests {
 
             let verdicts = [(); 3].map(|()| fail(&mut held_back, &of_order(5), 500, start + DAY));
             assert_eq!(verdicts[2] == Verdict::GiveUp, is_given_up, "{}", accepted.line);
+        }
+    }
+
+    #[test]
+    fn the_delay_of_a_rate_limit_applies_to_all_senders() {
+        for (status, pauses_all) in [(429, true), (503, false)] {
+            let start = Instant::now();
+            let after = |seconds| start + Duration::from_secs(seconds);
+            let mut held_back = HeldBack::new(DAY, false);
+            held_back.on_failed(1, &of_order(1), &FailedAttempt::with_status(500), start);
+
+            let retry_after = Duration::from_secs(30);
+            let failed = FailedAttempt { retry_after, ..FailedAttempt::with_status(status) };
+            held_back.on_failed(0, &of_order(2), &failed, start);
+
+            assert_eq!(held_back.is_paused(after(29)), pauses_all);
+            assert_eq!(held_back.next_due(1, after(29)).is_none(), pauses_all);
+            assert!(!held_back.is_paused(after(30)) && held_back.next_due(1, after(30)).is_some());
         }
     }
 

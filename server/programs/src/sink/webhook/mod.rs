@@ -253,7 +253,10 @@ impl Webhook {
                 }
 
                 let flows = &mut page.flows[next..];
-                if self.retry_while(sender, |held_back| held_back.blocks(sender)).await? {
+                let must_wait = |held_back: &HeldBack| {
+                    held_back.blocks(sender) || held_back.is_paused(Instant::now())
+                };
+                if self.retry_while(sender, must_wait).await? {
                     // A buyer may have been erased meanwhile.
                     flows[0].read_at = None;
                 }

@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     give_up_after: Duration,
     pub(super) due_at: Instant,
     /// The end of the receiver's `Retry-After`.
-    not_before: Instant,
+    pub(super) not_before: Instant,
     backoff: Duration,
     pub(super) failing_since: Option<Instant>,
     pub(super) is_overdue: bool,
