@@ -205,6 +205,7 @@ fn reconciles_reused_ids(kind: DatabaseKind, misses_reuse: bool) {
     pay(&seasons.node);
     copy(&database, &seasons.node);
     seasons.back_up("open");
+    add_parcel(&database, kind);
     seasons.close();
     seasons.purge();
 
@@ -223,6 +224,93 @@ fn reconciles_reused_ids(kind: DatabaseKind, misses_reuse: bool) {
     let node = seasons.restored("open");
     reconcile(&database, &node);
     assert_seasons(&database, &[(100, true)]);
+    assert_eq!(database.query("SELECT * FROM parcels"), [["ann-0", "MILK"]]);
+}
+
+/// Adds a table of the shop, whose row refers to an order and a promotion as the manual describes.
+fn add_parcel(database: &Database, kind: DatabaseKind) {
+    let id = match kind {
+        DatabaseKind::Postgres => "text",
+        _ => "VARCHAR(128) COLLATE utf8mb4_bin",
+    };
+    database.query(&format!(
+        "CREATE TABLE parcels (of_order {id}, of_sale {id}, \
+           FOREIGN KEY (of_order) REFERENCES orders (order_id) ON UPDATE CASCADE, \
+           FOREIGN KEY (of_sale) REFERENCES promotions (promotion_id) ON UPDATE CASCADE)"
+    ));
+    database.query("INSERT INTO parcels VALUES ('ann-0', 'MILK')");
+}
+
+/// The reused sale has more lines than one statement renames.
+fn renames_a_large_sale(kind: DatabaseKind) {
+    let (Some(database), Some(mut seasons)) = (Database::start(kind), Seasons::start()) else {
+        return;
+    };
+    open(&seasons.node, "alice", 100);
+    pay(&seasons.node);
+    seasons.close();
+    seasons.purge();
+    copy(&database, &seasons.node);
+
+    let (numbers, second) = match kind {
+        DatabaseKind::Postgres => ("generate_series(1, 25000) AS seq", "seq * INTERVAL '1 second'"),
+        _ => ("seq_1_to_25000", "INTERVAL seq SECOND"),
+    };
+    database.query(&format!(
+        "INSERT INTO order_lines (order_id, promotion_id, quantity, granted_at) \
+         SELECT CONCAT('o-', seq), 'MILK', 1, TIMESTAMP '2026-01-01 00:00:00' + {second} FROM {numbers}"
+    ));
+    seasons.node.promotion("MILK").create();
+    copy(&database, &seasons.node);
+
+    let renamed = "SELECT COUNT(*) FROM order_lines WHERE promotion_id LIKE ' MILK@%'";
+    assert_eq!(database.query(renamed), [["25002"]]);
+}
+
+#[test]
+fn mariadb_renames_a_large_sale_in_parts() {
+    renames_a_large_sale(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn postgresql_renames_a_large_sale_in_parts() {
+    renames_a_large_sale(DatabaseKind::Postgres);
+}
+
+#[test]
+fn postgresql_reads_no_lines_of_other_sales_to_rename_one() {
+    let database = Database::start(DatabaseKind::Postgres);
+    let (Some(database), Some(mut seasons)) = (database, Seasons::start()) else {
+        return;
+    };
+    open(&seasons.node, "alice", 100);
+    pay(&seasons.node);
+    seasons.close();
+    seasons.purge();
+    copy(&database, &seasons.node);
+
+    database.query(
+        "INSERT INTO order_lines (order_id, promotion_id, quantity, granted_at) \
+         SELECT 'o-' || n, 'other-' || n % 20, 1, now() FROM generate_series(1, 20000) AS n",
+    );
+    database.query("ANALYZE order_lines");
+
+    // A session publishes its counters when it ends, so wait for the updates of the sink's.
+    let counters = || -> Vec<u64> {
+        let row = database.query(
+            "SELECT n_tup_upd, seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables \
+             WHERE relname = 'order_lines'",
+        );
+        row.concat().iter().map(|count| count.parse().expect("a number")).collect()
+    };
+    let before = counters();
+    seasons.node.promotion("MILK").create();
+    copy(&database, &seasons.node);
+    let read = wait_until(WITHIN, "the rename is counted", || {
+        let after = counters();
+        (after[0] >= before[0] + 2).then(|| after[1] - before[1]).ok_or(format!("{after:?}"))
+    });
+    assert!(read < 1000, "{read} lines were read");
 }
 
 #[test]

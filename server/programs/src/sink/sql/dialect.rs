@@ -102,8 +102,6 @@ pub(super) struct Statements {
     pub(super) rename_flows: Statement,
     /// Also marks each promotion as purged at the given time, unless it is marked.
     pub(super) rename_promotions: Statement,
-    /// Renames a promotion's lines that were granted up to the given time.
-    pub(super) rename_promotion_lines: Statement,
 }
 
 impl Statement {
@@ -136,6 +134,16 @@ impl Dialect {
         match self {
             Self::MySql => format!("_utf8mb4 X'{hex}'"),
             Self::Postgres => format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"),
+        }
+    }
+
+    /// A literal for a time in UTC, in the format that the sink writes.
+    pub(super) fn time_literal(self, time: &str) -> String {
+        match self {
+            Self::MySql => format!("CAST({} AS DATETIME(3))", self.literal(time)),
+            Self::Postgres => {
+                format!("CAST({} AS timestamptz)", self.literal(&format!("{time}+00")))
+            }
         }
     }
 
@@ -412,12 +420,6 @@ impl Dialect {
                 "promotions",
                 "promotion_id",
                 &[("promotion_purged_at", "COALESCE(promotions.promotion_purged_at, given.at)")],
-            ),
-            rename_promotion_lines: self.update(
-                "order_lines",
-                &RENAMES,
-                "order_lines.promotion_id = given.id AND order_lines.granted_at <= given.at",
-                &[("promotion_id", "given.new_id".to_owned())],
             ),
         }
     }

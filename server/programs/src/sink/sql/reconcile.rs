@@ -10,6 +10,7 @@
 //! backed up before removal; see `safeguards`. A backup has no purged rows, so a purged row is
 //! removed only if the file has the flow that began it.
 
+use std::collections::HashSet;
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -22,7 +23,7 @@ use super::repair::LOST_INDEX;
 use super::reuse::{Renamer, renamed_id};
 use super::safeguards::Relation;
 use super::schema::PAGE_ROWS;
-use super::tables::{FlowRow, KeyRow, OrderRow};
+use super::tables::{FlowRow, KeyRow, OrderRow, PromotionRow};
 use super::writer::{SessionEnd, SqlSession};
 use crate::client::flow_reader::HttpFlowReader;
 use crate::program::Failure;
@@ -86,7 +87,7 @@ impl SqlSession<'_> {
             removed += self.remove_lost_purged_orders(last)?;
             self.remove_lost_promotions(&catch_up.position)?;
         }
-        self.rewind(&catch_up.position, last)?;
+        self.rewind(&catch_up.position, last, &catch_up.snapshot.promotions)?;
         let (position, mut repairs) = self.catch_up(catch_up)?;
         repairs.removed += removed;
 
@@ -256,16 +257,26 @@ impl SqlSession<'_> {
     /// Removes the flows and promotions that came after log entry `last`. Orders that changed after
     /// it are marked with `LOST_INDEX`. The snapshot later restores any rows that the cluster has.
     /// Other purged promotions stay, because no backup contains them.
-    fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
+    fn rewind(
+        &mut self,
+        common: &TablePosition,
+        last: u64,
+        in_cluster: &[PromotionRow],
+    ) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");
             self.database.execute(&format!("DELETE FROM flows WHERE {of_shard}"))?;
         }
 
+        // A promotion that the cluster has keeps its row, because a shop's rows may refer to it.
+        let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
+        let in_cluster: HashSet<_> = in_cluster.iter().map(identity).collect();
         let end = Cursor::end_of_entry(last).0;
-        self.database.execute(&format!(
-            "DELETE FROM promotions WHERE counted_from > {end} AND promotion_purged_at IS NULL"
-        ))?;
+        let is_later = format!("WHERE counted_from > {end} AND promotion_purged_at IS NULL");
+        let mut lost: Vec<PromotionRow> = self.schema.select(&mut *self.database, &is_later)?;
+        lost.retain(|row| !in_cluster.contains(&identity(row)));
+        let keys = lost.iter().map(PromotionRow::key);
+        self.database.run(&self.writer.statements.remove_promotions, params(keys))?;
 
         let mark = format!("UPDATE orders SET log_index = {LOST_INDEX} WHERE log_index > {last}");
         Ok(self.database.execute(&mark)?)

@@ -44,9 +44,6 @@ const _: () = assert!(
 /// the timeout of a statement, however often it is retried.
 const LINES_PER_RENAME: usize = 20_000;
 
-/// A time after every grant.
-const END_OF_TIME: &str = "9999-01-01 00:00:00.000";
-
 /// The id of a purged row: a space, its former id, `@` and the time at which it began. No live id
 /// starts with a space. The time tells the uses of one id apart.
 pub(super) fn renamed_id(id: &str, began_at: &str) -> String {
@@ -85,20 +82,24 @@ impl Renamer<'_> {
             let mut purged: Vec<OrderRow> =
                 self.schema.select_by_key(self.database, ids.iter().map(String::as_str))?;
             purged.retain(|row| !is_same_order(row, began_at.get(row.order_id.as_str()).copied()));
-            self.rename_orders(&purged)?;
+            self.rename_orders(&purged, |row| {
+                // After `--from`, a row may lack its grant.
+                let began_at = row.began_at().or(row.order_purged_at.as_deref());
+                Some(renamed_id(&row.order_id, began_at.unwrap_or_default()))
+            })?;
         }
         Ok(())
     }
 
-    fn rename_orders(&mut self, purged: &[OrderRow]) -> Result<(), DatabaseError> {
+    /// Gives each order the id `new_id`, in all rows. An order that has this id is removed.
+    fn rename_orders(
+        &mut self,
+        purged: &[OrderRow],
+        new_id: impl Fn(&OrderRow) -> Option<String>,
+    ) -> Result<(), DatabaseError> {
         let statements = self.statements;
-        let new_id = |row: &OrderRow| {
-            // After `--from`, a row may lack its grant.
-            let began_at = row.began_at().or(row.order_purged_at.as_deref());
-            renamed_id(&row.order_id, began_at.unwrap_or_default())
-        };
         let new_ids: HashMap<&str, String> =
-            purged.iter().map(|row| (row.order_id.as_str(), new_id(row))).collect();
+            purged.iter().filter_map(|row| Some((row.order_id.as_str(), new_id(row)?))).collect();
 
         // The index has no key by order, so the entries are derived from the accounts in the rows.
         let flows: Vec<FlowRow> =
@@ -116,7 +117,7 @@ impl Renamer<'_> {
         self.database.run(&statements.remove_buyers, params(entries))?;
         buyer_index::add(self.database, statements, renamed_entries)?;
 
-        // After a restore, an older sink may have copied an order that is already renamed.
+        // Such an order is a lost successor, or a copy that an older sink made after a restore.
         self.remove_orders(new_ids.values().map(|id| KeyRow::of(id, None)).collect())?;
 
         let renames = params(new_ids.iter().map(|(id, new_id)| RenameRow::of(id, new_id, None)));
@@ -152,33 +153,44 @@ impl Renamer<'_> {
                 }
             }
 
-            for rename in &renames {
-                self.rename_promotion_lines(&rename.id, &rename.new_id)?;
-            }
-
-            // A row that already has the new id is a copy of the same promotion.
-            let copies = renames.iter().map(|rename| KeyRow::of(&rename.new_id, None));
-            self.database.run(&self.statements.remove_promotions, params(copies))?;
-            self.database.run(&self.statements.rename_promotions, params(renames))?;
+            self.rename_promotions(renames)?;
         }
         Ok(())
     }
 
+    /// Renames promotions in all rows. A promotion that has the new id is removed: it is a copy of
+    /// the same promotion, or a lost successor.
+    fn rename_promotions(&mut self, renames: Vec<RenameRow>) -> Result<(), DatabaseError> {
+        for rename in &renames {
+            self.rename_promotion_lines(&rename.id, &rename.new_id)?;
+        }
+
+        let replaced = renames.iter().map(|rename| KeyRow::of(&rename.new_id, None));
+        self.database.run(&self.statements.remove_promotions, params(replaced))?;
+        self.database.run(&self.statements.rename_promotions, params(renames)).map(drop)
+    }
+
+    /// The id is part of each statement's text. For a parameter, PostgreSQL would expect an average
+    /// promotion's share of the lines, and would scan the whole table for it.
     fn rename_promotion_lines(&mut self, id: &str, new_id: &str) -> Result<(), DatabaseError> {
+        let dialect = self.schema.dialect;
+        let of_promotion = format!("WHERE promotion_id = {}", dialect.literal(id));
         let last_of_part = format!(
-            "WHERE promotion_id = {} ORDER BY order_lines.granted_at LIMIT 1 OFFSET {LINES_PER_RENAME}",
-            self.schema.dialect.literal(id)
+            "{of_promotion} ORDER BY order_lines.granted_at LIMIT 1 OFFSET {LINES_PER_RENAME}"
+        );
+        let rename = format!(
+            "UPDATE order_lines SET promotion_id = {} {of_promotion}",
+            dialect.literal(new_id)
         );
 
         loop {
             let last: Option<LineRow> = self.schema.select(self.database, &last_of_part)?.pop();
-            let until = last.as_ref().map_or(END_OF_TIME, |line| &line.granted_at);
-            let rename = RenameRow::of(id, new_id, Some(until));
-            self.database.run(&self.statements.rename_promotion_lines, params([rename]))?;
+            let Some(last) = last else {
+                return self.database.execute(&rename);
+            };
 
-            if last.is_none() {
-                return Ok(());
-            }
+            let until = dialect.time_literal(&last.granted_at);
+            self.database.execute(&format!("{rename} AND granted_at <= {until}"))?;
         }
     }
 }

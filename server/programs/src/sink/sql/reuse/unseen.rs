@@ -118,37 +118,35 @@ impl Renamer<'_> {
         Ok(stored.into_iter().map(|rows| rows.order.order_id).collect())
     }
 
-    /// Removes the renamed rows of orders that a restored cluster has again. The snapshot then
-    /// supplies their rows.
+    /// Gives the renamed rows of orders that a restored cluster has again their ids back. A shop's
+    /// foreign key follows a rename, which it would not do if the rows were written anew.
     fn restore_orders(&mut self, live: &[KeyRow]) -> Result<(), DatabaseError> {
         let ids = by_renamed_id(live);
-        let keys = ids.keys().map(|renamed| KeyRow::of(renamed, None));
-        let found = self.database.read_ids(&self.statements.purged_orders, params(keys))?;
+        let found: Vec<OrderRow> =
+            self.schema.select_by_key(self.database, ids.keys().map(String::as_str))?;
+        let live_key = |row: &OrderRow| ids.get(&row.order_id).copied();
 
-        let renames = found
-            .iter()
-            .filter_map(|renamed| Some(RenameRow::of(renamed, ids.get(renamed)?, None)));
-        self.database.run(&self.statements.rename_flows, params(renames))?;
-        self.remove_orders(found.iter().map(|renamed| KeyRow::of(renamed, None)).collect())
+        // A purged successor may be in no file, so it keeps its rows under a new id.
+        let keys: Vec<KeyRow> = found.iter().filter_map(live_key).cloned().collect();
+        self.free_order_ids(&keys)?;
+        self.rename_orders(&found, |row| Some(live_key(row)?.id.clone()))
     }
 
-    /// The same for promotions. Their lines get the live id back, because the snapshot lacks those
-    /// of purged orders.
+    /// The same for promotions.
     fn restore_promotions(&mut self, live: &[KeyRow]) -> Result<(), DatabaseError> {
         for page in live.chunks(PAGE_ROWS) {
             let ids = by_renamed_id(page);
             let found: Vec<PromotionRow> =
                 self.schema.select_by_key(self.database, ids.keys().map(String::as_str))?;
 
+            let mut renames = Vec::new();
             for renamed in found.iter().map(|row| &row.promotion_id) {
-                if let Some(id) = ids.get(renamed) {
-                    self.remove_colliding_lines(renamed, id)?;
-                    self.rename_promotion_lines(renamed, id)?;
+                if let Some(key) = ids.get(renamed) {
+                    self.remove_colliding_lines(renamed, &key.id)?;
+                    renames.push(RenameRow::of(renamed, &key.id, None));
                 }
             }
-
-            let keys = found.iter().map(PromotionRow::key);
-            self.database.run(&self.statements.remove_promotions, params(keys))?;
+            self.rename_promotions(renames)?;
         }
         Ok(())
     }
@@ -166,9 +164,7 @@ impl Renamer<'_> {
     }
 }
 
-/// Maps the id that each order or promotion would get by a rename to its live id.
-fn by_renamed_id(live: &[KeyRow]) -> HashMap<String, &str> {
-    live.iter()
-        .filter_map(|key| Some((renamed_id(&key.id, key.at.as_deref()?), key.id.as_str())))
-        .collect()
+/// Maps the id that each order or promotion would get by a rename to its live key.
+fn by_renamed_id(live: &[KeyRow]) -> HashMap<String, &KeyRow> {
+    live.iter().filter_map(|key| Some((renamed_id(&key.id, key.at.as_deref()?), key))).collect()
 }
