@@ -23,7 +23,7 @@ use crate::base::cluster::audit::{AuditedMetaCommand, MetaChange, Requester};
 use crate::base::cluster::desired_state::{Cluster, ClusterChange};
 use crate::base::cluster::generation::tests::{child, verdict};
 use crate::base::cluster::generation::{Generation, LineageRecord, Replaced, TablesEnd};
-use crate::base::cluster::history::HistoryChange;
+use crate::base::cluster::history::{EarlierHistory, HistoryChange};
 use crate::base::cluster::member::{Duty, Member, NodeInfo};
 use crate::base::cluster::placement::Placement;
 use crate::base::cluster::state::{ConfigVersion, MetaCommand, MetaState};
@@ -86,6 +86,7 @@ fn document() -> Cluster {
         history: codec::Since(None),
         restored_from: codec::Since(None),
         primary: codec::Since(None),
+        earlier_histories: codec::Since(None),
     }
 }
 
@@ -354,6 +355,15 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
     ];
     assert_eq!(causes.map(|it| it.0.as_str()), causes.map(|it| it.1));
     golden_value("node_health", &causes.map(|it| health(it.0)).to_vec());
+}
+
+#[test]
+fn the_earlier_histories_of_a_restored_cluster_keep_their_encoding() {
+    let earlier =
+        EarlierHistory { id: "93f7".to_owned(), shared_until: 0x7_ffff, restored_until: 0x9_ffff };
+    let cluster =
+        Cluster { earlier_histories: codec::Since(Some(vec![earlier])), ..Cluster::default() };
+    golden_value("cluster_with_earlier_histories", &cluster);
 }
 
 #[test]

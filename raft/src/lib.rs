@@ -23,7 +23,7 @@ mod testing;
 pub use base::cluster::audit::MetaChange;
 pub use base::cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal, NODES_MAX};
 pub use base::cluster::generation::{Generation, GenerationId, Side};
-pub use base::cluster::history::HistoryChange;
+pub use base::cluster::history::{EarlierHistory, HistoryChange};
 pub use base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use base::cluster::placement::{Move, Placement};
 pub use base::cluster::primary::{PRIMARY_TIMEOUT_MS, Primary};

@@ -237,7 +237,7 @@ fn send(
         .key(&*key)
         .partition(i32::from(message.lane) % partitions)
         .payload(message.payload)
-        .headers(message.headers(&state.history, &state.sink));
+        .headers(message.headers(state));
 
     loop {
         record = match producer.send(record) {

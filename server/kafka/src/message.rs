@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use serde::Deserialize;
 
+use crate::state::State;
+
 /// The header that identifies the message: history, shard (only for a flow) and cursor.
 const ID: &str = "ce_id";
 
@@ -19,6 +21,7 @@ pub struct Outgoing<'a> {
     /// The shard of a flow, or the lane of a change. It selects the partition.
     pub lane: u16,
     pub payload: &'a str,
+    cursor: u64,
     fields: Fields<'a>,
 }
 
@@ -52,7 +55,9 @@ impl<'a> Outgoing<'a> {
         let fields: Fields<'_> =
             serde_json::from_str(payload).map_err(|error| error.to_string())?;
         let lane = fields.shard.or_else(|| lane.trim_end().parse().ok());
-        Ok(Outgoing { lane: lane.ok_or("a line has neither a shard nor a lane")?, payload, fields })
+        let lane = lane.ok_or("a line has neither a shard nor a lane")?;
+        let cursor = fields.cursor.parse().map_err(|_| "a line has an invalid cursor")?;
+        Ok(Outgoing { lane, payload, cursor, fields })
     }
 
     /// The message key. For a change, it is the order id, or else the promotion id. For a flow, it
@@ -81,9 +86,10 @@ impl<'a> Outgoing<'a> {
         }
     }
 
-    pub fn headers(&self, history: &str, sink: &str) -> OwnedHeaders {
+    pub fn headers(&self, state: &State) -> OwnedHeaders {
         let fields = &self.fields;
         let cursor = fields.cursor;
+        let history = state.history_of(self.cursor);
         let (id, lane) = match fields.shard {
             Some(shard) => (format!("{history}-{shard}-{cursor}"), None),
             None => (format!("{history}-{cursor}"), Some(self.lane.to_string())),
@@ -96,7 +102,7 @@ impl<'a> Outgoing<'a> {
             ("ce_type", &format!("qiang.{}", fields.kind)),
             ("ce_time", fields.at),
             ("content-type", "application/json"),
-            (SINK, sink),
+            (SINK, &state.sink),
         ];
 
         let add = |headers: OwnedHeaders, (key, value): (&str, &str)| {
@@ -107,23 +113,24 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// The shard or lane of a message, and its cursor. `None` if the message is from another sink or
-/// another history.
-pub fn position_of(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
+/// The shard or lane of a message, and its cursor. `None` if the message is from another sink, or
+/// if the cluster's feed has another change at that cursor.
+pub fn position_of(headers: &impl Headers, state: &State) -> Option<(u16, u64)> {
     let text = |name| {
         let header = headers.iter().find(|header| header.key == name)?;
         std::str::from_utf8(header.value?).ok()
     };
 
     let id = text(ID)?;
-    if text(SINK) != Some(sink) {
+    if text(SINK) != Some(state.sink.as_str()) {
         return None;
     }
 
-    let rest = id.strip_prefix(history)?.strip_prefix('-')?;
+    let (history, rest) = id.split_once('-')?;
     let (lane, cursor) = match text(LANE) {
         Some(lane) => (lane, rest),
         None => rest.split_once('-')?,
     };
-    Some((lane.parse().ok()?, cursor.parse().ok()?))
+    let cursor = cursor.parse().ok()?;
+    (history == state.history_of(cursor)).then_some((lane.parse().ok()?, cursor))
 }

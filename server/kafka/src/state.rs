@@ -23,7 +23,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A sink's checkpoint, as `qiang` stores it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct State {
-    pub history: String,
+    history: String,
+    /// The histories that the sink has followed before restores, oldest first.
+    #[serde(default)]
+    past: Vec<PastHistory>,
     /// The sink's id, which distinguishes its messages from those of other producers.
     pub sink: String,
     /// The delivered position of each shard or lane that the sink follows.
@@ -31,6 +34,21 @@ pub struct State {
     /// The next offset in each partition.
     #[serde(default)]
     pub offsets: BTreeMap<i32, i64>,
+}
+
+/// A history that the current one continues up to the cursor `until`.
+#[derive(Debug, Serialize, Deserialize)]
+struct PastHistory {
+    history: String,
+    until: u64,
+}
+
+impl State {
+    /// The history in the message id of the change with this cursor.
+    pub fn history_of(&self, cursor: u64) -> &str {
+        let past = self.past.iter().find(|past| cursor <= past.until);
+        past.map_or(&self.history, |past| &past.history)
+    }
 }
 
 /// Advances `checkpoint` to the end of the topic. Also returns the number of partitions.
@@ -87,9 +105,7 @@ pub fn recover_position(
             Some(Ok(message)) => {
                 state.offsets.insert(message.partition(), message.offset() + 1);
 
-                let position = message
-                    .headers()
-                    .and_then(|headers| position_of(headers, &state.history, &state.sink));
+                let position = message.headers().and_then(|headers| position_of(headers, &state));
                 if let Some((shard, cursor)) = position
                     && let Some(delivered_cursor) = state.cursors.get_mut(&shard)
                 {

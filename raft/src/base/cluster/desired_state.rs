@@ -11,7 +11,7 @@ use qiang_engine::protocol;
 use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
-use crate::base::cluster::history::HistoryChange;
+use crate::base::cluster::history::{EarlierHistory, HistoryChange};
 use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 use crate::base::cluster::placement::Placement;
 use crate::base::cluster::primary::{Primary, PrimaryRefusal};
@@ -40,6 +40,9 @@ pub struct Cluster {
     pub restored_from: Since<{ protocol::RESTORE_SOURCES }, String>,
     /// The primary data centre, if the cluster has one.
     pub primary: Since<{ protocol::PRIMARY_DC }, Primary>,
+    /// If this cluster has replaced another by a restore: the histories that it continues, oldest
+    /// first.
+    pub earlier_histories: Since<21, Vec<EarlierHistory>>,
 }
 
 /// A change requested by an operator or by a node. Operators identify nodes by number.

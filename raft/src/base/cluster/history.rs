@@ -1,5 +1,6 @@
 //! The record of a new history (change feed id). A cluster starts a new history when it detects
 //! that it has lost committed entries. The cursors of the lost entries now refer to other flows.
+//! A restore starts one too, and records how far it continues the earlier ones.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,25 @@ pub struct HistoryChange {
     /// continued with. A node adopts the new id only after it has committed this entry. So a node
     /// that still has the other log, with the lost entries, never adopts the id.
     pub(crate) entry: (u64, u64, u64),
+}
+
+/// A history that a restored cluster continues.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierHistory {
+    pub id: String,
+    /// Up to this cursor, which ends a log entry, both histories have the same changes.
+    pub shared_until: u64,
+    /// The cursor at which the restored changes end. It is after `shared_until` only if the restore
+    /// has kept a part of the next log entry. The changes of that part have new cursors.
+    pub restored_until: u64,
+}
+
+impl EarlierHistory {
+    /// The list of a restored cluster. `inherited` is that of its source, whose history this is.
+    pub(crate) fn after(self, inherited: &[Self]) -> Vec<Self> {
+        let kept = &inherited[inherited.len().saturating_sub(REPLACED_MAX - 1)..];
+        kept.iter().cloned().chain([self]).collect()
+    }
 }
 
 impl HistoryChange {

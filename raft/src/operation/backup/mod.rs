@@ -8,13 +8,15 @@
 //!
 //! A continuous archive also stores the log entries that follow a backup, in segment files.
 //! `segment` defines their format. `read_segment` builds a segment on a running node, and
-//! `roll_forward` applies segments to a backup.
+//! `roll_forward` applies segments to a backup. `archived_log` keeps them as the new change feed.
+//! `source_history` tells which feed a backup continues.
 //!
 //! Invariants:
 //! - A damaged or truncated file is rejected before anything is created.
 //! - A restored cluster has a new id, so it never mixes with the original cluster. The id
 //!   names the same lineage, so only one of the two may sell.
 
+mod archived_log;
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz_tests;
@@ -24,6 +26,7 @@ mod roll_forward;
 mod sales;
 pub(crate) mod segment;
 mod source;
+mod source_history;
 mod spill;
 mod staging;
 mod take;

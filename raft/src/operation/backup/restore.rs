@@ -19,17 +19,20 @@ use qiang_engine::{Replica, codec, protocol};
 use qiang_storage::{Identity, OpenError, Options, SnapshotWriter, Store};
 
 use super::format::{BackupError, Cut, Header, Reader};
+use super::segment::Segment;
+use super::source_history::history_of;
 use super::staging::{StagingDir, check_empty};
-use super::{Contents, READ_BYTES, inspect};
+use super::{Contents, READ_BYTES, archived_log, inspect};
 use crate::base::cluster::desired_state::Cluster;
 use crate::base::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
-use crate::base::cluster::history::HistoryChange;
+use crate::base::cluster::history::{EarlierHistory, HistoryChange};
 use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::base::cluster::placement::{Placement, plan};
 use crate::base::cluster::state::MetaState;
 use crate::base::runtime::random_u64;
+use crate::replication::flows::cursor::cursors_of;
 use crate::replication::legacy::old_logs::joined;
-use crate::replication::log::group_id::{META_GROUP, name};
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::replication::log::log_store::encode_log_id;
 use crate::replication::log::types::{Entry, LogId, StoredMembership, encode_entry};
 
@@ -140,21 +143,37 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     Ok(Restored { cluster_id, contents })
 }
 
-/// Like [`restore`], but from state in memory instead of a file. `source_id` is the id of the
-/// cluster that the state comes from. Returns the new cluster's id.
+/// The cluster that a restored state comes from.
+pub(super) struct Source<'a> {
+    pub(super) cluster_id: &'a str,
+    pub(super) meta: &'a MetaState,
+    /// Its history, if that is known.
+    pub(super) history: Option<EarlierHistory>,
+}
+
+/// Like [`restore`], but from state in memory instead of a file. The new log gets the entries of
+/// `segments`, which are sorted newest first. Returns the new cluster's id.
 pub(super) fn restore_state(
-    source_id: &str,
+    source: &Source<'_>,
     replica: &mut Replica,
-    meta: &MetaState,
     [sales_cut, meta_cut]: [Cut; 2],
+    segments: impl Iterator<Item = Segment>,
     options: &RestoreOptions,
 ) -> Result<String, RestoreError> {
     options.check()?;
-    let cluster_id = new_cluster_id(source_id, meta, options);
+    let cluster_id = new_cluster_id(source.cluster_id, source.meta, options);
     create(&cluster_id, options, |store| {
         raise_format(store)?;
         write_shards(store, replica, &sales_cut, options)?;
-        write_meta(store, source_id, meta, &meta_cut, options)
+
+        store
+            .log(SALES_GROUP)
+            .map_err(io::Error::other)
+            .and_then(|log| {
+                archived_log::copy(&log, sales_cut.index, replica.last_change_set, segments)
+            })
+            .map_err(|error| write_error(&sales_cut, error))?;
+        write_meta(store, source, &meta_cut, options)
     })?;
     Ok(cluster_id)
 }
@@ -171,7 +190,7 @@ pub fn new_cluster_id(source_id: &str, meta: &MetaState, options: &RestoreOption
 }
 
 impl RestoreOptions {
-    fn is_copy(&self) -> bool {
+    pub(super) fn is_copy(&self) -> bool {
         self.purpose == RestorePurpose::Copy
     }
 
@@ -250,14 +269,14 @@ fn fill_store(
 
     raise_format(store)?;
 
-    let source_id = &contents.header.cluster_id;
+    let source = source_of(contents);
     let mut legacy_replicas = Vec::new();
 
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
-        let to_error = |source| write_error(&cut, source);
+        let to_error = |error| write_error(&cut, error);
         if group == META_GROUP {
-            write_meta(store, source_id, &contents.meta, &cut, options)?;
+            write_meta(store, &source, &cut, options)?;
         } else if contents.logs() == 1 {
             let copy = |out: &mut SnapshotWriter| io::copy(&mut reader, out).map(drop);
             GroupStart::new(&cut, options).write(store, copy).map_err(to_error)?;
@@ -272,6 +291,16 @@ fn fill_store(
         }
     }
     Ok(())
+}
+
+fn source_of(contents: &Contents) -> Source<'_> {
+    let Contents { header, meta, .. } = contents;
+    let end = *cursors_of(header.cuts[0].index).end();
+    let earlier = |id| EarlierHistory { id, shared_until: end, restored_until: end };
+
+    // The cursors of several logs name nothing in the merged one.
+    let history = if contents.logs() == 1 { history_of(header, meta).map(earlier) } else { None };
+    Source { cluster_id: &header.cluster_id, meta, history }
 }
 
 /// Sets the store's format to the newest protocol.
@@ -297,16 +326,14 @@ fn write_shards(
 
 fn write_meta(
     store: &Store,
-    source_id: &str,
-    meta: &MetaState,
+    source: &Source<'_>,
     cut: &Cut,
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
-    let state =
-        single_node_state(meta, source_id, store.identity().history(), cut, options).encode();
+    let state = single_node_state(source, store.identity().history(), cut, options).encode();
     GroupStart::new(cut, options)
         .write(store, |out| out.write_all(&state))
-        .map_err(|source| write_error(cut, source))
+        .map_err(|error| write_error(cut, error))
 }
 
 fn write_error(cut: &Cut, source: io::Error) -> RestoreError {
@@ -321,12 +348,13 @@ fn changed() -> BackupError {
 
 /// The meta state of the restored cluster, which has one node.
 fn single_node_state(
-    state: &MetaState,
-    source_id: &str,
+    source: &Source<'_>,
     history: &str,
     cut: &Cut,
     options: &RestoreOptions,
 ) -> MetaState {
+    let state = source.meta;
+    let source_id = source.cluster_id;
     let source_cluster = &state.cluster;
     let node_id = options.node_id;
     let info = &options.info;
@@ -342,12 +370,20 @@ fn single_node_state(
         entry: (0, 0, 0),
     };
 
+    // The sinks of the source must not deliver what a copy sells.
+    let inherited = source_cluster.earlier_histories.0.as_deref().unwrap_or_default();
+    let earlier_histories = match options.purpose {
+        RestorePurpose::Replacement => source.history.clone().map(|last| last.after(inherited)),
+        RestorePurpose::Copy => None,
+    };
+
     let member = Member { info: info.clone(), duty: Duty::Serves };
     let mut cluster = Cluster {
         revision: source_cluster.revision + 1,
         history: codec::Since(Some(history)),
         restored_from: codec::Since((!options.is_copy()).then(|| source_id.to_owned())),
         primary: codec::Since(None),
+        earlier_histories: codec::Since(earlier_histories),
         nodes: BTreeMap::from([(node_id, member)]),
         removed,
         preferred_dc: info.dc.clone(),

@@ -17,9 +17,12 @@ use qiang_engine::shard::ShardSet;
 use qiang_engine::{ChangeSetId, Replica, Shard, UnixMs};
 
 use super::format::{BackupError, Cut, Header, Reader, damaged};
-use super::restore::{RestoreError, RestoreOptions, restore_state};
-use super::segment::{LogPosition, Segment, decided_at, last_event_at, last_use_at, unreadable};
+use super::restore::{RestoreError, RestoreOptions, Source, restore_state};
+use super::segment::{
+    LogPosition, Segment, SegmentEntry, decided_at, last_event_at, last_use_at, unreadable,
+};
 use super::{open, read_meta_state, undecodable};
+use crate::base::cluster::history::EarlierHistory;
 use crate::base::cluster::state::MetaState;
 use crate::base::runtime::random_u64;
 use crate::replication::flows::cursor::cursors_of;
@@ -102,8 +105,10 @@ pub struct RollForward {
     replica: Replica,
     /// Holds every version of the configuration that was seen, also those after the target.
     meta: MetaState,
-    /// The last entry that was applied, completely or in part.
+    /// The last entry that was applied completely.
     cut: Cut,
+    /// What was applied of the entry after it, if the target lies within that entry.
+    part: Option<SegmentEntry>,
     meta_cut: Cut,
     cursor: u64,
     /// The time of the last applied decision. The backup's time if none has been applied.
@@ -150,6 +155,7 @@ impl RollForward {
             base_config_version: meta.config_version(),
             meta,
             cut: header.cuts[0],
+            part: None,
             meta_cut: header.cuts[1],
             cursor,
             at: header.at,
@@ -160,6 +166,21 @@ impl RollForward {
     /// Whether the target is known to be reached, so that no further segment is needed.
     pub fn has_reached_target(&self) -> bool {
         self.has_reached_target
+    }
+
+    /// The index of the last entry that was applied completely.
+    pub fn index(&self) -> u64 {
+        self.cut.index
+    }
+
+    /// The time of the last applied decision. The backup's time if none has been applied.
+    pub fn at(&self) -> UnixMs {
+        self.at
+    }
+
+    /// The newest document of the configuration that was seen, if there is one.
+    pub fn config(&self) -> Option<&str> {
+        self.meta.versions.last().map(|config| config.document.as_str())
     }
 
     /// Applies the entries of `segment` up to the target, skipping those that are already applied.
@@ -238,6 +259,7 @@ impl RollForward {
                         break;
                     };
                     change_set = Some(part);
+                    self.part = Some(SegmentEntry { change_set: change_set.clone(), ..*entry });
                     cursor = reached;
                 }
 
@@ -249,8 +271,7 @@ impl RollForward {
             self.cursor = cursor;
 
             // Advance the cut only past complete entries. A partly restored entry has lost some
-            // flows. A sink searches for lost flows only after the cut, where the new feed starts,
-            // so the cut must stay before that entry.
+            // flows, and a sink searches for lost flows only after the entries that are shared.
             if cursor == *cursors_of(index).end() {
                 self.cut.index = index;
                 self.cut.term = entry.term;
@@ -263,10 +284,15 @@ impl RollForward {
     /// Creates the data directory of a new one-node cluster with this state. `now` only serves to
     /// count the overdue orders.
     ///
+    /// A replacement continues the change feed `history`. Its log gets the entries of `segments`,
+    /// which start with the one that has the entry [`RollForward::index`], and go back from there.
+    ///
     /// # Errors
     /// See [`RestoreError`].
     pub fn finish(
         mut self,
+        history: &str,
+        segments: impl Iterator<Item = Segment>,
         options: &RestoreOptions,
         now: UnixMs,
     ) -> Result<RestoredPoint, RestoreError> {
@@ -281,15 +307,8 @@ impl RollForward {
             }
         }
 
-        let cuts = [self.cut, self.meta_cut];
         Ok(RestoredPoint {
-            cluster_id: restore_state(
-                &self.source_id,
-                &mut self.replica,
-                &self.meta,
-                cuts,
-                options,
-            )?,
+            cluster_id: self.create_cluster(history, segments, options)?,
             cursor: self.cursor,
             at: self.at,
             config_version: self.meta.config_version(),
@@ -297,6 +316,46 @@ impl RollForward {
             promotions: self.replica.shards().map(Shard::promotion_count).sum(),
             held_orders,
             overdue_orders,
+        })
+    }
+
+    /// Returns the new cluster's id.
+    fn create_cluster(
+        &mut self,
+        history: &str,
+        segments: impl Iterator<Item = Segment>,
+        options: &RestoreOptions,
+    ) -> Result<String, RestoreError> {
+        if options.is_copy() {
+            let source = Source { cluster_id: &self.source_id, meta: &self.meta, history: None };
+            let cuts = [self.cut, self.meta_cut];
+            return restore_state(&source, &mut self.replica, cuts, std::iter::empty(), options);
+        }
+
+        let shared_until = *cursors_of(self.cut.index).end();
+        let part = self.append_part(history);
+        let restored_until = *cursors_of(self.cut.index).end();
+
+        let history = Some(EarlierHistory { id: history.to_owned(), shared_until, restored_until });
+        let source = Source { cluster_id: &self.source_id, meta: &self.meta, history };
+        let cuts = [self.cut, self.meta_cut];
+        restore_state(&source, &mut self.replica, cuts, part.into_iter().chain(segments), options)
+    }
+
+    /// Moves the cut past a partly applied entry, and returns the new entries. The part follows an
+    /// empty entry, so that no change of it gets the cursor of a lost change of the whole entry.
+    fn append_part(&mut self, history: &str) -> Option<Segment> {
+        let part = self.part.take()?;
+        let after = LogPosition { index: self.cut.index, config_version: 0 };
+        self.cut = Cut { index: after.index + 2, term: part.term, leader: part.leader, ..self.cut };
+
+        Some(Segment {
+            history: history.to_owned(),
+            after,
+            protocol: self.meta.protocol,
+            current_at: None,
+            configs: Vec::new(),
+            entries: vec![SegmentEntry { change_set: None, ..part }, part],
         })
     }
 

@@ -7,7 +7,7 @@
 //! - A node takes at most one backup at a time.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use qiang_engine::executor::SingleThread;
@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::format::{Cut, Header, Writer};
 use super::sales::{self, SalesItem};
 use super::source;
+use super::source_history;
+use crate::base::cluster::state::MetaState;
 use crate::base::memory::CopyPermit;
 use crate::base::runtime::blocking;
 use crate::operation::node::Node;
@@ -334,7 +336,15 @@ impl Backup {
 
         self.shards.save(&SingleThread, |_| Ok(&mut writer))?;
         writer.end_group()?;
-        io::copy(&mut self.meta, &mut writer)?;
+        if source_history::needs_record(&self.header) {
+            let mut bytes = Vec::new();
+            self.meta.read_to_end(&mut bytes)?;
+            let mut meta = MetaState::decode(&bytes).map_err(io::Error::other)?;
+            source_history::record(&mut meta, &self.history);
+            writer.write_all(&meta.encode())?;
+        } else {
+            io::copy(&mut self.meta, &mut writer)?;
+        }
         writer.end_group()?;
 
         writer.finish()?;

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
 use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::history::EarlierHistory;
 use crate::base::cluster::state::MetaState;
 use crate::base::options::{NodeOptions, Policy, PolicyCell};
 use crate::base::peer::Tls;
@@ -220,6 +221,12 @@ impl Node {
             || cluster.restored_from.0.is_some()
             || identity.history() != identity.cluster_id;
         has_had_other_history && cursor > cursor::before(cursor::FIRST_ENTRY)
+    }
+
+    /// How far this cluster continues the history `id`, if it was restored from it.
+    pub fn earlier_history(&self, id: &str) -> Option<EarlierHistory> {
+        let cluster = self.groups().meta_state.borrow().cluster.clone();
+        cluster.earlier_histories.0.iter().flatten().find(|earlier| earlier.id == id).cloned()
     }
 
     /// The free disk space that this node needs to go on without new grabs, and to delete all

@@ -11,13 +11,17 @@
 
 use std::path::{Path, PathBuf};
 
+use qiang_api::cluster_config::ClusterConfig;
 use qiang_engine::UnixMs;
-use qiang_raft::backup::{RestoreError, RestoreOptions, RestoreTarget, RestoredPoint, RollForward};
+use qiang_raft::backup::{
+    RestoreError, RestoreOptions, RestoreTarget, RestoredPoint, RollForward, Segment,
+};
 
 use super::catalog::{ArchiveSeries, BaseFile, check_no_gap, open_archive, unusable};
 use super::lineage::abandoned_before;
 use super::{cursor_after, cursor_text, now, time_text};
 use crate::program::Failure;
+use crate::program::terminal::print_warning;
 
 /// What was restored, and from which files.
 #[derive(Debug)]
@@ -33,13 +37,14 @@ pub struct RestoreReport {
 }
 
 /// Creates a data directory with the state at `target`. If `number` is given, only that series is
-/// used. Calls `on_segment(applied, total)` after it applies each segment to the base backup.
+/// used. Calls `on_segment(applied, total)` after it applies each segment to the base backup, and
+/// again for each segment that it copies into the new change feed.
 pub fn restore(
     archive: &Path,
     target: RestoreTarget,
     number: Option<u64>,
     options: &RestoreOptions,
-    on_segment: impl FnMut(usize, usize),
+    mut on_segment: impl FnMut(usize, usize),
 ) -> Result<RestoreReport, Failure> {
     options.check().map_err(|error| failure_of(&error))?;
 
@@ -65,8 +70,11 @@ pub fn restore(
         )));
     }
 
-    let state = roll_forward(series, base, target, on_segment)?;
-    let point = state.finish(options, now()).map_err(|error| failure_of(&error))?;
+    let state = roll_forward(series, base, target, &mut on_segment)?;
+    let segments = segments_for_feed(series, &state, on_segment);
+    let point = state
+        .finish(&series.dir.history, segments, options, now())
+        .map_err(|error| failure_of(&error))?;
     Ok(RestoreReport {
         point,
         series: series.dir.number,
@@ -311,6 +319,37 @@ fn roll_forward(
          any, are not in it. To restore all of it, replace --until with --series {number}",
         time_text(complete_until)
     )))
+}
+
+/// Reads the segments that lead to `state`, newest first. A sink may be further behind than the
+/// base backup, so they go back until the cluster's retention, or until one cannot be read.
+fn segments_for_feed<'a, F: FnMut(usize, usize)>(
+    series: &'a ArchiveSeries,
+    state: &RollForward,
+    mut on_segment: F,
+) -> impl Iterator<Item = Segment> + use<'a, F> {
+    let config: ClusterConfig =
+        state.config().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let retained_from = UnixMs(state.at().0.saturating_sub(config.flow_retention_ms));
+    let is_retained = move |segment: &Segment| {
+        segment.complete_until().ok().flatten().is_none_or(|until| until >= retained_from)
+    };
+
+    let before = series.segments.partition_point(|file| file.end.index < state.index());
+    let files = &series.segments[..series.segments.len().min(before + 1)];
+    let read = move |(done, file)| {
+        on_segment(done + 1, files.len());
+        series
+            .read(file)
+            .inspect_err(|failure| {
+                print_warning(format_args!(
+                    "{failure}. The restored orders are complete, but the change feed lacks the \
+                     changes up to the end of that file"
+                ));
+            })
+            .ok()
+    };
+    files.iter().rev().enumerate().map_while(read).take_while(is_retained)
 }
 
 /// Adds advice to `problem`, naming the last point that can still be restored.

@@ -5,6 +5,7 @@
 //! Invariant: flows are checkpointed only after all in-sync replicas have them. After a restart,
 //! the program reads the topic to find the flows that were delivered but not checkpointed.
 
+use std::convert::Infallible;
 use std::env::current_exe;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use super::change_source::SinkSource;
 use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
+use super::resume::ResumeOptions;
 use super::state::{SinkState, StateFile};
 use crate::client::Client;
 use crate::program::Failure;
@@ -48,6 +50,8 @@ pub struct KafkaOptions {
     #[arg(long, value_enum)]
     pub feed: Option<Feed>,
     #[command(flatten)]
+    pub resume: ResumeOptions,
+    #[command(flatten)]
     pub flows: FlowOptions,
 }
 
@@ -67,35 +71,51 @@ pub(super) async fn run(
     client: Client,
     progress: Arc<SinkProgress>,
 ) -> Result<(), Failure> {
-    let (_program, pipes) = Producer::start(&options)?;
+    let mut producer = Producer::start(&options)?;
 
-    let (mut file, checkpoint) =
+    let (mut file, mut state) =
         StateFile::open(&options.state, &client, feed, &options.flows).await?;
+    options.resume.resume(&client, &mut file, &mut state).await?;
 
-    // The producer advances the checkpoint to the end of the topic. Its response lacks the feed and
-    // the promotion.
-    let request = serde_json::to_string(&checkpoint).map_err(std::io::Error::from)?;
-    let (mut pipes, mut state) = pipes.exchange(request).await?;
-    state.feed = checkpoint.feed;
-    state.promotion = checkpoint.promotion;
-    file.write(&state)?;
+    loop {
+        let Err(failure) =
+            send_all(producer, &options.flows, &client, &mut file, &mut state, &progress).await;
+        options.resume.resume_after(failure, &client, &mut file, &mut state).await?;
+        producer = Producer::start(&options)?;
+    }
+}
 
-    let cursors = state.cursors.clone();
-    let mut source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
+/// Sends the flows after the checkpoint `state`, and keeps it up to date.
+async fn send_all(
+    (_program, pipes): (Producer, Pipes),
+    options: &FlowOptions,
+    client: &Client,
+    file: &mut StateFile,
+    state: &mut SinkState,
+    progress: &Arc<SinkProgress>,
+) -> Result<Infallible, Failure> {
+    // The producer advances the checkpoint to the end of the topic.
+    let request = serde_json::to_string(state).map_err(std::io::Error::from)?;
+    let (mut pipes, response) = pipes.exchange(request).await?;
+    state.cursors = response.cursors;
+    state.offsets = response.offsets;
+    file.write(state)?;
+
+    let mut source = SinkSource::begin(client, state, state.cursors.clone(), options, progress);
 
     // The task ends when the set is dropped.
     let mut counting = JoinSet::new();
-    counting.spawn(BacklogCounter::new(&client, &state, &options.flows, &progress).run());
+    counting.spawn(BacklogCounter::new(client, state, options, progress).run());
 
     loop {
         let mut page = source.next(BATCH_FLOWS).await?;
 
         let response;
-        (pipes, response) = pipes.exchange(lines(&page.flows, feed, &options.flows.types)).await?;
+        (pipes, response) = pipes.exchange(lines(&page.flows, state.feed, &options.types)).await?;
 
         state.offsets = response.offsets;
         state.cursors.append(&mut page.cursors);
-        file.write(&state)?;
+        file.write(state)?;
 
         for run in page.flows.chunk_by(|one, next| one.shard == next.shard) {
             progress.on_delivered(&run[run.len() - 1], run.len() as u64);

@@ -5,7 +5,7 @@
 //! URL, and `kafka` sends them to a topic. `progress` and `metrics` report the position and lag.
 //! The webhook and Kafka sinks keep their checkpoint in a `state` file, and count their `backlog`.
 //! They can also deliver change events instead of flows: `feed` defines that choice, and
-//! `change_source` reads them.
+//! `change_source` reads them. They `resume` after a restore.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
@@ -17,6 +17,7 @@ mod flow;
 mod kafka;
 mod metrics;
 mod progress;
+mod resume;
 mod source;
 mod sql;
 mod state;
@@ -194,29 +195,7 @@ pub async fn deliver(mut destination: Destination, client: &Client) -> Result<()
     };
 
     progress.end();
-    if let Some(advice) = outcome.as_ref().err().and_then(restart_advice) {
-        print_warning(advice);
-    }
     outcome
-}
-
-/// How to restart a webhook or Kafka sink whose position is no longer valid.
-fn restart_advice(failure: &Failure) -> Option<&'static str> {
-    if failure.has_code("other_history") {
-        Some(
-            "to continue, delete the state file and pass --feed and --from CURSOR, with the first \
-             change in `qiang changes` that your consumer has not processed. Do not start from the \
-             oldest change: message ids contain the history id, so the consumer would not \
-             recognise the duplicates. See docs/guides/sinks.md",
-        )
-    } else if failure.has_code("flows_forgotten") {
-        Some(
-            "to continue after the purged changes, delete the state file and pass --feed and \
-             --from start",
-        )
-    } else {
-        None
-    }
 }
 
 /// Runs the database sink.

@@ -18,6 +18,9 @@ use crate::program::{AtomicFile, Failure};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
+    /// The histories that the sink has followed before restores, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) past: Vec<PastHistory>,
     /// The feed that the cursors belong to. A file without this field is for flows.
     #[serde(default = "feed_of_older_files")]
     pub(super) feed: Feed,
@@ -32,6 +35,13 @@ pub(super) struct SinkState {
     /// A random id that distinguishes this sink's Kafka messages from those of other producers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) sink: String,
+}
+
+/// A history that the current one continues up to the cursor `until`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PastHistory {
+    pub(super) history: String,
+    pub(super) until: u64,
 }
 
 fn feed_of_older_files() -> Feed {
@@ -94,6 +104,7 @@ impl StateFile {
             let (history, cursors) = begin(client, flows.from).await?;
             let state = SinkState {
                 history,
+                past: Vec::new(),
                 feed,
                 cursors,
                 offsets: BTreeMap::new(),
@@ -151,6 +162,12 @@ impl StateFile {
 }
 
 impl SinkState {
+    /// The history in the message id of the change with this cursor.
+    pub(super) fn history_of(&self, cursor: u64) -> &str {
+        let past = self.past.iter().find(|past| cursor <= past.until);
+        past.map_or(&self.history, |past| &past.history)
+    }
+
     /// The filter for resuming from this checkpoint.
     pub(super) fn wanted(&self, flows: &FlowOptions) -> FlowFilter {
         FlowFilter {

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 const WITHIN: Duration = Duration::from_mins(1);
 
 /// An archive in a temporary directory, and its archiver, which is killed on drop.
-struct Archive {
+pub(crate) struct Archive {
     home: TempDir,
     process: Option<Child>,
     metrics_address: String,
@@ -27,7 +27,7 @@ struct Archive {
 
 impl Archive {
     /// Starts an archiver, and waits for its first base backup.
-    fn of(node: &Node, flags: &[&str]) -> Self {
+    pub(crate) fn of(node: &Node, flags: &[&str]) -> Self {
         let mut archive = Archive {
             home: TempDir::with_prefix("qiang-archive-").expect("a temporary directory"),
             process: None,
@@ -48,7 +48,7 @@ impl Archive {
         command
     }
 
-    fn start(&mut self, servers: &str, flags: &[&str]) {
+    pub(crate) fn start(&mut self, servers: &str, flags: &[&str]) {
         self.start_command(self.command(&["archive"]), servers, flags);
     }
 
@@ -63,7 +63,7 @@ impl Archive {
         self.process = Some(command.spawn().expect("the archiver starts"));
     }
 
-    fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().expect("the signal is delivered");
             process.wait().expect("a killed process ends");
@@ -97,7 +97,7 @@ impl Archive {
     /// Waits until the archive has everything that `node` has committed. Returns the cursor of that
     /// point.
     #[track_caller]
-    fn wait_for(&self, node: &Node) -> String {
+    pub(crate) fn wait_for(&self, node: &Node) -> String {
         let (history, cursor) = feed_end(node);
         let config = node.get("/v1/config").expect(200)["version"].as_u64();
         let wanted = (number(&cursor) >> 16, config.expect("a version"));
@@ -133,7 +133,7 @@ impl Archive {
         files
     }
 
-    fn files_ending_in(&self, extension: &str) -> Vec<PathBuf> {
+    pub(crate) fn files_ending_in(&self, extension: &str) -> Vec<PathBuf> {
         let mut files = self.all_files();
         files.retain(|file| file.extension().is_some_and(|found| found == extension));
         files
@@ -141,7 +141,7 @@ impl Archive {
 
     /// Waits until the list of base backups fits.
     #[track_caller]
-    fn wait_for_bases(&self, fits: impl Fn(&[PathBuf]) -> bool) {
+    pub(crate) fn wait_for_bases(&self, fits: impl Fn(&[PathBuf]) -> bool) {
         wait_until(WITHIN, "the archive has the expected base backups", || {
             let bases = self.files_ending_in("backup");
             let found = fits(&bases).then_some(());
@@ -162,7 +162,7 @@ impl Archive {
     }
 
     /// Restores into the new directory `name`, as a replacement unless `flags` has `--copy`.
-    fn restore(&self, name: &str, flags: &[&str]) -> Run {
+    pub(crate) fn restore(&self, name: &str, flags: &[&str]) -> Run {
         let mut command = self.command(&["restore"]);
         command.arg("--data-dir").arg(self.home.path().join(name));
         command.args((!flags.contains(&"--copy")).then_some("--replace"));
@@ -171,12 +171,12 @@ impl Archive {
 
     /// Restores into the new directory `name`, and starts a node on it.
     #[track_caller]
-    fn restored(&self, name: &str, flags: &[&str]) -> Node {
+    pub(crate) fn restored(&self, name: &str, flags: &[&str]) -> Node {
         self.restore(name, flags).ok();
         self.node_on(name)
     }
 
-    fn node_on(&self, name: &str) -> Node {
+    pub(crate) fn node_on(&self, name: &str) -> Node {
         let data_dir = self.home.path().join(name);
         let mut node = Node::builder().data_dir(&data_dir).prepare();
         node.restart();

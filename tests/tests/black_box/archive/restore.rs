@@ -182,10 +182,11 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
     }
     let held = promotions.map(|id| restored.promotion_by_id(&id).view()["held"].clone());
     assert_eq!(held, [last + 1, 2 * (last + 1)]);
-    // `qiang sink --reconcile` treats only the flows after `oldest` as lost.
-    let gone = restored.get("/v1/flows?shard=11&after=1");
-    let oldest = number(&text(&gone.refused(410, "flows_forgotten")["oldest"]));
-    assert_eq!(oldest + 1, number(&cursor) & !0xffff);
+    // `qiang sink --reconcile` finds the lost flows only in entries that have none in common.
+    let entry = |change: &Value| number(&text(&change["cursor"])) >> 16;
+    let kept = restored.changes("&type=order.granted");
+    assert_eq!(kept.len(), last + 1);
+    assert!(kept.iter().all(|change| entry(change) != entry(&granted[last])));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The webhook sink, against a local HTTP service.
 
+mod restored;
+
 use crate::sale::erasure::{ERASED_ORDERS, LEAVER, erase, has_leaver, sell_to_leaver};
 use qiang_tests::{Client, Node, binary, free_port, run, wait_until};
 use serde_json::{Value, json};
@@ -563,7 +565,7 @@ fn a_checkpoint_of_a_released_version_keeps_its_position_and_its_feed() {
 }
 
 #[test]
-fn after_a_new_history_the_advice_of_the_sink_repeats_no_change() {
+fn after_an_unrelated_history_the_advice_of_the_sink_repeats_no_change() {
     let node = Node::start();
     node.promotion("A").create();
     for order in ["processed", "new"] {

@@ -13,7 +13,7 @@ use qiang_api::reply::response::{ApiResult, Media, NEXT, Reply};
 use qiang_api::request::query::{Query, parse_number};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, PromotionId, ShardId};
-use qiang_raft::{FlowError, ScanLimit};
+use qiang_raft::{FlowError, ScanLimit, TakeOver};
 
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 use crate::service::FlowQuery;
@@ -43,7 +43,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         page = service.flows(known, query, scan_limit) => page,
         () = wait_past_phase(&mut phase, Phase::Serving) => service.flows(known, at_once, scan_limit).await,
     };
-    let page = page.map_err(problem_of)?;
+    let page = page.map_err(|error| problem_for_reader(context, known, error))?;
 
     let mut out = Vec::with_capacity(LINE_BYTES * page.flows.len());
     for flow in &page.flows {
@@ -112,6 +112,29 @@ pub(super) fn check_history_is_named(
         belong to an earlier change feed. Send the history id that came with the cursor. If you \
         have not stored it, read the feed again from the start";
     Err(Problem::invalid("history", detail))
+}
+
+/// Like [`problem_of`]. If this cluster was restored from the reader's history, `known`, it adds how
+/// far the cluster continues that history. Until the take-over, the old cluster may still return,
+/// so the reader is told to wait instead.
+pub(super) fn problem_for_reader(
+    context: &ServerContext,
+    known: Option<&str>,
+    error: FlowError,
+) -> Problem {
+    let (FlowError::OtherHistory { .. }, Some(known)) = (&error, known) else {
+        return problem_of(error);
+    };
+
+    let node = context.service.node();
+    match (node.earlier_history(known), node.take_over()) {
+        (_, TakeOver::Unknown) => Problem::unavailable(),
+        (None, _) => problem_of(error),
+        (Some(_), TakeOver::Awaited) => problem_of(error).with_member("awaits_take_over", &true),
+        (Some(earlier), TakeOver::NotAwaited) => problem_of(error)
+            .with_member("shared_until", &Cursor(earlier.shared_until))
+            .with_member("restored_until", &Cursor(earlier.restored_until)),
+    }
 }
 
 pub(super) fn problem_of(error: FlowError) -> Problem {

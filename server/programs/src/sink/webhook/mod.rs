@@ -9,6 +9,7 @@
 
 mod held_back;
 mod login;
+mod receiver;
 mod refresh;
 mod retry;
 mod schedule;
@@ -16,6 +17,7 @@ mod signer;
 mod url;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -23,25 +25,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::header::AUTHORIZATION;
-use hyper::{Method, Request, StatusCode};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
-use jiff::Timestamp;
-use qiang_api::reply::cursor::Cursor;
+use futures::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use self::held_back::{HeldBack, Subject};
-use self::login::Login;
+use self::receiver::Receiver;
 use self::refresh::Refresher;
-use self::retry::{FailedAttempt, cause_of};
+use self::retry::FailedAttempt;
 use self::schedule::Verdict;
-use self::signer::Signer;
 use self::url::WebhookUrl;
 use super::FlowOptions;
 use super::backlog::BacklogCounter;
@@ -49,19 +41,12 @@ use super::change_source::{Cursors, SinkPage, SinkSource};
 use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
-use super::state::StateFile;
-use crate::client::{Client, trust};
+use super::resume::ResumeOptions;
+use super::state::{SinkState, StateFile};
+use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::print_warning;
 use qiang_api::units::duration_in;
-
-/// The response timeout, within the range that the standard recommends.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A response's body is read only so that its connection can be reused. Beyond these limits, a new
-/// connection is cheaper.
-const BODY_BYTES_MAX: usize = 1 << 20;
-const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a waiting sender checks whether a retry is due, or whether it may continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -113,19 +98,18 @@ pub struct WebhookOptions {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub concurrency: Option<u16>,
     #[command(flatten)]
+    pub resume: ResumeOptions,
+    #[command(flatten)]
     pub flows: FlowOptions,
 }
 
-/// The result of a delivery task. An error is fatal.
-type DeliveryResult = Result<(), Failure>;
+/// The result of a delivery task, which ends only by a failure.
+type DeliveryResult = Result<Infallible, Failure>;
 
 struct Webhook {
-    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    url: WebhookUrl,
-    login: Option<Login>,
-    signer: Signer,
-    history: String,
-    feed: Feed,
+    receiver: Arc<Receiver>,
+    /// The checkpoint at which the delivery has begun.
+    start: SinkState,
     types: Vec<String>,
     dead_letters: PathBuf,
     refresher: Refresher,
@@ -141,22 +125,35 @@ pub(super) async fn run(
     feed: Feed,
     client: Client,
     progress: Arc<SinkProgress>,
-) -> DeliveryResult {
-    let signer = Signer::new(options.secret_file.as_deref())?;
-    let login = Login::new(options.url.user.as_deref(), options.password_file.as_deref())?;
+) -> Result<(), Failure> {
+    let receiver = Arc::new(Receiver::new(&options, feed)?);
     let (mut file, mut state) =
         StateFile::open(&options.state, &client, feed, &options.flows).await?;
+    options.resume.resume(&client, &mut file, &mut state).await?;
 
+    loop {
+        let Err(failure) =
+            deliver(&options, &receiver, &client, &mut file, &mut state, &progress).await;
+        options.resume.resume_after(failure, &client, &mut file, &mut state).await?;
+    }
+}
+
+/// Sends the flows after the checkpoint `state`, and keeps it up to date.
+async fn deliver(
+    options: &WebhookOptions,
+    receiver: &Arc<Receiver>,
+    client: &Client,
+    file: &mut StateFile,
+    state: &mut SinkState,
+    progress: &Arc<SinkProgress>,
+) -> DeliveryResult {
+    let feed = state.feed;
     let keeps_order = options.concurrency <= Some(1);
     let hook = Arc::new(Webhook {
-        http: http_client(options.webhook_ca.as_ref())?,
-        url: options.url,
-        login,
-        signer,
-        history: state.history.clone(),
-        feed,
+        receiver: receiver.clone(),
+        start: state.clone(),
         types: options.flows.types.clone(),
-        dead_letters: options.dead_letters,
+        dead_letters: options.dead_letters.clone(),
         refresher: Refresher {
             client: client.clone(),
             feed,
@@ -171,12 +168,12 @@ pub(super) async fn run(
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
     let mut senders = JoinSet::new();
     for (sender, cursors) in cursors_by_sender(&state.cursors, feed, options.concurrency) {
-        let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
+        let source = SinkSource::begin(client, state, cursors, &options.flows, progress);
         senders.spawn(hook.clone().send_all(sender, source));
     }
 
-    let counter = BacklogCounter::new(&client, &state, &options.flows, &progress);
-    senders.spawn(async { match counter.run().await {} });
+    let counter = BacklogCounter::new(client, state, &options.flows, progress);
+    senders.spawn(counter.run().map(Ok));
 
     let mut checkpoint_ticks = interval(CHECKPOINT_INTERVAL);
     loop {
@@ -189,8 +186,8 @@ pub(super) async fn run(
         // again.
         state.cursors.clone_from(&hook.cursors());
         hook.held_back().rewind(&mut state.cursors);
-        file.write(&state)?;
-        hook.held_back().report(&progress);
+        file.write(state)?;
+        hook.held_back().report(progress);
 
         if let Some(ended) = ended {
             return ended.unwrap_or_else(|error| Err(Failure::Server(error.to_string())));
@@ -213,17 +210,6 @@ fn cursors_by_sender(
         by_sender.entry(sender).or_default().insert(lane, cursor);
     }
     by_sender
-}
-
-fn http_client(
-    authority: Option<&PathBuf>,
-) -> Result<legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>, Failure> {
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(trust::with_roots(authority.map(PathBuf::as_path))?)
-        .https_or_http()
-        .enable_http1()
-        .build();
-    Ok(legacy::Client::builder(TokioExecutor::new()).build(connector))
 }
 
 impl Webhook {
@@ -263,7 +249,7 @@ impl Webhook {
 
                 let is_done = self.send_new(sender, flows).await?;
                 let flow = &flows[0];
-                self.cursors().insert(flow.shard, flow.cursor);
+                self.advance(page.cursors.keys(), flow.cursor);
 
                 if is_done {
                     self.progress.on_delivered(flow, 1);
@@ -274,6 +260,15 @@ impl Webhook {
             }
 
             self.cursors().append(&mut page.cursors);
+        }
+    }
+
+    /// Moves a sender's lanes to `cursor`. It sends in the order of the feed, so that is the
+    /// position of all of them, whichever lane the change has.
+    fn advance<'a>(&self, lanes: impl Iterator<Item = &'a u16>, cursor: u64) {
+        let mut cursors = self.cursors();
+        for lane in lanes {
+            cursors.entry(*lane).and_modify(|reached| *reached = cursor.max(*reached));
         }
     }
 
@@ -309,7 +304,7 @@ impl Webhook {
         } else {
             print_warning(format_args!(
                 "{}: {}; holding back the changes of {} to retry them",
-                self.url,
+                self.receiver.url,
                 failed.why,
                 Subject::of(flow)
             ));
@@ -337,7 +332,7 @@ impl Webhook {
     }
 
     /// Sends each of the sender's held-back flows that is due now, oldest first.
-    async fn retry_due(&self, sender: u16) -> DeliveryResult {
+    async fn retry_due(&self, sender: u16) -> Result<(), Failure> {
         let now = Instant::now();
         loop {
             let Some(flow) = self.held_back().next_due(sender, now) else {
@@ -375,13 +370,13 @@ impl Webhook {
         };
 
         let what = self.describe(flow);
-        print_warning(format_args!("{}: {}; {consequence}: {what}", self.url, failed.why));
+        print_warning(format_args!("{}: {}; {consequence}: {what}", self.receiver.url, failed.why));
     }
 
     /// Names a flow or change in the log.
     fn describe(&self, flow: &SinkFlow) -> String {
         let SinkFlow { shard, cursor, .. } = flow;
-        match self.feed {
+        match self.start.feed {
             Feed::Changes => format!("the change with cursor {cursor}, of {}", Subject::of(flow)),
             Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
         }
@@ -389,67 +384,12 @@ impl Webhook {
 
     /// Sends one request. Returns `None` if the receiver accepts it.
     async fn attempt(&self, flow: &SinkFlow) -> Result<Option<FailedAttempt>, Failure> {
-        let response = match timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await
-        {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Ok(Some(FailedAttempt::without_response(cause_of(&error)))),
-            Err(_) => {
-                let why = format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs());
-                return Ok(Some(FailedAttempt::without_response(why)));
-            }
-        };
-
-        // Only the status counts, so an error in the body is ignored.
-        let (head, body) = response.into_parts();
-        let _ = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
-
-        // The standard defines 410 as a request to stop sending.
-        if head.status == StatusCode::GONE {
-            let url = &self.url;
-            let feed = self.feed.name();
-            let message = format!("{url} accepts no more {feed}: it responded with 410");
-            return Err(Failure::Refused(message));
+        let history = self.start.history_of(flow.cursor);
+        let failed = self.receiver.send(flow, history).await?;
+        if failed.is_none() {
+            self.held_back().on_accepted(flow);
         }
-
-        if head.status == StatusCode::UNAUTHORIZED
-            && let Some(login) = &self.login
-        {
-            login.reload();
-        }
-
-        if !head.status.is_success() {
-            return Ok(Some(FailedAttempt::with_response(head.status, &head.headers)));
-        }
-        self.held_back().on_accepted(flow);
-        Ok(None)
-    }
-
-    fn request(&self, flow: &SinkFlow) -> Result<Request<Full<Bytes>>, Failure> {
-        let id = match self.feed {
-            Feed::Changes => format!("{}-{}", self.history, Cursor(flow.cursor)),
-            Feed::Flows => format!("{}-{}-{}", self.history, flow.shard, Cursor(flow.cursor)),
-        };
-        let timestamp = Timestamp::now().as_second();
-        let signature = self.signer.sign(&id, timestamp, &flow.line);
-
-        let mut request = Request::builder().method(Method::POST).uri(&self.url.uri);
-        if let Some(login) = &self.login {
-            request = request.header(AUTHORIZATION, login.header());
-        }
-
-        request
-            .header("user-agent", crate::USER_AGENT)
-            .header("content-type", "application/json")
-            .header("webhook-id", &id)
-            .header("webhook-timestamp", timestamp)
-            .header("webhook-signature", signature)
-            .header("ce-specversion", "1.0")
-            .header("ce-id", &id)
-            .header("ce-source", format!("urn:qiang:{}", self.history))
-            .header("ce-type", format!("qiang.{}", flow.type_name))
-            .header("ce-time", &flow.at)
-            .body(Full::new(Bytes::from(flow.line.clone())))
-            .map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))
+        Ok(failed)
     }
 
     /// Appends an undeliverable flow to the dead-letter file.

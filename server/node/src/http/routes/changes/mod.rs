@@ -18,7 +18,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use self::page::{FeedFilter, FeedPage, FeedView};
-use super::flows::{FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, check_history_is_named, problem_of};
+use super::flows::{
+    FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, check_history_is_named, problem_for_reader,
+};
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 
 /// Minimum interval between two log reads of a long poll. Without it, a request whose filter
@@ -44,7 +46,10 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     let query = parse_changes(query)?;
     check_history_is_named(context, query.after.unwrap_or(0), query.history.as_deref())?;
 
-    let (history, page, end) = read_page(context, query).await.map_err(problem_of)?;
+    let known = query.history.clone();
+    let (history, page, end) = read_page(context, query)
+        .await
+        .map_err(|error| problem_for_reader(context, known.as_deref(), error))?;
 
     let mut reply = Reply::new(200, Media::Json, page.finish(end, &history));
     reply.history = HeaderValue::from_str(&history).ok();

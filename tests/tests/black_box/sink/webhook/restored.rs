@@ -1,0 +1,218 @@
+//! A webhook sink whose cluster is replaced by a restore.
+
+use super::{Hook, Received, Service, WITHIN, hook, json_of, wait_for_text};
+use crate::archive::Archive;
+use crate::sale::erasure::{LEAVER, erase, has_leaver};
+use qiang_tests::{Node, binary, run, wait_until};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A sink for grants, and its receiver.
+struct Shop {
+    service: Service,
+    state: PathBuf,
+    log: PathBuf,
+}
+
+impl Shop {
+    fn of(node: &Node) -> Self {
+        node.promotion("A").quantity(1000).create();
+        let (state, log) = (node.scratch("webhook.json"), node.scratch("stderr"));
+        Shop { service: Service::start(0), state, log }
+    }
+
+    fn command(&self, node: &Node) -> Command {
+        let mut command = hook(node, &self.service, &self.state);
+        command.args(["--feed=changes", "--types=order.granted"]);
+        command
+    }
+
+    fn start(&self, node: &Node, flags: &[&str]) -> Hook {
+        let mut command = self.command(node);
+        command.args(flags).stderr(File::create(&self.log).expect("a file"));
+        Hook(command.spawn().expect("a webhook"))
+    }
+
+    /// Runs the sink until its checkpoint has passed the node's last grant.
+    fn deliver_all(&self, node: &Node) {
+        let _running = self.start(node, &[]);
+        let last = cursor_of(node.changes("&type=order.granted").last().expect("a grant"));
+        wait_until(WITHIN, "the checkpoint has passed the last grant", || {
+            let text = fs::read_to_string(&self.state).unwrap_or_default();
+            let state: Value = serde_json::from_str(&text).unwrap_or_default();
+            let lanes = state["cursors"].as_object().ok_or(text.clone())?;
+            lanes.values().all(|cursor| cursor.as_u64() >= Some(last)).then_some(()).ok_or(text)
+        });
+    }
+
+    /// The order ids of the first `count` requests.
+    fn orders(&self, count: usize) -> Vec<Value> {
+        let changes = json_of(&self.service.wait_for(count));
+        changes.iter().map(|change| change["order_id"].clone()).collect()
+    }
+}
+
+fn cursor_of(change: &Value) -> u64 {
+    change["cursor"].as_str().and_then(|text| text.parse().ok()).expect("a cursor")
+}
+
+fn history(node: &Node) -> String {
+    let page = node.get("/v1/changes?after=now").expect(200);
+    page["history"].as_str().expect("an id").to_owned()
+}
+
+fn history_in_id(request: &Received) -> &str {
+    request.headers["webhook-id"].split('-').next().expect("an id")
+}
+
+fn sell(node: &Node, order: &str) {
+    node.grab(order, order).of("A", 1).granted();
+}
+
+fn take_over(node: &Node) {
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+}
+
+/// Restores a backup file, and takes over.
+fn replacement(file: &Path) -> Node {
+    let data_dir = file.with_extension("data");
+    let mut restore = Command::new(binary());
+    run(restore.arg("restore").arg(file).args(["--replace", "--data-dir"]).arg(&data_dir)).ok();
+
+    let mut node = Node::builder().data_dir(&data_dir).prepare();
+    node.restart_and_take_over();
+    node
+}
+
+#[test]
+fn a_sink_that_was_behind_delivers_the_rest_with_the_old_ids_after_the_take_over() {
+    let mut old = Node::start();
+    let mut archive = Archive::of(&old, &[]);
+    let shop = Shop::of(&old);
+    sell(&old, "delivered");
+    shop.deliver_all(&old);
+
+    // The erased buyer's order is before the base backup at which the restore begins.
+    old.grab("erased", LEAVER).of("A", 1).granted();
+    old.order("erased").confirm().expect(200);
+    erase(&old, LEAVER).expect(200);
+    archive.wait_for(&old);
+    archive.kill();
+    archive.start(&old.http_address(), &["--base-now"]);
+    archive.wait_for_bases(|bases| bases.len() == 2);
+    sell(&old, "awaited");
+    archive.wait_for(&old);
+    archive.kill();
+    let (old_history, old_changes) = (history(&old), old.changes(""));
+    old.kill();
+
+    let copy = archive.restored("copy", &["--copy"]);
+    run(&mut shop.command(&copy)).fails_naming(1, &["other_history"]);
+
+    let new = archive.restored("new", &[]);
+    assert_eq!(new.changes(""), old_changes);
+    let _running = shop.start(&new, &[]);
+    wait_for_text(&shop.log, "waits for `qiang raft take-over`", 1);
+    assert_eq!(shop.service.bodies().len(), 1);
+
+    take_over(&new);
+    sell(&new, "new");
+    assert_eq!(shop.orders(4), ["delivered", "erased", "awaited", "new"]);
+    assert!(!has_leaver(shop.service.bodies().concat()));
+
+    let requests = shop.service.wait_for(4);
+    let histories: Vec<&str> = requests.iter().map(history_in_id).collect();
+    assert_eq!(histories, [&old_history, &old_history, &old_history, &history(&new)]);
+}
+
+#[test]
+fn a_part_of_a_log_entry_reaches_only_a_sink_that_was_behind() {
+    let mut old = Node::start();
+    let mut archive = Archive::of(&old, &[]);
+    let ahead = Shop::of(&old);
+    let behind = Shop {
+        service: Service::start(0),
+        state: old.scratch("behind.json"),
+        log: old.scratch("behind.log"),
+    };
+    sell(&old, "first");
+    behind.deliver_all(&old);
+
+    let grab = |number: usize| {
+        let items = json!([{"promotion_id": "A", "quantity": 1}]);
+        let id = format!("o-{number}");
+        json!({"order_id": id, "pin": id, "ip": "192.0.2.1", "channel": "app", "items": items})
+    };
+    old.grab_batch(&(0..40).map(grab).collect::<Vec<_>>()).expect(200);
+    ahead.deliver_all(&old);
+    archive.wait_for(&old);
+    archive.kill();
+    let granted = old.changes("&type=order.granted");
+    old.kill();
+
+    let last = granted.iter().position(|change| cursor_of(change) & 0xffff == 2);
+    let last = last.expect("one entry holds several grabs");
+    let new =
+        archive.restored("new", &["--until", granted[last]["cursor"].as_str().expect("text")]);
+    take_over(&new);
+    sell(&new, "new");
+
+    for (shop, delivered) in [(&behind, &granted[..=last]), (&ahead, &granted[..])] {
+        let _running = shop.start(&new, &[]);
+        let orders = delivered.iter().map(|change| change["order_id"].clone());
+        let expected: Vec<Value> = orders.chain([json!("new")]).collect();
+        assert_eq!(shop.orders(expected.len()), expected);
+    }
+    wait_for_text(&ahead.log, "the restore has lost what followed", 1);
+}
+
+#[test]
+fn after_a_restore_from_a_backup_a_sink_skips_the_gap_only_when_told_to() {
+    let mut old = Node::start();
+    let shop = Shop::of(&old);
+    sell(&old, "delivered");
+    shop.deliver_all(&old);
+    sell(&old, "missed");
+    let file = old.scratch("backup.qiang");
+    old.cli(&["backup", file.to_str().expect("UTF-8")]).ok();
+    old.kill();
+
+    let new = replacement(&file);
+    sell(&new, "new");
+    let refused = run(&mut shop.command(&new));
+    refused.fails_naming(1, &["cannot be delivered", "--skip-gap"]);
+    run(shop.command(&new).arg("--skip-gap=1")).fails_naming(1, &["--skip-gap"]);
+
+    let end = refused.stderr.split_whitespace().next_back().expect("a cursor");
+    let _running = shop.start(&new, &["--skip-gap", end]);
+    assert_eq!(shop.orders(2), ["delivered", "new"]);
+}
+
+#[test]
+fn a_damaged_segment_before_the_base_backup_only_shortens_the_feed() {
+    let mut old = Node::start();
+    let mut archive = Archive::of(&old, &[]);
+    old.promotion("A").quantity(10).create();
+    sell(&old, "damaged");
+    archive.wait_for(&old);
+    let damaged = archive.files_ending_in("segment").pop().expect("a segment");
+    sell(&old, "kept");
+    archive.wait_for(&old);
+    archive.kill();
+    archive.start(&old.http_address(), &["--base-now"]);
+    archive.wait_for_bases(|bases| bases.len() == 2);
+    archive.kill();
+    old.kill();
+
+    fs::write(damaged, "damaged").expect("the segment");
+    let restore = archive.restore("new", &[]);
+    restore.ok();
+    assert!(restore.stderr.contains("the change feed lacks"), "{}", restore.stderr);
+
+    let new = archive.node_on("new");
+    new.order("damaged").response().expect(200);
+    let changes = new.changes("");
+    assert_eq!((changes.len(), &changes[0]["order_id"]), (1, &json!("kept")));
+}
