@@ -10,22 +10,10 @@ from cluster import self_signed
 from fixture import Fixture, expect
 
 PRICE = {"original_cents": 2**53 - 1, "promotion_cents": 449_900, "currency": "CNY"}
-# The fields that Java's records lack. Its details, and the other clients, have all.
-NEWER_IN_ORDER = ("confirmed_at", "refunded_cents")
-NEWER_IN_PROMOTION = ("original", "attempts", "price_state", "shard", "revenue", "revenue_incomplete")
-NEWER_IN_AVAILABILITY = (
-    *("buyable", "reason", "waiting_list_open", "draw_at"),
-    *("price", "total_quantity", "limit_per_pin", "stale"),
-)
 
 
 def units(promotion_id: str, quantity: int) -> Json:
     return {"promotion_id": promotion_id, "quantity": quantity}
-
-
-def without(names: tuple[str, ...], stored: Json) -> Json:
-    fields = {name: value for name, value in stored.items() if name not in names}
-    return fields | ({"items": [without(names, item) for item in stored["items"]]} if "items" in stored else {})
 
 
 async def test_an_order_is_granted_replayed_confirmed_and_refunded(t: Fixture) -> None:
@@ -37,14 +25,12 @@ async def test_an_order_is_granted_replayed_confirmed_and_refunded(t: Fixture) -
     items = [cart[0] | {"remaining": 99, "price_cents": 449_900, "currency": "CNY"}, cart[1] | {"price_cents": None}]
     expect(grant, granted=True, order_id=order, pay_by=stored["pay_by"], items=items)
     expect(await c.grab(order, items=cart), granted=True, replayed=True)
-    detailed = await t.client(details=True)
-    expect(await c("get_order", order), **without(NEWER_IN_ORDER, stored))
-    expect(await detailed("get_order", order), **stored)
+    expect(await c("get_order", order), **stored)
 
     confirmed = await c("confirm", order)
     stored = await t.cluster.read(f"/v1/orders/{order}") | {"state": "confirmed"}
-    expect(confirmed, ok=True, order=without(NEWER_IN_ORDER, stored))
-    expect(await detailed("confirm", order), ok=True, order=stored)
+    expect(confirmed, ok=True, order=stored)
+    expect(await c("confirm", order), ok=True, order=stored)
     expect(await c("cancel", order, reason="user"), ok=False, code="order_confirmed")
     expect(await c("cancel", order, reason="stock", refund=True), order={"state": "returned", "reason": "stock"})
     expect(await c("confirm", order), ok=False, code="order_returned")
@@ -107,13 +93,10 @@ async def test_a_promotion_is_created_changed_listed_and_closed(t: Fixture) -> N
     p, plain = await t.promotion(c, 2**31, **terms), await t.promotion(c)
     stored = await t.cluster.read(f"/v1/promotions/{p}")
     expect(stored, quantity=2**31, **terms)
-    detailed = await t.client(details=True)
-    expect(await c("get_promotion", p), **without(NEWER_IN_PROMOTION, stored))
-    expect(await detailed("get_promotion", p), **stored)
+    expect(await c("get_promotion", p), **stored)
     shown = await t.cluster.read(f"/v1/availability?promotion_id={p}")
     del shown["server_time"]
-    expect(await c("availability", p), **without(NEWER_IN_AVAILABILITY, shown))
-    expect(await detailed("availability", p), **shown)
+    expect(await c("availability", p), **shown)
     await c("create_promotion", promotion_id=p, quantity=1).is_rejected("promotion_exists")
 
     cleared: Json = dict.fromkeys(("starts_at", "ends_at", "rate", "price"))
@@ -141,7 +124,7 @@ async def test_skus_are_replaced(t: Fixture) -> None:
 
 
 async def test_a_rate_limit_carries_its_retry_time(t: Fixture) -> None:
-    c, window_ms = await t.client(details=True), 86_400_000
+    c, window_ms = await t.client(), 86_400_000
     refusal = await c.grab(unique("o"), await t.promotion(c, rate={"window_ms": window_ms, "attempts": 0}))
     assert refusal["code"] == "rate_limited" and 0 < refusal["retry_after_ms"] <= window_ms, refusal
 
@@ -161,7 +144,7 @@ async def test_an_order_id_is_usable_after_a_refusal_until_it_is_abandoned(t: Fi
 
 
 async def test_payments_and_refunds_are_shown_in_the_order_the_promotion_and_the_feed(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     p = await t.promotion(c, 3, price={"promotion_cents": 500, "currency": "EUR"})
     expect(await c("availability", p), buyable=True, reason=None, draw_at=None, waiting_list_open=False)
     await c.grab(order, p, 3)

@@ -22,7 +22,7 @@ def reserve(c: Client, order_id: str, *items: Json, **others: Any) -> Call:
 
 
 async def test_an_order_holds_exactly_the_last_cart(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     sale = await t.promotion(c, 2, price=PRICE)
     expect(await reserve(c, order, line(sale, 2)), granted=True, order=None)
     for quantity in (1, 2, 0, 1):
@@ -36,7 +36,7 @@ async def test_an_order_holds_exactly_the_last_cart(t: Fixture) -> None:
 
 
 async def test_a_replayed_grab_says_that_its_order_has_changed(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     sale = await t.promotion(c)
     await c.grab(order, sale, 2)
     await c("change_order", order, items=[{"promotion_id": sale, "quantity": 1}])
@@ -110,7 +110,7 @@ async def test_a_payment_is_one_request_whose_result_comes_from_the_node(t: Fixt
 
 
 async def test_the_first_result_of_a_payment_says_why_a_line_is_unsold(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     tea, cup = await t.promotion(c, price=PRICE), await t.promotion(c, price=PRICE)
     expect(await reserve(c, order, line(tea, 1), line(cup, 1)), granted=True)
     paid = [line(tea, 1, 499), line(cup, 1, 501)]
@@ -121,7 +121,7 @@ async def test_the_first_result_of_a_payment_says_why_a_line_is_unsold(t: Fixtur
 
 async def test_a_payment_passes_on_an_unknown_reason(t: Fixture) -> None:
     mock, paid = await t.mock(), [line("A", 1)]
-    c = await t.client(mock, details=True)
+    c = await t.client(mock)
     call = c("settle", "o", items=paid)
     reasons = {"A": "newer_reason"}
     result = {"status": 200, "sold": [], "unsold": paid, "unsold_reasons": reasons, "order": order_of("returned")}

@@ -72,7 +72,7 @@ async def test_a_draw_is_entered_moved_and_verified(t: Fixture) -> None:
 
 
 async def test_an_order_is_exchanged_within_a_pool(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     hall = await t.promotion(c, 3)
     adult = await t.promotion(c, pools=[hall])
     student = await t.promotion(c, price=PRICE, limits={"per_key": {"card": 5}})
@@ -125,22 +125,20 @@ async def test_limits_and_rates_that_were_read_can_be_sent_again(t: Fixture) -> 
 
 
 async def test_the_options_of_a_list_are_read_and_can_be_sent_again(t: Fixture) -> None:
-    c, plain = await t.client(details=True), await t.client()
+    c = await t.client()
     terms: Json = {
         "waiting_list": {"max": 5, "strict": True, "payment_timeout_ms": 7_200_000},
         "limits": {"per_pin": 1, "count_waiting": False},
     }
     p = await t.promotion(c, **terms)
     expect(await c("get_promotion", p), **terms)
-    # Java's records lack the options, and must not remove them.
-    for client in (c, plain):
-        read = await client("get_promotion", p)
-        await client("merge_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
-        expect(await t.cluster.read(f"/v1/promotions/{p}"), **terms)
+    read = await c("get_promotion", p)
+    await c("merge_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
+    expect(await t.cluster.read(f"/v1/promotions/{p}"), **terms)
 
 
 async def test_kept_units_are_read(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     p = await t.promotion(c, 2, waiting_list={"max": 5, "strict": True})
     await c.grab(unique("o"), p)
     expect(await c.grab_or_wait(order, p, quantity=2), waiting=True)
@@ -163,7 +161,7 @@ async def test_a_cancel_takes_missing_units_off_sale(t: Fixture) -> None:
 
 
 async def test_an_entry_is_moved_to_the_front_and_shrunk(t: Fixture) -> None:
-    c, first, second = await t.client(details=True), unique("o"), unique("o")
+    c, first, second = await t.client(), unique("o"), unique("o")
     p = await t.promotion(c, 0, waiting_list={"max": 5, "strict": True})
     expect(await c.grab_or_wait(first, p), waiting=True, position=1)
     expect(await c.grab_or_wait(second, p, quantity=3), waiting=True, position=2)

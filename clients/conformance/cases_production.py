@@ -108,7 +108,7 @@ async def test_requests_name_the_client_and_its_version(t: Fixture) -> None:
 
 async def test_errors_and_refusals_carry_the_id_of_their_last_request(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock, details=True)
+    c = await t.client(mock)
 
     def last_id() -> str:
         return mock.requests[-1].headers["x-request-id"]

@@ -15,7 +15,7 @@ def units(promotion_id: str, *sku_ids: str) -> Json:
 
 
 async def test_a_grab_is_refused_unless_its_promotion_has_each_sku(t: Fixture) -> None:
-    c = await t.client(details=True)
+    c = await t.client()
     sale = await t.promotion(c, sku_ids=["cable", "plug"])
     for op in GRABS:
         refusal = await c.grab(unique("o"), op=op, items=[units(sale, "cable", "watch")])
@@ -32,7 +32,7 @@ async def test_an_empty_list_never_skips_the_check(t: Fixture) -> None:
 
 
 async def test_a_removed_sku_is_refused_at_the_next_checkout_but_its_payment_is_sold(t: Fixture) -> None:
-    c, order = await t.client(details=True), unique("o")
+    c, order = await t.client(), unique("o")
     sale = await t.promotion(c, price=PRICE, sku_ids=["cable", "watch"])
     watch = line(sale, 1) | {"sku_ids": ["watch"]}
     expect(await reserve(c, order, watch), granted=True)
@@ -56,7 +56,7 @@ async def test_a_grab_sends_exactly_the_skus_that_are_set(t: Fixture) -> None:
 
 async def test_a_payment_sends_no_skus(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock, details=True)
+    c = await t.client(mock)
     cart = [line("A", 1) | {"sku_ids": [sku]} for sku in ("cable", "watch")]
     confirmed = order_of("confirmed", A={"quantity": 2})
 

@@ -47,7 +47,7 @@ async def test_an_availability_list_finds_promotions_by_sku_and_by_id(t: Fixture
 
 
 async def test_availability_shows_one_channel_and_only_the_current_sales(t: Fixture) -> None:
-    c, sku = await t.client(t.cluster.urls[await t.cluster.leader()], details=True), unique("sku")
+    c, sku = await t.client(t.cluster.urls[await t.cluster.leader()]), unique("sku")
     running = await t.promotion(c, sku_ids=[sku], channels=["app"])
     coming = [await t.promotion(c, sku_ids=[sku], starts_at=f"{year}-01-01T00:00:00Z") for year in (2090, 2091)]
     closed = {"promotion_id": running, "buyable": False, "reason": "channel_closed"}

@@ -22,10 +22,7 @@ class Fixture:
     sockets: list[socket.socket] = field(default_factory=list)
 
     async def client(self, *nodes: Mock | str, **options: object) -> Client:
-        """A client of the real cluster, or of these nodes. Its long defaults keep a busy machine out of the result.
-
-        With `details`, Java uses its methods that return all fields.
-        """
+        """A client of the real cluster, or of these nodes. Its long defaults keep a busy machine out of the result."""
         urls = [node if isinstance(node, str) else node.url for node in nodes] or self.cluster.urls
         return await self.adapter.open(urls, **{"timeout_ms": 30_000, "hedge_delay_ms": 10_000, **options})
 

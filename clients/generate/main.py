@@ -4,11 +4,11 @@ A field that released.toml lists keeps its declaration from there. Any other fie
 make it optional. So a new field in openapi.json breaks no program.
 """
 
-import html
 import re
 import sys
 from collections.abc import Iterator
 
+import java
 from model import (
     CHANGE_TYPES,
     CODES,
@@ -179,81 +179,12 @@ def typescript() -> Lines:
         yield "  [field: string]: unknown;\n}" if name == "Change" else "}"
 
 
-# ---- Java ----
-
-# The type of an element when it may be absent, and the method of JsonObject that reads it.
-JAVA_READERS = {
-    "string": ("String", "string"),
-    "integer": ("Long", "longOrNull"),
-    "boolean": ("Boolean", "flagOrNull"),
-    "time": ("Instant", "time"),
-}
-JAVA_COLLECTIONS = {("list", "String"): "strings", ("map", "Long"): "numbers"}
-JAVA_PRIMITIVES = {"Long": ("long", "number"), "Boolean": ("boolean", "flag")}
-
-
-def java_reader(field: Field) -> tuple[str, str]:
-    """The type of a field, and the expression that reads it."""
-    key, is_object = f'"{field.name}"', field.element not in JAVA_READERS
-    element, method = JAVA_READERS.get(field.element, (field.element, "object"))
-    arguments = f"{key}, {element}::new" if is_object else key
-    if field.container == "map":
-        return f"Map<String, {element}>", f"json.object({key}, JsonObject::{JAVA_COLLECTIONS['map', element]})"
-    if field.container == "list":
-        read = f"json.{'objects' if is_object else JAVA_COLLECTIONS['list', element]}({arguments})"
-        # A required list that is absent is unknown, rather than empty.
-        return f"List<{element}>", f"json.has({key}) ? {read} : null" if field.required and not field.always else read
-    if field.always and not field.nullable:
-        element, method = JAVA_PRIMITIVES.get(element, (element, method))
-    return element, f"json.{method}({arguments})"
-
-
-def javadoc(text: str, indent: str) -> list[str]:
-    return block_comment(re.sub(r"`(.*?)`", r"<code>\1</code>", html.escape(text, quote=False)), indent)
-
-
-def java() -> Lines:
-    yield f"// {NOTICE}\n\npackage qiang.client;\n"
-    yield "import java.time.Instant;\nimport java.util.List;\nimport java.util.Map;\n"
-    yield "/** Immutable objects with all fields of the API. Unlike the records, they can gain fields. */"
-    yield "public final class Details {\n    private Details() {}"
-    for name in SETTINGS + RESPONSES:
-        yield from ("", *javadoc(doc_of(name), "    "), f"    public static final class {name} extends JsonView {{")
-        if name in SETTINGS:
-            yield f"        public static final {name} EMPTY = of(Map.of());\n"
-        yield f"        {name}(JsonObject json) {{\n            super(json);\n        }}\n"
-        yield "        /** Takes the fields as the HTTP API has them, for example in a test. */"
-        yield f"        public static {name} of(Map<String, ?> fields) {{"
-        yield f"            return new {name}(JsonObject.copyOf(fields));\n        }}"
-        for field in fields_of(name).values():
-            (java_type, read), title = java_reader(field), pascal_case(field.name)
-            yield from ("", *javadoc(field.doc, " " * 8))
-            yield f"        public {java_type} {title[0].lower()}{title[1:]}() {{"
-            yield f"            return {read};\n        }}"
-            # Jackson, and other tools that follow JavaBeans, find only getters with such a name.
-            yield f"\n        public {java_type} get{title}() {{"
-            yield f"            return {title[0].lower()}{title[1:]}();\n        }}"
-            if name in SETTINGS:
-                yield f"\n        public {name} with{title}({JAVA_PRIMITIVES.get(java_type, [java_type])[0]} value) {{"
-                yield f'            return new {name}(json.with("{field.name}", value));\n        }}'
-        yield "    }"
-    yield "}"
-
-
-def java_codes() -> Lines:
-    yield f"// {NOTICE}\n\npackage qiang.client;\n\n/** The error codes. A newer server may add others. */"
-    yield "public final class Codes {"
-    yield from (f'    public static final String {code.upper()} = "{code}";' for code in CODES)
-    yield "\n    private Codes() {}\n}"
-
-
 FILES = {
     "go/v2/types.go": go,
     "python/src/qiang/_types.py": python,
     "python/src/qiang/_codes.py": python_codes,
     "typescript/src/types.ts": typescript,
-    "java/src/main/java/qiang/client/Details.java": java,
-    "java/src/main/java/qiang/client/Codes.java": java_codes,
+    **java.FILES,
 }
 
 
@@ -264,6 +195,12 @@ def main() -> None:
             path.write_text(text, "utf-8")
         elif path.read_text("utf-8") != text:
             raise SystemExit(f"clients/{name} is outdated: run clients/check generate")
+
+    for path in (HERE.parent / java.FOLDER).iterdir():
+        if NOTICE in path.read_text("utf-8") and f"{java.FOLDER}/{path.name}" not in FILES:
+            if "--check" in sys.argv:
+                raise SystemExit(f"{path.name} has no schema any more: run clients/check generate")
+            path.unlink()
 
 
 if __name__ == "__main__":

@@ -21,10 +21,13 @@ CHANGE_TYPES: list[str] = SCHEMAS["Change"]["properties"]["type"]["x-extensible-
 OMITTED = {
     "AvailabilityList": "next",
     "Grab": "wait replace",
+    "Granted": "status outcome",
     "Order": "status",
     "Promotion": "done stale obstacles",
     "Problem": "type title shards other_plan sheets guessed_encoding columns notes missing line outage",
+    "SettleResult": "status",
     "Terms": "promotion_id quantity kind sku_ids",
+    "Waiting": "status outcome",
 }
 # The terms are the fields that a new promotion and a change share.
 SCHEMAS["Terms"] = SCHEMAS["NewPromotion"] | {"description": "The settings of a promotion that can be changed."}
@@ -39,6 +42,8 @@ RESPONSES = [
     *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change", "AvailabilityList"),
     "PoolWarning",
 ]
+# The results of a checkout. Only Java generates them.
+RESULTS = ["Granted", "GrantedItem", "Waiting", "SettleResult", "SettledLine"]
 # The schemas that the clients represent with the type of another schema.
 SAME_TYPE = {"KeptItem": "GrabItem", "NewPrice": "Price", "DrawTime": "Draw"}
 
@@ -82,7 +87,7 @@ def fields_of(name: str) -> dict[str, Field]:
         value: Json = {"type": pascal_case(key)} if "properties" in schema else resolve(schema)
         container = {"array": "list", "object": "map"}.get(value["type"], "")
         element = resolve(value.get("items") or value["additionalProperties"]) if container else value
-        if element["type"] not in ("string", "integer", "boolean", "time", *SETTINGS, *REQUESTS, *RESPONSES):
+        if element["type"] not in ("string", "integer", "boolean", "time", *SETTINGS, *REQUESTS, *RESPONSES, *RESULTS):
             raise SystemExit(f"{name}.{key} has the type {element['type']}: add it to a list in {__file__}")
         required = key in SCHEMAS[name].get("required", ())
         fields[key] = Field(

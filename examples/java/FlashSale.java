@@ -18,19 +18,20 @@ import java.util.regex.Pattern;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 import qiang.client.ApiException;
+import qiang.client.Availability;
 import qiang.client.Cancel;
 import qiang.client.Codes;
-import qiang.client.Detailed;
-import qiang.client.Details;
 import qiang.client.Grab;
 import qiang.client.GrabResult;
 import qiang.client.Grant;
 import qiang.client.Line;
 import qiang.client.Order;
 import qiang.client.OrderChange;
+import qiang.client.Problem;
 import qiang.client.Promotion;
 import qiang.client.QiangClient;
 import qiang.client.QiangException;
+import qiang.client.Refusal;
 import qiang.client.SalesView;
 import qiang.client.Settlement;
 
@@ -162,7 +163,7 @@ public final class FlashSale {
     /** The unit price of each sale that gets a button. A sold-out one may hold her own units. */
     public Map<String, Long> offers(String sku) throws SQLException {
         Map<String, Long> prices = new LinkedHashMap<>();
-        for (Details.Availability sale : view.sales(sku)) {
+        for (Availability sale : view.sales(sku)) {
             boolean isRunning = sale.buyable() || Codes.SOLD_OUT.equals(sale.reason());
             boolean hasPrice = sale.price() != null && CURRENCY.equals(sale.currency());
             if (isRunning && hasPrice && hasUnits(sale.promotionId(), sku, sale.buyable())) {
@@ -338,12 +339,12 @@ public final class FlashSale {
     /** A refusal has the order's id if qiang already knows this number. */
     private Outcome reserve(Grab grab, String orderId, Form form) {
         Line line = new Line(form.saleId(), form.quantity(), form.cents(), CURRENCY);
-        Detailed<GrabResult> reply = quick.reserveWithDetails(grab.channel(CHANNEL).line(line, List.of(form.sku())));
-        if (reply.result() instanceof Grant grant) {
+        GrabResult result = quick.reserve(grab.channel(CHANNEL).line(line, List.of(form.sku())));
+        if (result instanceof Grant grant) {
             return paymentPage(grant, form.cents());
         }
 
-        Details.Problem problem = reply.problem();
+        Problem problem = ((Refusal) result).problem();
         String code = Boolean.TRUE.equals(problem.soldOut()) ? Codes.SOLD_OUT : problem.code();
         return new Refused(code, problem.remaining(), problem.order() == null ? null : orderId);
     }
@@ -438,8 +439,8 @@ public final class FlashSale {
         }
 
         List<Line> paid = List.of(new Line(form.saleId(), form.quantity()));
-        Detailed<Settlement> settled = qiang.settleWithDetails(order.id(), paid, Map.of());
-        long sold = settled.result().sold().stream().mapToLong(Line::quantity).sum();
+        Settlement settled = qiang.settle(order.id(), paid);
+        long sold = settled.sold().stream().mapToLong(Line::quantity).sum();
         storeResult(order, sold, settled.unsoldReasons().getOrDefault(form.saleId(), "unsold"));
     }
 

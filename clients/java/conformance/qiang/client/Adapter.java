@@ -19,7 +19,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
@@ -42,7 +41,6 @@ import java.util.stream.Stream;
 final class Adapter {
     private final Map<String, QiangClient> clients = new ConcurrentHashMap<>();
     private final Map<String, SalesView> views = new ConcurrentHashMap<>();
-    private final Set<String> clientsWithDetails = ConcurrentHashMap.newKeySet();
     private final Map<Long, Runnable> aborts = new ConcurrentHashMap<>();
     private final Map<String, List<Attempt>> attempts = new ConcurrentHashMap<>();
     private final ExecutorService threads = Executors.newCachedThreadPool(task -> new Thread(task, "adapter"));
@@ -77,9 +75,7 @@ final class Adapter {
                 outcome.put("message", error.toString());
                 outcome.put("request_id", error instanceof QiangException failed ? failed.requestId() : null);
                 if (error instanceof ApiException rejected) {
-                    Map<String, Object> problem = fieldsOf(rejected.details());
-                    problem.putAll(fieldsOf(rejected.problem()));
-                    outcome.put("problem", problem);
+                    outcome.put("problem", fieldsOf(rejected.problem()));
                 }
             }
             System.out.println(Encoding.json(outcome));
@@ -100,17 +96,6 @@ final class Adapter {
     private static Object toJson(Object value) {
         if (value instanceof List<?> elements) {
             return elements.stream().map(Adapter::toJson).toList();
-        } else if (value instanceof Detailed<?> detailed) {
-            Map<String, Object> fields = fieldsOf(detailed.result());
-            if (detailed.problem() != null) {
-                fields.putAll(fieldsOf(detailed.problem()));
-            } else if (detailed.order() != null) {
-                fields.put("order", fieldsOf(detailed.order()));
-                fields.put("changed", detailed.changed());
-            } else if (detailed.result() instanceof Settlement) {
-                fields.put("unsold_reasons", detailed.unsoldReasons());
-            }
-            return fields;
         }
         boolean isObject = value instanceof Record || value instanceof JsonView || value instanceof Attempt;
         return isObject ? fieldsOf(value) : value;
@@ -125,8 +110,7 @@ final class Adapter {
     }
 
     private static Map<String, Object> fieldsOf(Object value) {
-        // A record's own fields replace those of its details.
-        Map<String, Object> fields = value instanceof Change entry ? fieldsOf(entry.details()) : new LinkedHashMap<>();
+        Map<String, Object> fields = new LinkedHashMap<>();
         Object object = value instanceof Refusal refusal ? refusal.problem() : value;
         for (Method accessor : accessors(object.getClass()).toList()) {
             String name = accessor.getName().replaceAll("([A-Z])", "_$1").toLowerCase(Locale.ROOT);
@@ -156,8 +140,7 @@ final class Adapter {
     private record FeedResult(List<Change> changes, FeedPosition position) {}
 
     private record ViewState(
-            boolean loaded, boolean stale, String error, Instant time, List<Details.Availability> sales,
-            Details.Availability best) {}
+            boolean loaded, boolean stale, String error, Instant time, List<Availability> sales, Availability best) {}
 
     private final class Command {
         private final JsonObject command;
@@ -193,8 +176,8 @@ final class Adapter {
             String id = args.string("id");
             boolean refund = args.flag("refund");
             List<String> promotionIds = args.strings("promotion_ids");
-            CompletableFuture<?> detailed = hasDetails() ? startWithDetails(op, c, id) : null;
-            return detailed != null ? detailed : switch (op) {
+            String channel = args.string("channel");
+            return switch (op) {
                 case "close" -> inThread(() -> run(c::close));
                 case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
                 case "grab_or_wait" -> either(() -> c.grabOrWait(grab()), () -> a.grabOrWait(grab()));
@@ -203,12 +186,14 @@ final class Adapter {
                         ? either(() -> c.settle(id, lines(), keys()), () -> a.settle(id, lines(), keys()))
                         : either(() -> c.settle(id, lines()), () -> a.settle(id, lines()));
                 case "open_view" -> inThread(
-                        () -> run(() -> views.put(command.string("client"), c.salesView(args.string("channel")))));
+                        () -> run(() -> views.put(command.string("client"), c.salesView(channel))));
                 case "read_view" -> inThread(() -> readView(view(), id));
                 case "wait_for_view" -> inThread(
                         () -> view().waitUntilFresh(Duration.ofMillis(args.number("wait_ms"))));
                 case "close_view" -> inThread(() -> run(view()::close));
-                case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
+                case "confirm" -> args.has("items")
+                        ? either(() -> c.confirmItems(id, lines()), () -> a.confirmItems(id, lines()))
+                        : either(() -> c.confirm(id), () -> a.confirm(id));
                 case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
                 case "abandon" -> either(() -> c.abandon(id, promotionIds), () -> a.abandon(id, promotionIds));
                 case "erase" -> either(() -> c.erase(id), () -> a.erase(id));
@@ -227,10 +212,14 @@ final class Adapter {
                 case "call_off_promotion" -> either(
                         () -> c.callOffPromotion(id, refund), () -> a.callOffPromotion(id, refund));
                 case "delete_promotion" -> either(() -> c.deletePromotion(id), () -> a.deletePromotion(id));
-                case "availability" -> either(() -> c.availability(id), () -> a.availability(id));
-                case "availability_list" -> either(
-                        () -> c.availabilityList(args.strings("sku_ids"), promotionIds),
-                        () -> a.availabilityList(args.strings("sku_ids"), promotionIds));
+                case "availability" -> channel != null
+                        ? either(() -> c.availabilityOn(id, channel), () -> a.availabilityOn(id, channel))
+                        : either(() -> c.availability(id), () -> a.availability(id));
+                case "availability_list" -> channel != null || args.has("current")
+                        ? either(() -> c.availabilityList(query()), () -> a.availabilityList(query()))
+                        : either(
+                                () -> c.availabilityList(args.strings("sku_ids"), promotionIds),
+                                () -> a.availabilityList(args.strings("sku_ids"), promotionIds));
                 case "changes" -> inThread(() -> readFeed(c));
                 default -> throw new IllegalStateException("no operation " + op);
             };
@@ -251,42 +240,6 @@ final class Adapter {
             Map<String, String> keys = new LinkedHashMap<>();
             forEachKey(keys::put);
             return keys;
-        }
-
-        private boolean hasDetails() {
-            return clientsWithDetails.contains(command.string("client"));
-        }
-
-        /** Null if the operation has no variant with details. */
-        private CompletableFuture<?> startWithDetails(String op, QiangClient c, String id) {
-            AsyncQiangClient a = c.async();
-            String channel = args.string("channel");
-            return switch (op) {
-                case "grab" -> either(() -> c.grabWithDetails(grab()), () -> a.grabWithDetails(grab()));
-                case "grab_or_wait" -> either(
-                        () -> c.grabOrWaitWithDetails(grab()), () -> a.grabOrWaitWithDetails(grab()));
-                case "reserve" -> either(() -> c.reserveWithDetails(grab()), () -> a.reserveWithDetails(grab()));
-                case "settle" -> either(
-                        () -> c.settleWithDetails(id, lines(), keys()), () -> a.settleWithDetails(id, lines(), keys()));
-                case "confirm" -> args.has("items")
-                        ? either(() -> c.confirmItems(id, lines()), () -> a.confirmItems(id, lines()))
-                        : either(() -> c.confirmWithDetails(id), () -> a.confirmWithDetails(id));
-                case "cancel" -> either(
-                        () -> c.cancelWithDetails(id, cancel()), () -> a.cancelWithDetails(id, cancel()));
-                case "change_order" -> either(
-                        () -> c.changeOrderWithDetails(id, orderChange()),
-                        () -> a.changeOrderWithDetails(id, orderChange()));
-                case "get_order" -> either(() -> c.getOrderDetails(id), () -> a.getOrderDetails(id));
-                case "get_promotion" -> either(() -> c.getPromotionDetails(id), () -> a.getPromotionDetails(id));
-                case "availability_list" -> either(
-                        () -> c.availabilityList(availabilityQuery()), () -> a.availabilityList(availabilityQuery()));
-                case "availability" -> channel != null
-                        ? either(() -> c.availabilityOn(id, channel), () -> a.availabilityOn(id, channel))
-                        : either(() -> c.availabilityDetails(id), () -> a.availabilityDetails(id));
-                case "list_orders" -> inThread(() -> c.listOrderDetails(orderFilter()).toList());
-                case "list_promotions" -> inThread(() -> c.listPromotionDetails(promotionFilter()).toList());
-                default -> null;
-            };
         }
 
         private CompletableFuture<?> either(Callable<?> blocking, Supplier<CompletableFuture<?>> async) {
@@ -327,7 +280,6 @@ final class Adapter {
             ifSet("timeout_ms", name -> builder.timeout(Duration.ofMillis(args.number(name))));
             ifSet("hedge_delay_ms", name -> builder.hedgeDelay(Duration.ofMillis(args.number(name))));
             ifSet("cancel_abandoned", name -> builder.cancelAbandoned(args.flag(name)));
-            ifSet("details", name -> clientsWithDetails.add(command.string("client")));
             ifSet("hold_results", name -> builder.executor(heldResults::add));
             ifSet("traceparent", name -> builder.traceparentSupplier(() -> args.string(name)));
             ifSet("token_file", name -> builder.tokenSupplier(() -> {
@@ -374,7 +326,7 @@ final class Adapter {
             return args.objects("items", Line::of);
         }
 
-        private AvailabilityQuery availabilityQuery() {
+        private AvailabilityQuery query() {
             AvailabilityQuery query = new AvailabilityQuery().channel(args.string("channel"));
             query.skuIds(args.strings("sku_ids")).promotionIds(args.strings("promotion_ids"));
             return query.current(args.flag("current"));
@@ -451,25 +403,20 @@ final class Adapter {
             ifSet("title", name -> terms.title(args.string(name)));
             ifSet("starts_at", name -> terms.startsAt(args.time(name)));
             ifSet("ends_at", name -> terms.endsAt(args.time(name)));
-            ifSet("limits", name -> terms.limits(args.object(name, Limits::of)));
-            ifSet("rate", name -> terms.rate(args.object(name, Rate::of)));
+            ifSet("limits", name -> terms.limits(args.object(name, Limits::new)));
+            ifSet("rate", name -> terms.rate(args.object(name, Rate::new)));
             ifSet("payment_timeout_ms", name -> terms.paymentTimeout(Duration.ofMillis(args.number(name))));
             ifSet("channels", name -> terms.channels(args.strings(name)));
             ifSet("price", name -> terms.price(args.object(name, this::price)));
-            ifSet("waiting_list", name -> terms.waitingList(args.object(name, WaitingList::of)));
-            ifSet("draw", name -> terms.drawAt(args.object(name, Draw::of).at()));
+            ifSet("waiting_list", name -> terms.waitingList(args.object(name, WaitingList::new)));
+            ifSet("draw", name -> terms.drawAt(args.object(name, Draw::new).at()));
             ifSet("pools", name -> terms.pools(args.strings(name)));
-            if (hasDetails()) {
-                ifSet("limits", name -> terms.limitDetails(args.object(name, Details.Limits::new)));
-                ifSet("rate", name -> terms.rateDetails(args.object(name, Details.Rate::new)));
-                ifSet("waiting_list", name -> terms.waitingListDetails(args.object(name, Details.WaitingList::new)));
-            }
             return terms;
         }
 
         private Price price(JsonObject json) {
             return json.fields().containsKey("original_cents")
-                    ? Price.of(json)
+                    ? new Price(json.number("original_cents"), json.number("promotion_cents"), json.string("currency"))
                     : Price.single(json.number("promotion_cents"), json.string("currency"));
         }
 

@@ -4,46 +4,49 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.RecordComponent;
 import java.util.List;
+import java.util.Map;
 import java.util.stream.Stream;
 
-/** A record pattern lists every component, so a released record can never gain one. New fields go to Details. */
+/** Checks what programs rely on, and what the conformance suite cannot see through JSON. */
 final class Released {
     private Released() {}
 
     public static void main(String[] arguments) {
-        check(AddedUnits.class, "quantity priceCents currency at");
-        check(
-                Availability.class,
-                "promotionId state remaining priceState currentPriceCents currency startsAt endsAt serverTime"
-                        + " available");
-        check(
-                Change.class,
-                "cursor type at orderId promotionId pin reason paid payBy items raw drawEntry served by "
-                        + "orderIds handedOverIds receivedIds");
-        check(Change.Item.class, "promotionId quantity released priceCents currency taken added");
-        check(Draw.class, "at commitment seed");
-        check(FeedPosition.class, "cursor history");
-        check(Grant.class, "orderId replayed payBy items");
-        check(Grant.Item.class, "promotionId quantity remaining priceCents currency");
-        check(Limits.class, "perOrder perPin perIp unpaidPerPin ipv6Prefix perKey periodMs unpaidCountsCancels");
-        check(Line.class, "promotionId quantity totalCents currency");
-        check(
-                Order.class,
-                "orderId state pin ip channel items grantedAt payBy closedAt reason position drawEntry served");
-        check(Order.Item.class, "promotionId quantity priceCents currency added");
-        check(Price.class, "originalCents promotionCents currency");
-        check(Problem.class, "status code detail field promotionId remaining order orders version oldest history key");
-        check(
-                Promotion.class,
-                "promotionId kind title skuIds startsAt endsAt limits rate paymentTimeoutMs channels price "
-                        + "quantity added remaining held confirmed granted returned state currentPriceCents version "
-                        + "createdAt waitingList draw pools available waiting");
-        check(Rate.class, "windowMs attempts perPin perIp");
-        check(Refusal.class, "problem");
-        check(Settlement.class, "order sold unsold");
-        check(Waiting.class, "orderId position replayed");
-        check(WaitingList.class, "max");
-        Stream.of(Details.class.getClasses()).forEach(Released::checkGetters);
+        // A record pattern lists every component, so a released record can never gain one.
+        checkComponents(FeedPosition.class, "cursor history");
+        checkComponents(Line.class, "promotionId quantity totalCents currency");
+        checkComponents(Refusal.class, "problem");
+
+        Stream.of(Grant.class, Grant.Item.class, Order.class, Problem.class, Promotion.class, Settlement.class)
+                .forEach(Released::checkGetters);
+        checkAbsentFields();
+        checkSettings();
+    }
+
+    /** Programs unbox these fields, or look into them, without a check for null. */
+    private static void checkAbsentFields() {
+        Order order = Order.of(Map.of());
+        Change change = Change.of(Map.of());
+        Change.Item item = Change.Item.of(Map.of());
+        checkEqual(List.of(false, false), List.of(order.drawEntry(), order.served()));
+        checkEqual(List.of(false, false, false), List.of(change.paid(), change.drawEntry(), change.served()));
+        checkEqual(List.of(0L, 0L, 0L), List.of(item.released(), item.taken(), Promotion.of(Map.of()).waiting()));
+        checkEqual(List.of(false, false), List.of(Grant.of(Map.of()).changed(), Limits.NONE.unpaidCountsCancels()));
+        checkEqual(Map.of(), Settlement.of(Map.of()).unsoldReasons());
+        checkEqual(Map.of(), Limits.NONE.perKey());
+    }
+
+    /** A setting that a program builds equals the one that a node returns. */
+    private static void checkSettings() {
+        Limits limits = Limits.NONE.withPerPin(2).withPerKey("card", 1).withPerKey("device", 3);
+        checkEqual(new Limits(parse("{'per_order':null,'per_pin':2,'per_key':{'card':1,'device':3}}")), limits);
+        checkEqual(new Rate(parse("{'window_ms':9,'attempts':5}")), new Rate(9, 5));
+        checkEqual(new Rate(parse("{'window_ms':9,'per_pin':3}")), Rate.window(9).withPerPin(3));
+        checkEqual(new WaitingList(parse("{'max':5,'strict':true}")), new WaitingList(5).withStrict(true));
+    }
+
+    private static JsonObject parse(String json) {
+        return new JsonObject((Map<?, ?>) JsonParser.parse(json.replace('\'', '"')));
     }
 
     /** Jackson writes the JavaBeans getters of a class, and fails if there are none. */
@@ -60,10 +63,14 @@ final class Released {
         }
     }
 
-    private static void check(Class<? extends Record> type, String released) {
+    private static void checkComponents(Class<? extends Record> type, String released) {
         List<String> components = Stream.of(type.getRecordComponents()).map(RecordComponent::getName).toList();
-        if (!components.equals(List.of(released.split(" ")))) {
-            throw new AssertionError(type + " has the components " + components);
+        checkEqual(List.of(released.split(" ")), components);
+    }
+
+    private static void checkEqual(Object expected, Object actual) {
+        if (!expected.equals(actual) || expected.hashCode() != actual.hashCode()) {
+            throw new AssertionError("expected " + expected + ", but found " + actual);
         }
     }
 }

@@ -1,8 +1,5 @@
 package qiang.client;
 
-import static qiang.client.Operations.detailed;
-import static qiang.client.Operations.details;
-
 import java.time.Duration;
 import java.util.Collection;
 import java.util.Map;
@@ -56,8 +53,8 @@ public final class AsyncQiangClient {
     }
 
     /** See {@link QiangClient#confirmItems}. */
-    public CompletableFuture<Detailed<OrderResult>> confirmItems(String orderId, Collection<Line> items) {
-        return session.async(timeout, () -> detailed(operations.confirmItems(orderId, items)));
+    public CompletableFuture<OrderResult> confirmItems(String orderId, Collection<Line> items) {
+        return session.async(timeout, () -> operations.confirmItems(orderId, items));
     }
 
     /** See {@link QiangClient#cancel}. */
@@ -121,74 +118,23 @@ public final class AsyncQiangClient {
     }
 
     /** See {@link QiangClient#availabilityOn}. */
-    public CompletableFuture<Details.Availability> availabilityOn(String promotionId, String channel) {
+    public CompletableFuture<Availability> availabilityOn(String promotionId, String channel) {
         return session.async(timeout, () -> operations.availabilityOn(promotionId, channel));
     }
 
     /** See {@link QiangClient#availabilityList(Collection, Collection)}. */
-    public CompletableFuture<Details.AvailabilityList> availabilityList(
+    public CompletableFuture<AvailabilityList> availabilityList(
             Collection<String> skuIds, Collection<String> promotionIds) {
         return availabilityList(new AvailabilityQuery().skuIds(skuIds).promotionIds(promotionIds));
     }
 
     /** See {@link QiangClient#availabilityList(AvailabilityQuery)}. */
-    public CompletableFuture<Details.AvailabilityList> availabilityList(AvailabilityQuery query) {
+    public CompletableFuture<AvailabilityList> availabilityList(AvailabilityQuery query) {
         return session.async(timeout, () -> operations.availabilityList(query));
     }
 
     /** See {@link QiangClient#erase}. */
     public CompletableFuture<Long> erase(String pin) {
         return session.async(timeout, () -> operations.erase(pin));
-    }
-
-    /** See {@link QiangClient#reserveWithDetails}. */
-    public CompletableFuture<Detailed<GrabResult>> reserveWithDetails(Grab cart) {
-        return session.async(timeout, () -> detailed(operations.reserve(cart)));
-    }
-
-    /** See {@link QiangClient#settleWithDetails}. */
-    public CompletableFuture<Detailed<Settlement>> settleWithDetails(
-            String orderId, Collection<Line> paid, Map<String, String> keys) {
-        return session.async(timeout, () -> detailed(operations.settle(orderId, paid, keys)));
-    }
-
-    /** See {@link QiangClient#grabWithDetails}. */
-    public CompletableFuture<Detailed<GrabResult>> grabWithDetails(Grab grab) {
-        return session.async(timeout, () -> detailed(operations.grab(grab)));
-    }
-
-    /** See {@link QiangClient#grabOrWaitWithDetails}. */
-    public CompletableFuture<Detailed<GrabOrWaitResult>> grabOrWaitWithDetails(Grab grab) {
-        return session.async(timeout, () -> detailed(operations.grabOrWait(grab)));
-    }
-
-    /** See {@link QiangClient#confirmWithDetails}. */
-    public CompletableFuture<Detailed<OrderResult>> confirmWithDetails(String orderId) {
-        return session.async(timeout, () -> detailed(operations.confirm(orderId)));
-    }
-
-    /** See {@link QiangClient#cancelWithDetails}. */
-    public CompletableFuture<Detailed<OrderResult>> cancelWithDetails(String orderId, Cancel cancel) {
-        return session.async(timeout, () -> detailed(operations.cancel(orderId, cancel)));
-    }
-
-    /** See {@link QiangClient#changeOrderWithDetails}. */
-    public CompletableFuture<Detailed<OrderResult>> changeOrderWithDetails(String orderId, OrderChange change) {
-        return session.async(timeout, () -> detailed(operations.changeOrder(orderId, change)));
-    }
-
-    /** See {@link QiangClient#getOrderDetails}. */
-    public CompletableFuture<Details.Order> getOrderDetails(String orderId) {
-        return session.async(timeout, () -> details(operations.getOrder(orderId), Details.Order::new));
-    }
-
-    /** See {@link QiangClient#getPromotionDetails}. */
-    public CompletableFuture<Details.Promotion> getPromotionDetails(String promotionId) {
-        return session.async(timeout, () -> details(operations.getPromotion(promotionId), Details.Promotion::new));
-    }
-
-    /** See {@link QiangClient#availabilityDetails}. */
-    public CompletableFuture<Details.Availability> availabilityDetails(String promotionId) {
-        return session.async(timeout, () -> details(operations.availability(promotionId), Details.Availability::new));
     }
 }

@@ -27,9 +27,6 @@ final class Call {
     /** That of the last attempt that left the client's queues, or null. */
     Trace trace;
 
-    /** The success or final rejection of its last request, or null. */
-    Reply lastReply;
-
     /** Cancels the granted or waiting order of a grab, in case its caller will not see the result. */
     Runnable cancelOrder;
 

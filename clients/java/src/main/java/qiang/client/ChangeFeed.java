@@ -79,7 +79,7 @@ public final class ChangeFeed implements Iterable<Change> {
                 }
             }
             page = readPage();
-            changes.addAll(page.objects("changes", Change::of));
+            changes.addAll(page.objects("changes", Change::new));
         }
         return true;
     }

@@ -28,12 +28,12 @@ final class Checkout {
     /** Decodes the response to a {@code settle}. A missing list must not read as nothing to refund. */
     static Settlement settlementOf(Reply reply) {
         JsonObject json = reply.bodyOrThrow();
-        Details.Order order = json.object("order", Details.Order::new);
-        if (order == null || !(json.fields().get("sold") instanceof List)
+        Settlement settlement = new Settlement(json);
+        if (settlement.order() == null || !(json.fields().get("sold") instanceof List)
                 || !(json.fields().get("unsold") instanceof List)) {
             throw new OutcomeUnknownException("the response is malformed", null, reply.requestId());
         }
-        return new Settlement(order, json.objects("sold", Line::of), json.objects("unsold", Line::of));
+        return settlement;
     }
 
     private static Line sum(Line first, Line second) {

@@ -22,8 +22,8 @@ record JsonObject(Map<?, ?> fields) {
     /** A copy with another value in one field. */
     JsonObject with(String name, Object value) {
         Map<Object, Object> changed = new LinkedHashMap<>(fields);
-        changed.put(name, value);
-        return copyOf(changed);
+        changed.put(name, JsonParser.parse(Encoding.json(value)));
+        return new JsonObject(changed);
     }
 
     boolean has(String name) {
@@ -80,24 +80,24 @@ record JsonObject(Map<?, ?> fields) {
         return Collections.unmodifiableList(converted);
     }
 
-    Map<String, Long> numbers() {
-        Map<String, Long> numbers = new LinkedHashMap<>();
-        fields.forEach((name, value) -> {
-            if (value instanceof Long number) {
-                numbers.put((String) name, number);
-            }
-        });
-        return numbers;
+    Map<String, Long> numbers(String name) {
+        return map(name, Long.class);
     }
 
-    Map<String, String> texts() {
-        Map<String, String> texts = new LinkedHashMap<>();
-        fields.forEach((name, value) -> {
-            if (value instanceof String text) {
-                texts.put((String) name, text);
-            }
-        });
-        return Collections.unmodifiableMap(texts);
+    Map<String, String> texts(String name) {
+        return map(name, String.class);
+    }
+
+    private <T> Map<String, T> map(String name, Class<T> type) {
+        Map<String, T> values = new LinkedHashMap<>();
+        if (fields.get(name) instanceof Map<?, ?> map) {
+            map.forEach((key, value) -> {
+                if (type.isInstance(value)) {
+                    values.put((String) key, type.cast(value));
+                }
+            });
+        }
+        return Collections.unmodifiableMap(values);
     }
 
     Map<String, Object> toMap() {

@@ -4,7 +4,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
 
-/** The base class of the {@link Details}. A field that the node did not send is null, or an empty list. */
+/** An immutable object of the API. A field that the node did not send is null, empty, 0 or false. */
 public abstract class JsonView {
     /** Never changed or exposed, so a view can be shared among threads. */
     final JsonObject json;
@@ -20,14 +20,15 @@ public abstract class JsonView {
         return fields;
     }
 
+    /** A field that is null equals one that is absent. */
     @Override
     public final boolean equals(Object other) {
-        return other instanceof JsonView view && getClass() == view.getClass() && json.equals(view.json);
+        return other instanceof JsonView view && getClass() == view.getClass() && toJson().equals(view.toJson());
     }
 
     @Override
     public final int hashCode() {
-        return json.hashCode();
+        return toJson().hashCode();
     }
 
     /** The fields as JSON. */

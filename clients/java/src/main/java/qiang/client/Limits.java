@@ -1,94 +1,151 @@
+// @generated from server/openapi.json by clients/generate/main.py. DO NOT EDIT.
+
 package qiang.client;
 
 import java.util.HashMap;
-import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.Objects;
 
-/** The purchase limits of a promotion, in which null means no limit. Start with {@link #NONE}. */
-public record Limits(
-        Long perOrder,
-        Long perPin,
-        Long perIp,
-        Long unpaidPerPin,
-        Long ipv6Prefix,
-        Map<String, Long> perKey,
-        Long periodMs,
-        boolean unpaidCountsCancels) {
-
-    public static final Limits NONE = new Limits(null, null, null, null, null);
-
-    /** Copies {@code perKey}, which is empty if no key is limited. */
-    public Limits {
-        perKey = perKey == null ? Map.of() : Map.copyOf(perKey);
+/** An absent or null value means no limit. */
+public final class Limits extends JsonView {
+    Limits(JsonObject json) {
+        super(json);
     }
 
-    /** Limits without keys or a period. */
-    public Limits(Long perOrder, Long perPin, Long perIp, Long unpaidPerPin, Long ipv6Prefix) {
-        this(perOrder, perPin, perIp, unpaidPerPin, ipv6Prefix, null, null, false);
-    }
-
-    public Limits withPerOrder(long units) {
-        return new Limits(units, perPin, perIp, unpaidPerPin, ipv6Prefix, perKey, periodMs, unpaidCountsCancels);
-    }
-
-    public Limits withPerPin(long units) {
-        return new Limits(perOrder, units, perIp, unpaidPerPin, ipv6Prefix, perKey, periodMs, unpaidCountsCancels);
-    }
-
-    public Limits withPerIp(long units) {
-        return new Limits(perOrder, perPin, units, unpaidPerPin, ipv6Prefix, perKey, periodMs, unpaidCountsCancels);
-    }
-
-    public Limits withUnpaidPerPin(long orders) {
-        return new Limits(perOrder, perPin, perIp, orders, ipv6Prefix, perKey, periodMs, unpaidCountsCancels);
-    }
-
-    public Limits withIpv6Prefix(long bits) {
-        return new Limits(perOrder, perPin, perIp, unpaidPerPin, bits, perKey, periodMs, unpaidCountsCancels);
-    }
+    public static final Limits NONE = of(Map.of());
 
     /** Adds a limit for each value of the key with this name, such as {@code card}. */
     public Limits withPerKey(String name, long units) {
-        Map<String, Long> keys = new HashMap<>(perKey);
+        Map<String, Long> keys = new HashMap<>(perKey());
         keys.put(name, units);
-        return new Limits(perOrder, perPin, perIp, unpaidPerPin, ipv6Prefix, keys, periodMs, unpaidCountsCancels);
+        return withPerKey(keys);
     }
 
-    /** The limits per pin, IP address and key count only the grants of this last period. */
-    public Limits withPeriodMs(long period) {
-        return new Limits(perOrder, perPin, perIp, unpaidPerPin, ipv6Prefix, perKey, period, unpaidCountsCancels);
+    /** Takes the fields as the HTTP API has them, for example in a test. */
+    public static Limits of(Map<String, ?> fields) {
+        return new Limits(JsonObject.copyOf(fields));
     }
 
-    /** Whether a buyer's own cancel of an unpaid order counts towards {@code unpaidPerPin}. */
-    public Limits withUnpaidCountsCancels(boolean counts) {
-        return new Limits(perOrder, perPin, perIp, unpaidPerPin, ipv6Prefix, perKey, periodMs, counts);
+    /** Maximum units per order. */
+    public Long perOrder() {
+        return json.longOrNull("per_order");
     }
 
-    static Limits of(JsonObject json) {
-        return new Limits(
-                json.longOrNull("per_order"),
-                json.longOrNull("per_pin"),
-                json.longOrNull("per_ip"),
-                json.longOrNull("unpaid_per_pin"),
-                json.longOrNull("ipv6_prefix"),
-                json.object("per_key", JsonObject::numbers),
-                json.longOrNull("period_ms"),
-                json.flag("unpaid_counts_cancels"));
+    public Long getPerOrder() {
+        return perOrder();
     }
 
-    Map<String, Object> toJson() {
-        Map<String, Object> json = new LinkedHashMap<>();
-        json.put("per_order", perOrder);
-        json.put("per_pin", perPin);
-        json.put("per_ip", perIp);
-        json.put("unpaid_per_pin", unpaidPerPin);
-        json.put("ipv6_prefix", ipv6Prefix);
-        json.put("per_key", perKey.isEmpty() ? null : perKey);
-        json.put("period_ms", periodMs);
-        json.put("unpaid_counts_cancels", unpaidCountsCancels ? Boolean.TRUE : null);
-        // An older node rejects a field that it does not know, even if its value is null.
-        json.values().removeIf(Objects::isNull);
-        return json;
+    public Limits withPerOrder(long value) {
+        return new Limits(json.with("per_order", value));
+    }
+
+    /** Maximum units across all held and confirmed orders of one pin (buyer account). */
+    public Long perPin() {
+        return json.longOrNull("per_pin");
+    }
+
+    public Long getPerPin() {
+        return perPin();
+    }
+
+    public Limits withPerPin(long value) {
+        return new Limits(json.with("per_pin", value));
+    }
+
+    /** Maximum units across all held and confirmed orders from one IP address. */
+    public Long perIp() {
+        return json.longOrNull("per_ip");
+    }
+
+    public Long getPerIp() {
+        return perIp();
+    }
+
+    public Limits withPerIp(long value) {
+        return new Limits(json.with("per_ip", value));
+    }
+
+    /** A pin with this many orders that expired unpaid gets no further orders. */
+    public Long unpaidPerPin() {
+        return json.longOrNull("unpaid_per_pin");
+    }
+
+    public Long getUnpaidPerPin() {
+        return unpaidPerPin();
+    }
+
+    public Limits withUnpaidPerPin(long value) {
+        return new Limits(json.with("unpaid_per_pin", value));
+    }
+
+    /**
+     * IPv6 addresses that share a prefix of this length count as one ip. It is set to 64, a household's network,
+     * when the promotion gets <code>limits.per_ip</code> or <code>rate.per_ip</code> without it. If it is absent,
+     * each address counts separately.
+     */
+    public Long ipv6Prefix() {
+        return json.longOrNull("ipv6_prefix");
+    }
+
+    public Long getIpv6Prefix() {
+        return ipv6Prefix();
+    }
+
+    public Limits withIpv6Prefix(long value) {
+        return new Limits(json.with("ipv6_prefix", value));
+    }
+
+    /** Maximum units for each value of a key, for up to four keys. A grab must carry every limited key. */
+    public Map<String, Long> perKey() {
+        return json.numbers("per_key");
+    }
+
+    public Map<String, Long> getPerKey() {
+        return perKey();
+    }
+
+    public Limits withPerKey(Map<String, Long> value) {
+        return new Limits(json.with("per_key", value));
+    }
+
+    /** If set, the limits per pin, ip and key count only the grants of this last period. */
+    public Long periodMs() {
+        return json.longOrNull("period_ms");
+    }
+
+    public Long getPeriodMs() {
+        return periodMs();
+    }
+
+    public Limits withPeriodMs(long value) {
+        return new Limits(json.with("period_ms", value));
+    }
+
+    /** Whether a buyer's own cancel of an unpaid order counts towards <code>unpaid_per_pin</code>. */
+    public boolean unpaidCountsCancels() {
+        return json.flag("unpaid_counts_cancels");
+    }
+
+    public boolean getUnpaidCountsCancels() {
+        return unpaidCountsCancels();
+    }
+
+    public Limits withUnpaidCountsCancels(boolean value) {
+        return new Limits(json.with("unpaid_counts_cancels", value));
+    }
+
+    /**
+     * Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If false,
+     * the limits are checked again when an order is served, and an account can have one order on each list.
+     */
+    public Boolean countWaiting() {
+        return json.flagOrNull("count_waiting");
+    }
+
+    public Boolean getCountWaiting() {
+        return countWaiting();
+    }
+
+    public Limits withCountWaiting(boolean value) {
+        return new Limits(json.with("count_waiting", value));
     }
 }

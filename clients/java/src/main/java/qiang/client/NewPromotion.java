@@ -64,7 +64,7 @@ public final class NewPromotion {
 
     /** Null means no list. */
     public NewPromotion waitingList(WaitingList list) {
-        return set("waiting_list", list == null ? null : Map.of("max", list.max()));
+        return set("waiting_list", list == null ? null : list.toJson());
     }
 
     /** Needs a waiting list. */
@@ -75,21 +75,6 @@ public final class NewPromotion {
     /** The promotions whose stock and limits this one shares. */
     public NewPromotion pools(Collection<String> promotionIds) {
         return set("pools", List.copyOf(promotionIds));
-    }
-
-    /** Like {@link #limits}, with all limits. */
-    public NewPromotion limitDetails(Details.Limits limits) {
-        return set("limits", limits.toJson());
-    }
-
-    /** Like {@link #rate}, with all fields. */
-    public NewPromotion rateDetails(Details.Rate rate) {
-        return set("rate", rate == null ? null : rate.toJson());
-    }
-
-    /** Like {@link #waitingList}, with all options. */
-    public NewPromotion waitingListDetails(Details.WaitingList list) {
-        return set("waiting_list", list == null ? null : list.toJson());
     }
 
     private NewPromotion set(String name, Object value) {

@@ -68,7 +68,8 @@ final class Operations {
             }
             // An earlier call put the order on the list, so abandoning this call must not cancel it.
             call.cancelOrder = null;
-            return new Refusal(Problem.of(409, Codes.ORDER_WAITING, "the order is on a waiting list"));
+            Problem problem = Problems.of(409, Codes.ORDER_WAITING, "the order is on a waiting list");
+            return new Refusal(Problems.withRequestId(problem, call.requestId()));
         });
     }
 
@@ -114,12 +115,12 @@ final class Operations {
         }
         String outcome = reply.bodyOrThrow().string("outcome");
         if ("waiting".equals(outcome)) {
-            return Waiting.of(reply.body());
+            return new Waiting(reply.body());
         }
         if (!"granted".equals(outcome)) {
             throw new OutcomeUnknownException("the outcome \"" + outcome + "\" is not known", null, call.requestId());
         }
-        return Grant.of(reply.body());
+        return new Grant(reply.body());
     }
 
     private void cancelAbandoned(String orderId, List<Map<String, Object>> items, OrderQueues.Ticket ticket) {
@@ -158,7 +159,7 @@ final class Operations {
 
     Operation<Order> getOrder(String orderId) {
         Request request = Request.read("/v1/orders/" + Encoding.segment(orderId));
-        return onOrder(orderId, send(request), reply -> Order.of(reply.bodyOrThrow()));
+        return onOrder(orderId, send(request), reply -> new Order(reply.bodyOrThrow()));
     }
 
     Operation<OrderResult> changeOrder(String orderId, OrderChange change) {
@@ -191,7 +192,7 @@ final class Operations {
         String body = Encoding.body(Map.of("refund", refund));
         Operation<Reply> step = send(Request.write("POST", path(id) + "/call-off", body, Effect.IDEMPOTENT));
         return call -> untilDone("call-off", step, call, new ArrayList<>())
-                .thenApply(steps -> Promotion.of(steps.get(steps.size() - 1)));
+                .thenApply(steps -> new Promotion(steps.get(steps.size() - 1)));
     }
 
     Operation<Long> erase(String pin) {
@@ -223,26 +224,26 @@ final class Operations {
     }
 
     Operation<Availability> availability(String promotionId) {
-        return availability(Map.of("promotion_id", promotionId), Availability::of);
+        return availability(Map.of("promotion_id", promotionId));
     }
 
-    Operation<Details.Availability> availabilityOn(String promotionId, String channel) {
-        return availability(Map.of("promotion_id", promotionId, "channel", channel), Details.Availability::new);
+    Operation<Availability> availabilityOn(String promotionId, String channel) {
+        return availability(Map.of("promotion_id", promotionId, "channel", channel));
     }
 
-    private <T> Operation<T> availability(Map<String, ?> query, Function<JsonObject, T> convert) {
+    private Operation<Availability> availability(Map<String, ?> query) {
         Operation<Reply> read = send(Request.readFromAnyNode("/v1/availability" + Encoding.query(query)));
-        return call -> read.apply(call).thenApply(reply -> convert.apply(reply.bodyOrThrow()));
+        return call -> read.apply(call).thenApply(reply -> new Availability(reply.bodyOrThrow()));
     }
 
-    Operation<Details.AvailabilityList> availabilityList(AvailabilityQuery query) {
+    Operation<AvailabilityList> availabilityList(AvailabilityQuery query) {
         Request request = Request.readFromAnyNode("/v1/availability/list" + Encoding.query(query.fields));
         return call -> freshestList(request, call, transport.nodes.all.size());
     }
 
-    private CompletableFuture<Details.AvailabilityList> freshestList(Request request, Call call, int triesLeft) {
+    private CompletableFuture<AvailabilityList> freshestList(Request request, Call call, int triesLeft) {
         return send(request).apply(call).thenCompose(reply -> {
-            Details.AvailabilityList list = new Details.AvailabilityList(reply.bodyOrThrow());
+            AvailabilityList list = new AvailabilityList(reply.bodyOrThrow());
             if (list.stale()) {
                 // The node may be cut off from a cluster that still sells.
                 transport.health.failed(reply.node());
@@ -252,16 +253,6 @@ final class Operations {
             }
             return freshestList(request, call, triesLeft - 1).exceptionally(noOtherNodeResponded -> list);
         });
-    }
-
-    /** Adds the response to the result of an operation. */
-    static <R> Operation<Detailed<R>> detailed(Operation<R> operation) {
-        return call -> operation.apply(call).thenApply(result -> new Detailed<>(result, call.lastReply));
-    }
-
-    /** Replaces the result of a read by all fields of its response. */
-    static <D> Operation<D> details(Operation<?> read, Function<JsonObject, D> convert) {
-        return call -> read.apply(call).thenApply(result -> convert.apply(call.lastReply.body()));
     }
 
     /** Sends a request that is not batched, with retries. */
@@ -289,11 +280,11 @@ final class Operations {
     }
 
     private Operation<Promotion> promotion(Request request) {
-        return call -> send(request).apply(call).thenApply(reply -> Promotion.of(reply.bodyOrThrow()));
+        return call -> send(request).apply(call).thenApply(reply -> new Promotion(reply.bodyOrThrow()));
     }
 
     private static OrderResult orderResult(Reply reply) {
-        return reply.isRefusal() ? new Refusal(reply.problem()) : Order.of(reply.bodyOrThrow());
+        return reply.isRefusal() ? new Refusal(reply.problem()) : new Order(reply.bodyOrThrow());
     }
 
     private static String path(String promotionId) {

@@ -1,68 +1,194 @@
+// @generated from server/openapi.json by clients/generate/main.py. DO NOT EDIT.
+
 package qiang.client;
 
 import java.util.List;
 import java.util.Map;
 
-/**
- * An error response.
- *
- * @param code empty if the response came from something else than a node, such as a gateway
- * @param field the path of the invalid field
- * @param promotionId the promotion that rejected the request
- * @param order the existing order with this id
- * @param orders the orders that count towards the limit
- * @param oldest a cursor just before the oldest available change
- * @param history the current id of the change feed
- * @param key the name of the key that is missing or has reached its limit
- */
-public record Problem(
-        int status,
-        String code,
-        String detail,
-        String field,
-        String promotionId,
-        Long remaining,
-        Order order,
-        List<String> orders,
-        Long version,
-        String oldest,
-        String history,
-        String key) {
-
-    /** A problem that concerns no key. */
-    public Problem(
-            int status, String code, String detail, String field, String promotionId, Long remaining, Order order,
-            List<String> orders, Long version, String oldest, String history) {
-        this(
-                status, code, detail, field, promotionId, remaining, order, orders, version, oldest, history, null);
+/** An error, in the format of RFC 9457. */
+public final class Problem extends JsonView {
+    Problem(JsonObject json) {
+        super(json);
     }
 
-    static Problem of(int status, String code, String detail) {
-        return new Problem(status, code, detail, null, null, null, null, List.of(), null, null, null);
+    /** Takes the fields as the HTTP API has them, for example in a test. */
+    public static Problem of(Map<String, ?> fields) {
+        return new Problem(JsonObject.copyOf(fields));
     }
 
-    static Problem of(int status, JsonObject json) {
-        return new Problem(
-                status,
-                json.string("code"),
-                json.string("detail"),
-                json.string("field"),
-                json.string("promotion_id"),
-                json.longOrNull("remaining"),
-                json.object("order", Order::of),
-                json.strings("orders"),
-                json.longOrNull("version"),
-                json.string("oldest"),
-                json.string("history"),
-                json.string("key"));
+    public int status() {
+        return (int) json.number("status");
     }
 
-    /** The fields that every problem has. */
-    JsonObject toJson() {
-        return new JsonObject(Map.of("status", (long) status)).with("code", code).with("detail", detail);
+    public int getStatus() {
+        return status();
     }
 
-    String summary() {
-        return status == 0 ? detail : status + " " + code + ": " + detail;
+    /** A stable, machine-readable error code. */
+    public String code() {
+        return json.string("code");
+    }
+
+    public String getCode() {
+        return code();
+    }
+
+    /** A human-readable explanation. */
+    public String detail() {
+        return json.string("detail");
+    }
+
+    public String getDetail() {
+        return detail();
+    }
+
+    /** The path of the invalid field or parameter, such as <code>items[0].quantity</code>. */
+    public String field() {
+        return json.string("field");
+    }
+
+    public String getField() {
+        return field();
+    }
+
+    /** The promotion that caused the refusal. */
+    public String promotionId() {
+        return json.string("promotion_id");
+    }
+
+    public String getPromotionId() {
+        return promotionId();
+    }
+
+    /** The promotion's remaining stock. */
+    public Long remaining() {
+        return json.longOrNull("remaining");
+    }
+
+    public Long getRemaining() {
+        return remaining();
+    }
+
+    /** How long to wait before a retry. Unlike <code>Retry-After</code>, it is also in the results of a batch. */
+    public Long retryAfterMs() {
+        return json.longOrNull("retry_after_ms");
+    }
+
+    public Long getRetryAfterMs() {
+        return retryAfterMs();
+    }
+
+    /** With <code>rate_limited</code>: present and true if the promotion is also sold out. Do not retry then. */
+    public Boolean soldOut() {
+        return json.flagOrNull("sold_out");
+    }
+
+    public Boolean getSoldOut() {
+        return soldOut();
+    }
+
+    /** The existing order. */
+    public Order order() {
+        return json.object("order", Order::new);
+    }
+
+    public Order getOrder() {
+        return order();
+    }
+
+    /**
+     * Some of the orders that count towards the limit, or that prevent an erasure. For <code>ip_limit</code>, only
+     * admins get this list.
+     */
+    public List<String> orders() {
+        return json.strings("orders");
+    }
+
+    public List<String> getOrders() {
+        return orders();
+    }
+
+    /** The current version. */
+    public Long version() {
+        return json.longOrNull("version");
+    }
+
+    public Long getVersion() {
+        return version();
+    }
+
+    /** The cursor after which the retained flows start. */
+    public String oldest() {
+        return json.string("oldest");
+    }
+
+    public String getOldest() {
+        return oldest();
+    }
+
+    /** The id of the current change feed. */
+    public String history() {
+        return json.string("history");
+    }
+
+    public String getHistory() {
+        return history();
+    }
+
+    /** The name of the key that is missing or has reached its limit. */
+    public String key() {
+        return json.string("key");
+    }
+
+    public String getKey() {
+        return key();
+    }
+
+    /** With <code>price_changed</code>: what the line costs. Absent if it has no price in a single currency. */
+    public Long totalCents() {
+        return json.longOrNull("total_cents");
+    }
+
+    public Long getTotalCents() {
+        return totalCents();
+    }
+
+    /** The ISO 4217 code of <code>total_cents</code>. */
+    public String currency() {
+        return json.string("currency");
+    }
+
+    public String getCurrency() {
+        return currency();
+    }
+
+    /** With <code>sku_mismatch</code>: the SKU that the promotion does not have. */
+    public String skuId() {
+        return json.string("sku_id");
+    }
+
+    public String getSkuId() {
+        return skuId();
+    }
+
+    /**
+     * With <code>unavailable</code>: present if the cluster is healthy, but supports this request only after all
+     * its nodes are upgraded.
+     */
+    public Long requiredProtocol() {
+        return json.longOrNull("required_protocol");
+    }
+
+    public Long getRequiredProtocol() {
+        return requiredProtocol();
+    }
+
+    /** Names the request in the logs. */
+    public String requestId() {
+        return json.string("request_id");
+    }
+
+    public String getRequestId() {
+        return requestId();
     }
 }

@@ -1,8 +1,5 @@
 package qiang.client;
 
-import static qiang.client.Operations.detailed;
-import static qiang.client.Operations.details;
-
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
@@ -96,8 +93,8 @@ public final class QiangClient implements AutoCloseable {
     }
 
     /** Marks only these items as paid. Unlike {@link #settle}, it leaves a refused order as it is. */
-    public Detailed<OrderResult> confirmItems(String orderId, Collection<Line> items) {
-        return session.block(timeout, detailed(operations.confirmItems(orderId, items)));
+    public OrderResult confirmItems(String orderId, Collection<Line> items) {
+        return session.block(timeout, operations.confirmItems(orderId, items));
     }
 
     /** Releases all units of an order. */
@@ -163,8 +160,8 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.availability(promotionId));
     }
 
-    /** Like {@link #availabilityDetails}, and shows what a buyer on this sales channel gets. */
-    public Details.Availability availabilityOn(String promotionId, String channel) {
+    /** Like {@link #availability}, and shows what a buyer on this sales channel gets. */
+    public Availability availabilityOn(String promotionId, String channel) {
         return session.block(timeout, operations.availabilityOn(promotionId, channel));
     }
 
@@ -172,12 +169,12 @@ public final class QiangClient implements AutoCloseable {
      * The running and coming promotions of some SKUs, and some promotions by id: up to 100 ids together. The data can
      * be up to 2 s old. It is older, and {@code stale}, only if no node has a leader.
      */
-    public Details.AvailabilityList availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
+    public AvailabilityList availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
         return availabilityList(new AvailabilityQuery().skuIds(skuIds).promotionIds(promotionIds));
     }
 
     /** An availability list for one sales channel, or with only each SKU's running and next sale. */
-    public Details.AvailabilityList availabilityList(AvailabilityQuery query) {
+    public AvailabilityList availabilityList(AvailabilityQuery query) {
         return session.block(timeout, operations.availabilityList(query));
     }
 
@@ -191,72 +188,12 @@ public final class QiangClient implements AutoCloseable {
 
     /** Reads the matching orders page by page, also across a failover. The timeout applies to each page. */
     public Stream<Order> listOrders(OrderFilter filter) {
-        return list("orders", filter.fields, Order::of);
+        return list("orders", filter.fields, Order::new);
     }
 
     /** Reads the matching promotions page by page. The timeout applies to each page. */
     public Stream<Promotion> listPromotions(PromotionFilter filter) {
-        return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Promotion::of);
-    }
-
-    /** Like {@link #reserve}, with all fields of the response, such as the total after {@code price_changed}. */
-    public Detailed<GrabResult> reserveWithDetails(Grab cart) {
-        return session.block(timeout, detailed(operations.reserve(cart)));
-    }
-
-    /** Like {@link #settle(String, Collection, Map)}, with the {@linkplain Detailed#unsoldReasons() reasons}. */
-    public Detailed<Settlement> settleWithDetails(String orderId, Collection<Line> paid, Map<String, String> keys) {
-        return session.block(timeout, detailed(operations.settle(orderId, paid, keys)));
-    }
-
-    /** Like {@link #grab}, with all fields of the response. */
-    public Detailed<GrabResult> grabWithDetails(Grab grab) {
-        return session.block(timeout, detailed(operations.grab(grab)));
-    }
-
-    /** Like {@link #grabOrWait}, with all fields of the response. */
-    public Detailed<GrabOrWaitResult> grabOrWaitWithDetails(Grab grab) {
-        return session.block(timeout, detailed(operations.grabOrWait(grab)));
-    }
-
-    /** Like {@link #confirm}, with all fields of the response. */
-    public Detailed<OrderResult> confirmWithDetails(String orderId) {
-        return session.block(timeout, detailed(operations.confirm(orderId)));
-    }
-
-    /** Like {@link #cancel}, with all fields of the response. */
-    public Detailed<OrderResult> cancelWithDetails(String orderId, Cancel cancel) {
-        return session.block(timeout, detailed(operations.cancel(orderId, cancel)));
-    }
-
-    /** Like {@link #changeOrder}, with all fields of the response. */
-    public Detailed<OrderResult> changeOrderWithDetails(String orderId, OrderChange change) {
-        return session.block(timeout, detailed(operations.changeOrder(orderId, change)));
-    }
-
-    /** Like {@link #getOrder}, with all fields of the response. */
-    public Details.Order getOrderDetails(String orderId) {
-        return session.block(timeout, details(operations.getOrder(orderId), Details.Order::new));
-    }
-
-    /** Like {@link #getPromotion}, with all fields of the response. */
-    public Details.Promotion getPromotionDetails(String promotionId) {
-        return session.block(timeout, details(operations.getPromotion(promotionId), Details.Promotion::new));
-    }
-
-    /** Like {@link #availability}, with all fields of the response. */
-    public Details.Availability availabilityDetails(String promotionId) {
-        return session.block(timeout, details(operations.availability(promotionId), Details.Availability::new));
-    }
-
-    /** Like {@link #listOrders}, with all fields of the response. */
-    public Stream<Details.Order> listOrderDetails(OrderFilter filter) {
-        return list("orders", filter.fields, Details.Order::new);
-    }
-
-    /** Like {@link #listPromotions}, with all fields of the response. */
-    public Stream<Details.Promotion> listPromotionDetails(PromotionFilter filter) {
-        return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Details.Promotion::new);
+        return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Promotion::new);
     }
 
     /**

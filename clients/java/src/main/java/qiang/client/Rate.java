@@ -1,50 +1,80 @@
+// @generated from server/openapi.json by clients/generate/main.py. DO NOT EDIT.
+
 package qiang.client;
 
-import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.Objects;
 
 /**
- * A rate limit on grab attempts. It needs at least one of its three limits.
- *
- * @param attempts the attempts of all callers per window; null means the cluster's default
- * @param perPin the attempts of one account; null means no limit
- * @param perIp the attempts from one IP address; null means no limit
+ * Rate limit: the number of grab attempts allowed per window. At least one of <code>attempts</code>,
+ * <code>per_pin</code> and <code>per_ip</code> is needed.
  */
-public record Rate(long windowMs, Long attempts, Long perPin, Long perIp) {
+public final class Rate extends JsonView {
+    Rate(JsonObject json) {
+        super(json);
+    }
+
     /** Limits all callers together. */
     public Rate(long windowMs, long attempts) {
-        this(windowMs, attempts, null, null);
+        this(new JsonObject(Map.of("window_ms", windowMs, "attempts", attempts)));
     }
 
     /** Starts a rate that limits only single callers, such as {@code Rate.window(1000).withPerPin(3)}. */
     public static Rate window(long windowMs) {
-        return new Rate(windowMs, null, null, null);
+        return of(Map.of("window_ms", windowMs));
     }
 
-    public Rate withPerPin(long limit) {
-        return new Rate(windowMs, attempts, limit, perIp);
+    /** Takes the fields as the HTTP API has them, for example in a test. */
+    public static Rate of(Map<String, ?> fields) {
+        return new Rate(JsonObject.copyOf(fields));
     }
 
-    public Rate withPerIp(long limit) {
-        return new Rate(windowMs, attempts, perPin, limit);
+    public long windowMs() {
+        return json.number("window_ms");
     }
 
-    static Rate of(JsonObject json) {
-        return new Rate(
-                json.number("window_ms"),
-                json.longOrNull("attempts"),
-                json.longOrNull("per_pin"),
-                json.longOrNull("per_ip"));
+    public long getWindowMs() {
+        return windowMs();
     }
 
-    Map<String, Object> toJson() {
-        Map<String, Object> json = new LinkedHashMap<>();
-        json.put("window_ms", windowMs);
-        json.put("attempts", attempts);
-        json.put("per_pin", perPin);
-        json.put("per_ip", perIp);
-        json.values().removeIf(Objects::isNull);
-        return json;
+    public Rate withWindowMs(long value) {
+        return new Rate(json.with("window_ms", value));
+    }
+
+    public Long attempts() {
+        return json.longOrNull("attempts");
+    }
+
+    public Long getAttempts() {
+        return attempts();
+    }
+
+    public Rate withAttempts(long value) {
+        return new Rate(json.with("attempts", value));
+    }
+
+    /** Attempts of one pin. Its refusals do not count in <code>attempts</code>. */
+    public Long perPin() {
+        return json.longOrNull("per_pin");
+    }
+
+    public Long getPerPin() {
+        return perPin();
+    }
+
+    public Rate withPerPin(long value) {
+        return new Rate(json.with("per_pin", value));
+    }
+
+    /** Attempts from one IP address. Its refusals do not count in <code>attempts</code>. */
+    public Long perIp() {
+        return json.longOrNull("per_ip");
+    }
+
+    public Long getPerIp() {
+        return perIp();
+    }
+
+    public Rate withPerIp(long value) {
+        return new Rate(json.with("per_ip", value));
     }
 }

@@ -25,7 +25,7 @@ record Reply(
             List.of("order_id", "results", "sold", "promotion_id", "orders", "promotions", "changes", "erased_orders");
 
     static Reply failure(String detail, boolean uncertain) {
-        return new Reply(0, null, Problem.of(0, "", detail), uncertain, null, null, null);
+        return new Reply(0, null, Problems.of(0, "", detail), uncertain, null, null, null);
     }
 
     /** The response 304 to a request with a tag. */
@@ -43,10 +43,11 @@ record Reply(
         }
         if (String.valueOf(body.string("type")).startsWith(PROBLEM_TYPE) && body.string("code") != null) {
             boolean uncertain = status >= 500 && status != 503;
-            return new Reply(status, body, Problem.of(status, body), uncertain, retryAfter, node, null);
+            Problem problem = new Problem(body.with("status", status));
+            return new Reply(status, body, problem, uncertain, retryAfter, node, null);
         }
         // A gateway may have forwarded the request, whatever it responds.
-        Problem foreign = Problem.of(status, "", "the response is not from a qiang node");
+        Problem foreign = Problems.of(status, "", "the response is not from a qiang node");
         return new Reply(status, null, foreign, true, retryAfter, node, null);
     }
 
@@ -64,17 +65,12 @@ record Reply(
     }
 
     Reply withRequestId(String id) {
-        return new Reply(status, body, problem, uncertain, retryAfter, node, id);
-    }
-
-    /** The client may have made the problem itself, from a response that is not a node's error. */
-    Details.Problem details(Problem reported) {
-        JsonObject sent = problem != null && body != null ? body : reported.toJson();
-        return new Details.Problem(sent.with("request_id", requestId));
+        Problem named = problem == null ? null : Problems.withRequestId(problem, id);
+        return new Reply(status, body, named, uncertain, retryAfter, node, id);
     }
 
     ApiException exception() {
-        return new ApiException(problem, details(problem));
+        return new ApiException(problem);
     }
 
     String code() {

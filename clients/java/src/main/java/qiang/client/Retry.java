@@ -62,7 +62,6 @@ final class Retry {
             transport.health.reset();
         }
         if (!inconclusive && !reply.isRetryable()) {
-            call.lastReply = reply;
             return CompletableFuture.completedFuture(reply);
         }
         long delay = TimeUnit.MILLISECONDS.toNanos(backoffMs(reply));
@@ -76,11 +75,11 @@ final class Retry {
     }
 
     private QiangException giveUp(Reply last) {
-        String detail = last.problem().summary();
+        String detail = Problems.summary(last.problem());
         // An attempt that the deadline has cut off does not show why the call failed.
         boolean isCutOff = call.expired || System.nanoTime() - call.deadline >= 0;
         if (isCutOff && last.status() == 0 && earlier != null && earlier != last) {
-            detail += ", after " + earlier.problem().summary();
+            detail += ", after " + Problems.summary(earlier.problem());
         }
         Throwable cause = last.status() == 0 ? null : last.exception();
         return call.uncertain

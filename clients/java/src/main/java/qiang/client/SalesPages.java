@@ -17,12 +17,12 @@ final class SalesPages {
     }
 
     /** A sale with its parsed times. A time that is not set is the earliest or the latest possible one. */
-    record Sale(Details.Availability details, Instant start, Instant end) {
+    record Sale(Availability details, Instant start, Instant end) {
         static Sale of(JsonObject json) {
             Instant start = json.time("starts_at");
             Instant end = json.time("ends_at");
             return new Sale(
-                    new Details.Availability(json), start == null ? Instant.MIN : start,
+                    new Availability(json), start == null ? Instant.MIN : start,
                     end == null ? Instant.MAX : end);
         }
     }

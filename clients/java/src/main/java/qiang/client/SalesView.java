@@ -31,8 +31,8 @@ public final class SalesView implements AutoCloseable {
 
     private static final Pattern CURRENCY = Pattern.compile("[A-Z]{3}");
 
-    private static final Comparator<Details.Availability> BEST_FIRST = Comparator
-            .comparing((Details.Availability sale) -> Codes.DRAW_PENDING.equals(sale.reason()))
+    private static final Comparator<Availability> BEST_FIRST = Comparator
+            .comparing((Availability sale) -> Codes.DRAW_PENDING.equals(sale.reason()))
             .thenComparingLong(sale -> sale.json.number("current_price_cents"));
 
     /** {@code nextStart} is null if no sale is scheduled. */
@@ -83,13 +83,13 @@ public final class SalesView implements AutoCloseable {
     }
 
     /** The running and the next sales of a SKU, by start time. */
-    public List<Details.Availability> sales(String skuId) {
+    public List<Availability> sales(String skuId) {
         if (skuId == null) {
             logOnce(hasLoggedSku, "cannot find a sale, because the SKU is not a string: null");
         }
         Snapshot current = snapshot;
         boolean isStale = isStale(current);
-        List<Details.Availability> sales = new ArrayList<>();
+        List<Availability> sales = new ArrayList<>();
         for (Sale sale : current.index().bySku().getOrDefault(skuId, List.of())) {
             if (current.clock().now().isBefore(sale.end())) {
                 sales.add(isStale ? markedStale(sale.details()) : sale.details());
@@ -99,7 +99,7 @@ public final class SalesView implements AutoCloseable {
     }
 
     /** The sale with the lowest price that applies now, or empty for the usual price. A pending draw comes last. */
-    public Optional<Details.Availability> bestOffer(String skuId, String currency) {
+    public Optional<Availability> bestOffer(String skuId, String currency) {
         if (currency == null || !CURRENCY.matcher(currency).matches()) {
             String message = "cannot find an offer, because the currency is not three capital letters such as USD: ";
             logOnce(hasLoggedCurrency, message + currency);
@@ -230,10 +230,10 @@ public final class SalesView implements AutoCloseable {
     }
 
     /** As in a stale list from a node. */
-    private static Details.Availability markedStale(Details.Availability sale) {
+    private static Availability markedStale(Availability sale) {
         Map<Object, Object> fields = new LinkedHashMap<>(sale.json.fields());
         fields.putAll(Map.of("buyable", false, "waiting_list_open", false, "stale", true));
         fields.putIfAbsent("reason", Codes.UNAVAILABLE);
-        return new Details.Availability(new JsonObject(fields));
+        return new Availability(new JsonObject(fields));
     }
 }
