@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import html
 import re
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -14,6 +15,8 @@ import aiohttp
 from shop.catalogue import PRODUCTS
 
 Button = Callable[[], Awaitable[object]]
+# The text of one of Oscar's messages about a refusal.
+REFUSAL_TEXT = r"alert-refusal-.*?</i>(.*?)<"
 
 
 class Buyer(ABC):
@@ -51,6 +54,8 @@ class Buyer(ABC):
         self.name, self.url = name, url
         # The time by which her last checkout has asked her to pay for sale goods.
         self.deadline: datetime | None = None
+        # What her last checkout has told her about the refused products.
+        self.messages: list[str] = []
         jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
         self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
 
@@ -186,6 +191,7 @@ class ShopBuyer(Buyer):
         async with self.http.put(f"/api/orders/{self._key}", params=guest, json=lines) as response:
             reply = await response.json()
         refusal = None if response.ok else str(reply["code"])
+        self.messages = [f"{PRODUCTS[sku].title}: {note}" for sku, note in reply.get("notes", {}).items()]
         self.deadline = None if refusal else datetime.fromisoformat(reply["pay_by"])
         self._key += refusal in ("order_returned", "stock_taken")
         if refusal not in (None, "unavailable"):
@@ -194,7 +200,7 @@ class ShopBuyer(Buyer):
                 line["quantity"] = reply.get("reduced", {}).get(sku, line["quantity"])
                 if sale not in reply.get("kept", []) or is_repriced:
                     line.update(await self._product(sku))
-                if refusal == "sku_mismatch" and is_repriced and line["promotion_id"] == sale:
+                if refusal not in ("price_changed", "not_on_sale") and is_repriced and line["promotion_id"] == sale:
                     line.update(promotion_id=None, price_cents=line["usual_cents"])
         return refusal
 
@@ -339,6 +345,7 @@ class OscarBuyer(Buyer):
 
     async def check_out(self) -> str | None:
         page = await self._get("/checkout/preview/")
+        self.messages = [html.unescape(it).strip() for it in re.findall(REFUSAL_TEXT, page, re.DOTALL)]
         shown = re.search(r"place your order by ([\d :-]+) UTC", page)
         self.deadline = datetime.fromisoformat(f"{shown[1]}Z") if shown else None
         if re.search(r"no longer available to buy \((no stock|a maximum)", page):
@@ -348,7 +355,7 @@ class OscarBuyer(Buyer):
         # Oscar has taken nothing into the basket, or finds a line of it unavailable.
         if "You need to add some items" in page or "no longer available to buy" in page:
             return "not_on_sale"
-        return None if 'value="place_order"' in page else find(r"your sale goods \((\w+)\)", page)
+        return None if 'value="place_order"' in page else find(r"alert-refusal-(\w+)", page)
 
     async def pay(self, card: str = "") -> str | None:
         return await self._place_order({"card": card or self.name})
@@ -363,8 +370,8 @@ class OscarBuyer(Buyer):
         page = await self._post("/checkout/preview/", {"action": "place_order", **payment})
         if "card was declined" in page:
             return "declined"
-        if "your sale goods (" in page:
-            return find(r"your sale goods \((\w+)\)", page)
+        if "alert-refusal-" in page:
+            return find(r"alert-refusal-(\w+)", page)
         if 'value="place_order"' in page:
             return "shown_again"
         if "no longer available to buy" in page:

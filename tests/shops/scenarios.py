@@ -11,9 +11,10 @@ from qiang import ApiError, Draw, FeedPosition, Limits, Price, WaitingList
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from shop.catalogue import CURRENCY, PRODUCTS
 from shop.checkout import SETTLE_MARGIN
+from shop.sentences import REFUSALS
 from stage import SALE, WITHIN_S, Stage, eventually
 
-MUG, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "cable", "sneakers"))
+MUG, LAMP, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "lamp", "cable", "sneakers"))
 EARBUDS, WATCH = PRODUCTS["earbuds"].usual_cents, PRODUCTS["smartwatch"].usual_cents
 MARGIN_MS = SETTLE_MARGIN.seconds * 1000
 # The default timeout of a call of the client library.
@@ -187,6 +188,17 @@ async def a_buyer_returns_after_support_has_cancelled_her_order(s: Stage) -> Non
     assert await s.qiang.cancel(await s.order_id(sale), reason="user")
     assert await s.checks_out(ann) == "order_returned"
     await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
+async def a_buyer_returns_after_support_has_confirmed_her_unpaid_order(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 5), await s.reserves(mug=1)
+    assert await s.qiang.confirm(order_id := await s.order_id(sale))
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) in ("order_returned", "order_confirmed")
+    await s.reserves(ann)
+    assert await s.qiang.cancel(order_id, reason="user", refund=True)
+    await s.pays(ann, 2 * SALE, mug=2)
 
 
 @scenario
@@ -826,6 +838,51 @@ async def a_short_pool_reduces_only_the_lines_of_its_members(s: Stage) -> None:
     await (ann := s.buyer()).choose(mug=2, lamp=2, cable=2)
     assert await s.checks_out(ann) == "sold_out"
     await s.pays(await s.reserves(ann), 5 * SALE, mug=2, lamp=1, cable=2)
+
+
+async def shares_the_last_unit(s: Stage) -> None:
+    await (ann := s.buyer()).choose(mug=1, lamp=1)
+    assert await s.checks_out(ann) == "sold_out"
+    assert ann.messages == [
+        "Desk lamp: The sale had too few units for your whole cart, so none was left for this product."
+    ], ann.messages
+    await s.pays(await s.reserves(ann), SALE + LAMP, mug=1, lamp=1)
+
+
+@scenario
+async def two_members_of_a_pool_want_its_last_unit(s: Stage) -> None:
+    await pool_of_mugs_and_lamps(s, 1)
+    await shares_the_last_unit(s)
+
+
+@scenario
+async def two_skus_of_a_sale_want_its_last_unit(s: Stage) -> None:
+    await s.sale("mug", 1, sku_ids=["mug", "lamp"])
+    await shares_the_last_unit(s)
+
+
+@scenario
+async def a_limit_names_the_products_of_its_sale_or_pool(s: Stage) -> None:
+    pool, _ = await asyncio.gather(pool_of_mugs_and_lamps(s, 9), s.sale("cable", 9))
+    await (ann := s.buyer()).choose(mug=1, lamp=1, cable=2)
+    for code, limits in (("order_limit", {"per_order": 1}), ("missing_key", {"per_key": {"device": 1}})):
+        await s.qiang.merge_promotion(pool, limits={"per_order": None, **limits})
+        assert await s.checks_out(ann) == code
+        assert ann.messages == [f"{title}: {REFUSALS[code]}" for title in ("Mug", "Desk lamp")], ann.messages
+    await s.pays(await s.reserves(ann, mug=0, lamp=0), 2 * SALE, cable=2)
+
+
+@scenario
+async def the_last_unit_is_kept_for_the_first_on_a_waiting_list(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, waiting_list=WaitingList(max=5, strict=True)), s.buyer()
+    await ann.choose(mug=1)
+    await s.qiang.merge_promotion(sale, add_quantity=1)
+    for order_id, units in ((f"{sale}-holds", 1), (f"{sale}-waits", 2)):
+        await s.qiang.grab_or_wait(order_id=order_id, pin=order_id, ip="192.0.2.1", channel="web", items={sale: units})
+    await s.shows("mug", MUG)
+    assert await s.checks_out(ann) == "sold_out"
+    await s.pays(await s.reserves(ann), MUG, mug=1)
+    await s.qiang.call_off_promotion(sale, refund=False)
 
 
 @scenario

@@ -4,6 +4,7 @@ import contextlib
 import logging
 import time
 from collections import Counter
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -14,7 +15,7 @@ from django.conf import settings
 from django.contrib import messages
 from django.db import connection, transaction
 from django.db.models import F
-from django.db.models.signals import post_save
+from django.db.models.signals import post_delete, post_save
 from django.shortcuts import redirect
 from django.utils import crypto, timezone
 from oscar.apps.basket.middleware import BasketMiddleware
@@ -24,10 +25,11 @@ from oscar.apps.partner import availability, prices, strategy
 from qiang import ApiError, Client, Granted, Line, QiangError, Refusal
 
 from shop.address import buyer_address
-from shop.shortage import SHORTAGES, possible_units, refused_sales
+from shop.sentences import line_notes, refusal_sentence
+from shop.shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales
 
 from . import stock
-from .models import SaleOrder
+from .models import Cart, SaleOrder
 from .payment import CardPaymentView, keep_only, lock_order, refund_overpayment, reprice
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
@@ -115,6 +117,14 @@ class Baskets(BasketMiddleware):
         super().merge_baskets(master, slave)
 
 
+def forget_lost_sales(instance: Any, **kwargs: Any) -> None:
+    """The units of a removed line may be those that another line has lacked."""
+    Cart.objects.filter(basket_id=instance.basket_id).update(lost_sales={})
+
+
+post_delete.connect(forget_lost_sales, "basket.Line")
+
+
 def set_deadline(cart: Any, grant: Granted) -> datetime:
     """Leaves the job time to settle, and returns `pay_by`. A repeated checkout moves that once, if the token may."""
     pay_by, earliest = grant.pay_by, timezone.now() + TIME_TO_PAY_MIN
@@ -133,6 +143,9 @@ def set_deadline(cart: Any, grant: Granted) -> datetime:
 
 
 class PreviewView(CardPaymentView):
+    # By SKU, why qiang has refused a line in this request.
+    notes: Mapping[str, str] = {}
+
     def generate_order_number(self, basket: Any) -> str:
         return str(100_000 + cart_of(basket).pk)
 
@@ -176,16 +189,18 @@ class PreviewView(CardPaymentView):
         basket, items = self.request.basket, self.items()
         try:
             refusal = self.reserve(items)
-        except QiangError as error:
-            is_too_large = isinstance(error, ApiError) and error.problem.field == "items"
-            refusal = "cart_too_large" if is_too_large else "unavailable"
+        except QiangError:
+            refusal = "unavailable"
         if not refusal:
             basket.carts.filter(pk=cart_of(basket).pk).update(reserved=repr(items))
             return None
         return self.back_to_basket(refusal)
 
     def back_to_basket(self, refusal: str) -> Any:
-        messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
+        products = [line.product for line in self.request.basket.all_lines()]
+        texts = [f"{it.title}: {self.notes[it.upc]}" for it in products if it.upc in self.notes]
+        for text in texts or [refusal_sentence(refusal)]:
+            messages.error(self.request, text, extra_tags=f"refusal-{refusal}")
         return redirect("basket:summary")
 
     def deduct(self, until: datetime, *, freezes: bool = False) -> str | None:
@@ -226,44 +241,61 @@ class PreviewView(CardPaymentView):
             stock.give_back(cart)
             return None
 
-        result = qiang.reserve(**order, items=items, timeout=2)
+        try:
+            result = qiang.reserve(**order, items=items, timeout=2)
+        except ApiError as error:
+            # The request has changed nothing, so the lines keep their prices.
+            self.explain(items, refusal := as_refusal(error))
+            return refusal.code
         if result.granted:
             # A call with fewer items only gives up a line, after a refusal.
             if items != self.items():
                 return None
             return self.deduct(until=set_deadline(cart, result) - STOCK_LEAD)
 
+        result = as_refusal(result)
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.
             held.remove(result.promotion_id)
             self.reserve([item for item in items if item.promotion_id in held])
 
-        kept = held | self.reduce(items, result) if result.code in SHORTAGES else held
+        refused = self.explain(items, result)
+        if result.code in SHORTAGES:
+            self.reduce(possible_units(items, refused, result))
+            held |= refused
 
         # After `sku_mismatch`, that SKU loses its sale even if it is held, or the basket would be stuck.
         if result.sku_id:
             cart.lost_sales[result.sku_id] = result.promotion_id
-        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in kept and sku != result.sku_id}
+        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held and sku != result.sku_id}
         cart.save(update_fields=["quotes", "lost_sales"])
-        if result.code in ("order_returned", "order_confirmed", "order_mismatch"):
+        if result.code in USED_UP:
             basket.carts.all().delete()
         return result.code
 
-    def reduce(self, items: list[Line], refusal: Refusal) -> set[str]:
-        """Returns the refused sales. Their lines keep the units that she can have, or else lose their sale."""
-        refused = {it.promotion_id for it in items}
+    def explain(self, items: list[Line], refusal: Refusal) -> set[str]:
+        """Notes why each line is refused. Returns the refused sales."""
+        refused = {it.promotion_id for it in items if refusal.promotion_id and refusal.code not in USED_UP}
         if len(refused) > 1:
             refused = refused_sales(qiang.list_promotions(promotion_ids=list(refused), timeout=2), refusal)
-
-        units = possible_units(items, refused, refusal)
-        for line in self.request.basket.lines.filter(product__upc__in=units):
-            if units[line.product.upc]:
-                line.quantity = units[line.product.upc]
-                line.save(update_fields=["quantity"])
-            else:
-                del cart_of(self.request.basket).quotes[line.product.upc]
+        self.notes = line_notes(items, refused, refusal)
         return refused
+
+    def reduce(self, units: dict[str, int]) -> None:
+        """Each refused line keeps the units that she can have, or else loses its sale."""
+        cart = cart_of(self.request.basket)
+        for line in self.request.basket.lines.filter(product__upc__in=units):
+            sku = line.product.upc
+            if units[sku]:
+                line.quantity = units[sku]
+                line.save(update_fields=["quantity"])
+                continue
+
+            sale, *_ = cart.quotes.pop(sku)
+            if any(units.values()):
+                # Her other lines have the last units, so the view goes on offering them.
+                cart.lost_sales[sku] = sale
 
     def place_order(self, **details: Any) -> Any:
         """Also runs for an order that is paid on delivery, so the job settles that too."""

@@ -10,7 +10,7 @@ class Cart(models.Model):
     pin = models.CharField(max_length=64)
     # For each SKU, as it was shown: the promotion, the price in cents, and whether that price is the promotion's.
     quotes = models.JSONField(default=dict)
-    # For each SKU that got `sku_mismatch`, its promotion. The view may still show it, so the line skips it.
+    # For each SKU, a promotion that had no unit for it. The view may still show it, so the line skips it.
     lost_sales = models.JSONField(default=dict)
     # The sale lines of the last preview with their SKUs, which qiang has granted.
     reserved = models.TextField()

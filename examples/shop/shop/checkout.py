@@ -9,7 +9,7 @@ the shop crashes.
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from weakref import WeakValueDictionary
@@ -20,7 +20,8 @@ from qiang import ApiError, AsyncClient, AsyncSalesView, Granted, QiangError, Re
 from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
-from .shortage import SHORTAGES, possible_units, refused_sales
+from .sentences import line_notes, refusal_sentence
+from .shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales
 
 # How long a buyer waits for qiang. After a timeout she tries again, with the same order number.
 RESERVE_TIMEOUT_S = 2.0
@@ -43,6 +44,14 @@ class CartRefusal:
     repriced: Collection[str] = ()
     # The new quantities of the SKUs whose sale or pool has too few units for her.
     reduced: Mapping[str, int] = field(default_factory=dict)
+    # After `sold_out`, the free units that were too few.
+    remaining: int = 0
+    # By SKU, the sentence for each refused line. Empty if the refusal concerns the whole order.
+    notes: Mapping[str, str] = field(default_factory=dict)
+
+
+def notes_for(code: str, skus: Iterable[str]) -> dict[str, str]:
+    return dict.fromkeys(skus, refusal_sentence(code))
 
 
 class Checkout:
@@ -60,8 +69,8 @@ class Checkout:
         async with self.lock(order_id):
             if code := self.db.why_final(order_id):
                 return CartRefusal(code)
-            if not self.db.has_stock(order_id, cart):
-                return CartRefusal("out_of_stock", sale_units(cart))
+            if short := self.db.short_skus(order_id, cart):
+                return CartRefusal("out_of_stock", sale_units(cart), notes=notes_for("out_of_stock", short))
 
             if items := sale_lines(cart):
                 if items != sale_lines(self.db.cart(order_id)):
@@ -70,19 +79,10 @@ class Checkout:
                 try:
                     result, held = await self.reserve(order_id, ip, items)
                 except ApiError as error:
-                    if error.problem.field == "items":
-                        return CartRefusal("cart_too_large", sale_units(cart))
-                    if str(error.problem.field).endswith("promotion_id"):
-                        return CartRefusal("invalid_cart")
-                    raise
+                    # The request has changed nothing, so she still holds the lines of her last checkout.
+                    result, held = as_refusal(error), set(sale_units(self.db.cart(order_id)))
                 if not result.granted:
-                    if result.code == "order_returned":
-                        # The cart needs this order's real stock under its next number.
-                        self.db.cancel(order_id, "refused")
-                    if result.code in SHORTAGES:
-                        return await self.reduce(items, result, held)
-                    # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
-                    return CartRefusal(result.code, held, repriced=[result.sku_id] if result.sku_id else [])
+                    return await self.refuse(order_id, items, as_refusal(result), held)
                 deadline, pay_by = await self.deadlines(result)
             else:
                 self._releases.add(task := asyncio.create_task(self.release(order_id, ip)))
@@ -91,10 +91,14 @@ class Checkout:
                 pay_by = deadline + SETTLE_MARGIN
 
             code = self.db.save_cart(order_id, buyer, cart, deadline, stock_until=pay_by - STOCK_LEAD)
-            if code == "stock_taken" and items:
-                # Another buyer has taken the stock since the check. The page gives the cart a new order number.
+            if code != "stock_taken":
+                return CartRefusal(code) if code else None
+
+            # Another buyer has taken the stock since the check. The page gives the cart a new order number.
+            notes = notes_for(code, self.db.short_skus(order_id, cart))
+            if items:
                 await self.cancel(order_id, "stock")
-            return CartRefusal(code) if code else None
+            return CartRefusal(code, notes=notes)
 
     async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
         """Also returns the promotions that the order now holds."""
@@ -110,16 +114,28 @@ class Checkout:
             _, held = await self.reserve(order_id, ip, [it for it in items if it.promotion_id != result.promotion_id])
         return result, held
 
-    async def reduce(self, items: list[qiang.Line], refusal: Refusal, held: set[str]) -> CartRefusal:
-        """A refused line keeps its price for the units that she can have. Without any, it gets today's."""
+    async def refuse(self, order_id: str, items: list[qiang.Line], refusal: Refusal, held: set[str]) -> CartRefusal:
+        """A line that is short keeps its price for the units that she can have. Without any, it gets today's."""
+        if refusal.code in USED_UP:
+            # The cart needs this order's real stock under its next number.
+            return CartRefusal("order_returned" if self.db.cancel(order_id, "refused") else "order_confirmed")
+        if not refusal.promotion_id:
+            return CartRefusal(refusal.code, held)
+
         sales = {it.promotion_id for it in items}
         if len(sales) > 1:
             promotions = self.qiang.list_promotions(promotion_ids=list(sales), timeout=RESERVE_TIMEOUT_S)
             sales = refused_sales([it async for it in promotions], refusal)
 
+        notes = line_notes(items, sales, refusal)
+        if refusal.code not in SHORTAGES:
+            # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
+            return CartRefusal(refusal.code, held, [refusal.sku_id] if refusal.sku_id else [], notes=notes)
+
         units = possible_units(items, sales, refusal)
         reduced = {sku: quantity for sku, quantity in units.items() if quantity}
-        return CartRefusal(refusal.code, held | sales, units.keys() - reduced.keys(), reduced)
+        repriced = units.keys() - reduced.keys()
+        return CartRefusal(refusal.code, held | sales, repriced, reduced, refusal.remaining or 0, notes)
 
     async def deadlines(self, grant: Granted) -> tuple[datetime, datetime]:
         """The end of the payment page, and the order's `pay_by`."""
@@ -148,20 +164,19 @@ class Checkout:
         with contextlib.suppress(QiangError):
             await self.qiang.cancel(order_id, reason=reason, timeout=RESERVE_TIMEOUT_S)
 
-    async def pay(self, order_id: str, ip: str, card: str | None) -> str | None:
-        """Charges the card, once for each order number. Without a card, the buyer pays on delivery.
-
-        Returns the reason for a refusal, or None.
-        """
+    async def pay(self, order_id: str, ip: str, card: str | None) -> CartRefusal | None:
+        """Charges the card, once for each order number. Without a card, the buyer pays on delivery."""
         order = self.db.order(order_id)
         if order and (order["is_outdated"] or datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC)):
             # qiang may no longer hold what the page shows, and a refusal now costs no refund.
             refusal = await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id))
             if refusal:
-                return refusal.code
+                return refusal
 
-        if not order or self.db.why_final(order_id):
-            return self.db.why_final(order_id)
+        if code := self.db.why_final(order_id):
+            return CartRefusal(code)
+        if not order:
+            return None
         if card:
             self.db.record_charge(order_id, self.provider.charge(order_id, order["total_cents"], card))
         else:

@@ -65,7 +65,7 @@ CREATE TABLE IF NOT EXISTS refunds (
     charge TEXT,
     cents INTEGER NOT NULL
 );
--- Every refund, for the buyer. `reason` is qiang's reason, 'unknown', 'out_of_stock' or 'taken_back'.
+-- Every refund, for the buyer. `reason` is 'unknown', or a key of REFUNDS in sentences.py.
 CREATE TABLE IF NOT EXISTS credit_notes (
     number INTEGER PRIMARY KEY,
     order_id TEXT NOT NULL,
@@ -164,10 +164,10 @@ class Database:
             return "order_returned"
         return "order_returned" if order and order["reason"] in ("user", "refused") else None
 
-    def has_stock(self, order_id: str, cart: list[Line]) -> bool:
-        """Takes no lock. What the order has already deducted counts as available."""
+    def short_skus(self, order_id: str, cart: list[Line]) -> list[str]:
+        """The SKUs with too few units. Takes no lock. What the order has already deducted counts as available."""
         own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
-        return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
+        return [line.sku for line in cart if self._stock(line.sku) + own[line.sku] < line.quantity]
 
     def outdate_payment_page(self, order_id: str) -> None:
         with self._sql:
@@ -180,7 +180,7 @@ class Database:
         with self._sql:
             if code := self.why_final(order_id):
                 return code
-            if not self.has_stock(order_id, cart):
+            if self.short_skus(order_id, cart):
                 self._cancel(order_id, "refused")
                 return "stock_taken"
             self._release(order_id)
@@ -285,9 +285,9 @@ class Database:
         return sale_units([Line(it["sku"], it["kept"], 0, it["promotion_id"]) for it in self._lines(order_id)])
 
     def keep_only(self, order_id: str, units: Counter[str]) -> None:
-        """Takes back the sale units beyond these."""
+        """Refunds the sale units beyond these, which staff have released in qiang, for example by a call-off."""
         with self._sql:
-            self._keep_only(order_id, units, lambda _: "taken_back")
+            self._keep_only(order_id, units, lambda _: "cancelled_by_staff")
 
     def take_back(self, order_id: str, sku: str) -> None:
         """Takes back all units of a product."""

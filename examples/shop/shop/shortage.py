@@ -5,16 +5,41 @@ Invariant: a line keeps the units that her order holds of its sale.
 
 from collections import Counter
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 
-from qiang import Line, Promotion, Refusal
+from qiang import ApiError, Line, Promotion, Refusal
 
 # After these refusals, a buyer can have only the units that she holds, and those that remain.
-SHORTAGES = ("sold_out", "not_started", "ended", "stopped", "deleted")
+SHORTAGES = (
+    *("sold_out", "not_started", "ended", "stopped", "deleted"),
+    *("promotion_not_found", "channel_closed", "draw_pending"),
+)
+# After these refusals, the cart needs a new order number.
+USED_UP = ("order_returned", "order_confirmed", "order_mismatch", "order_waiting")
+
+
+def as_refusal(result: Refusal | ApiError) -> Refusal:
+    """Gives a failed reserve the code that its buyer needs. Raises an error that her cart has not caused."""
+    if isinstance(result, Refusal):
+        # A retry after a rate limit is useless if the sale has also sold out.
+        return replace(result, code="sold_out") if result.sold_out else result
+
+    problem = result.problem
+    if problem.key:
+        code = "missing_key"
+    elif problem.field == "items":
+        code = "cart_too_large"
+    elif str(problem.field).endswith("promotion_id"):
+        code = "invalid_cart"
+    else:
+        raise result
+    return Refusal(problem.status, code, problem.detail, promotion_id=problem.promotion_id, order=problem.order)
 
 
 def refused_sales(promotions: Iterable[Promotion], refusal: Refusal) -> set[str]:
-    """A pool's refusal names the pool, and applies to all its members."""
-    return {it.promotion_id for it in promotions if refusal.promotion_id in (it.promotion_id, *(it.pools or ()))}
+    """A pool's refusal names the pool, and applies to all its members. The named promotion may no longer exist."""
+    members = {it.promotion_id for it in promotions if refusal.promotion_id in (it.pools or ())}
+    return members | {str(refusal.promotion_id)}
 
 
 def possible_units(lines: list[Line], sales: Collection[str], refusal: Refusal) -> dict[str, int]:

@@ -16,10 +16,11 @@ from qiang import AsyncSalesView, QiangError
 from .address import buyer_address
 from .cart import checked, has_other_price, lacks_sale, parse_cart, parse_line, sale_units
 from .catalogue import CURRENCY, PRODUCTS, Product
-from .checkout import CartRefusal, Checkout
+from .checkout import CartRefusal, Checkout, notes_for
 from .database import Order
-from .offers import current_offer, shown_offer
+from .offers import current_offer, offers_of, shown_offer
 from .provider import DeclinedError
+from .sentences import refund_sentence, refusal_sentence
 
 STATIC = Path(__file__).parent.parent / "static"
 
@@ -41,15 +42,15 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 
     def with_details(order: Order) -> dict[str, object]:
         lines = [with_title(line) for line in db.goods(order["order_id"])]
-        refunds = [with_title(refund) for refund in db.sent_refunds(order["order_id"])]
+        refunds = [with_sentence(with_title(it)) for it in db.sent_refunds(order["order_id"])]
         return {**order, "lines": lines, "refunds": refunds}
 
     def order_response(order_id: str, refusal: str | None = None) -> web.Response:
         if refusal:
-            return web.json_response({"code": refusal}, status=409)
+            return error_response(refusal, 409)
         if order := db.order(order_id):
             return web.json_response(with_details(order))
-        return web.json_response({"code": "order_not_found"}, status=404)
+        return error_response("order_not_found", 404)
 
     @routes.get("/")
     async def index(_: web.Request) -> web.FileResponse:
@@ -90,14 +91,16 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
         try:
             submitted = parse_cart(await request.json())
         except ValueError as error:
-            return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
+            return error_response("invalid_cart", 400, detail=str(error))
         reserved = db.cart(order_id)
         lines = {line: checked(line, view, reserved) for line in submitted}
         cart = [line for line in lines.values() if line]
         if outdated := [line for line, offered in lines.items() if not offered or has_other_price(offered, cart)]:
             kept, repriced = sale_units(submitted + reserved), [line.sku for line in outdated]
             code = "not_on_sale" if any(map(lacks_sale, outdated)) else "price_changed"
-            return refusal_response(CartRefusal(code, kept, repriced))
+            notes = notes_for("price_changed", repriced)
+            notes |= notes_for("not_on_sale", (line.sku for line in outdated if lacks_sale(line)))
+            return refusal_response(CartRefusal(code, kept, repriced, notes=notes))
         db.open_cart(order_id, pin_of(request))
         refusal = await checkout.check_out(order_id, buyer, ip_of(request), cart)
         return refusal_response(refusal) if refusal else order_response(order_id)
@@ -109,12 +112,12 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
         try:
             refusal = await checkout.pay(order_id, ip_of(request), card)
         except DeclinedError:
-            refusal = "declined"
+            return order_response(order_id, "declined")
 
         is_charged = db.why_final(order_id) == "order_confirmed"
         if is_charged and request.query.get("notice") != "later":
             db.record_payment(order_id)
-        return order_response(order_id, refusal)
+        return refusal_response(refusal) if refusal else order_response(order_id)
 
     @routes.post(f"{order_path}/notice")
     async def notice(request: web.Request) -> web.Response:
@@ -125,7 +128,8 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
     @routes.post(f"{order_path}/pay-on-delivery")
     async def pay_on_delivery(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        return order_response(order_id, await checkout.pay(order_id, ip_of(request), card=None))
+        refusal = await checkout.pay(order_id, ip_of(request), card=None)
+        return refusal_response(refusal) if refusal else order_response(order_id)
 
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:
@@ -160,9 +164,24 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
     return app
 
 
+def error_response(code: str, status: int, **details: object) -> web.Response:
+    return web.json_response({"code": code, "sentence": refusal_sentence(code), **details}, status=status)
+
+
 def refusal_response(refusal: CartRefusal) -> web.Response:
-    body = {"code": refusal.code, "kept": sorted(refusal.kept), "repriced": sorted(refusal.repriced)}
-    return web.json_response({**body, "reduced": dict(refusal.reduced)}, status=409)
+    return error_response(
+        refusal.code,
+        409,
+        kept=sorted(refusal.kept),
+        repriced=sorted(refusal.repriced),
+        reduced=dict(refusal.reduced),
+        remaining=refusal.remaining,
+        notes=dict(refusal.notes),
+    )
+
+
+def with_sentence(refund: dict[str, object]) -> dict[str, object]:
+    return {**refund, "sentence": refund_sentence(str(refund["reason"]))}
 
 
 def with_title(goods: dict[str, object]) -> dict[str, object]:
@@ -179,6 +198,10 @@ def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:
         "price_cents": current.current_price_cents if current and current.price else product.usual_cents,
         "promotion_id": current and current.promotion_id,
         "buyable": current.buyable if current else not product.is_sale_only,
+        "offers": [
+            {"promotion_id": it.promotion_id, "reason": it.reason, "available": it.available}
+            for it in offers_of(product, view)
+        ],
         "sale": offer
         and {
             "reason": offer.reason,

@@ -3,18 +3,27 @@
 // Invariants:
 // - The cart stores exactly the quantities and prices that the page shows, and a checkout submits those.
 // - A submitted sale line keeps its price until the shop refuses it.
+// - After a refusal, either the next checkout differs, or a note tells her what to do.
 
 import { isHeld, isPaid, keyOf } from "./orders.js";
 
 /** @import { Line, Order } from "./orders.js" */
 /** @import { Product } from "./shelves.js" */
+/** @import { Page } from "./shop.js" */
+
+/**
+ * A sale that had no unit for a line. Its `remaining` units went to her other lines.
+ * @typedef {{ sale: string, code: string, remaining: number, atMs: number }} Loss
+ */
+
+/** @typedef {{ text: string, code: string, sale: string | null }} Note */
 
 /**
  * @typedef {object} LineState
  * @property {boolean} [keepsSale] Her order may hold the sale's units, so the sale may look sold out only because of her.
- * @property {string | null} [lostSale] The sale that has refused this SKU. The shop's view may still show that sale.
+ * @property {Loss | undefined} [loss] The line skips this sale, although the shop may still offer it.
+ * @property {Note | undefined} [note] Why the shop has refused the line. She has not responded yet.
  * @property {number | undefined} [earlierCents] The price before a rise that she has not responded to yet.
- * @property {boolean} [isSoldOut] Another buyer has taken the sale's last units, and she has not responded yet.
  * @property {boolean} [isReduced] The sale's limit has lowered the quantity, and she has not responded yet.
  */
 
@@ -29,15 +38,29 @@ import { isHeld, isPaid, keyOf } from "./orders.js";
  */
 
 /**
- * The lines of the promotions in `kept` keep their prices, except for the SKUs in `repriced`.
- * `reduced` has the new quantities of SKUs.
- * @typedef {{ code: string, kept?: string[], repriced?: string[], reduced?: Record<string, number> }} Refusal
+ * @typedef {object} Refusal
+ * @property {string} code
+ * @property {string} [sentence]
+ * @property {string[]} [kept] The promotions whose lines keep their prices, except for the SKUs in `repriced`.
+ * @property {string[]} [repriced]
+ * @property {Record<string, number>} [reduced] The new quantities of SKUs.
+ * @property {number} [remaining]
+ * @property {Record<string, string>} [notes] The sentence for each refused SKU.
  */
 
 const QUANTITY_MAX = 99;
 
 /** After these refusals, the cart needs a new order number. */
 const USED_UP = ["order_returned", "stock_taken"];
+
+/** After these refusals, a repriced line may stay in its sale. */
+const WRONG_PRICES = ["price_changed", "not_on_sale"];
+
+/** These refusals say that a sale exists, so they are no longer true once it has left the shop. */
+const TEMPORARY = ["sold_out", "stopped", "not_started"];
+
+/** How far the shop's view of the sales can be behind qiang: one poll, and the lag of a replica. */
+const VIEW_LAG_MS = 3000;
 
 /** @returns {string} */
 function newKey() {
@@ -89,16 +112,23 @@ export function awaitsPayment(cart, orders) {
 /** @type {(line: Line, product: Product) => number} */
 const limitOf = (line, product) => (line.promotion_id ? product.sale?.limit : null) ?? QUANTITY_MAX;
 
+/** @type {(cart: Cart, product: Product) => boolean} */
+export const isAtLimit = (cart, product) =>
+  cart.lines.some((line) => line.sku === product.sku && line.quantity >= limitOf(line, product));
+
 /**
  * Adds one unit. Returns false if the line is at its limit.
  * @type {(cart: Cart, product: Product) => boolean}
  */
 export function add(cart, product) {
   const earlier = cart.lines.find(({ sku }) => sku === product.sku);
+  /** @type {CartLine} */
   const line = earlier ?? plainLine({ ...product, quantity: 0 });
   if (line.quantity >= limitOf(line, product)) return false;
 
   line.quantity += 1;
+  // The button has shown her today's offer.
+  line.loss = undefined;
   if (!earlier) cart.lines.push(line);
   cart.isSubmitted = false;
   return true;
@@ -106,6 +136,11 @@ export function add(cart, product) {
 
 /** @type {(cart: Cart, sku: string) => void} */
 export function remove(cart, sku) {
+  // Its units may be those that another line has lacked.
+  if (cart.lines.some((line) => line.sku === sku && line.promotion_id)) {
+    for (const line of cart.lines) if (line.loss?.code === "sold_out") line.loss = undefined;
+  }
+
   cart.lines = cart.lines.filter((line) => line.sku !== sku);
   cart.isSubmitted = false;
 }
@@ -117,7 +152,7 @@ export function remove(cart, sku) {
 export function acceptChanges(cart) {
   for (const line of cart.lines) {
     line.earlierCents = undefined;
-    line.isSoldOut = false;
+    line.note = undefined;
     line.isReduced = false;
   }
 }
@@ -139,21 +174,30 @@ function takeNewKey(cart) {
 }
 
 /**
- * A refused payment has no `kept`, and leaves the lines as they are. Her next checkout corrects them.
- * @type {(cart: Cart, refusal: Refusal) => void}
+ * The sale that a line's note is about.
+ * @type {(line: CartLine) => string | null}
  */
-export function applyRefusal(cart, { code, kept, repriced = [], reduced = {} }) {
+const saleOf = (line) => line.loss?.sale ?? line.promotion_id;
+
+/**
+ * A declined card has no `kept`, and leaves the lines as they are. `atMs` is the time on the shop's clock.
+ * @type {(cart: Cart, refusal: Refusal, atMs: number) => void}
+ */
+export function applyRefusal(cart, { code, kept, repriced = [], reduced = {}, remaining = 0, notes = {} }, atMs) {
   cart.isSubmitted = false;
-  if (USED_UP.includes(code)) return takeNewKey(cart);
   if (!kept) return;
 
   for (const line of cart.lines) {
+    const sale = line.promotion_id;
     const isRepriced = repriced.includes(line.sku);
     line.quantity = reduced[line.sku] ?? line.quantity;
-    line.keepsSale = line.promotion_id !== null && kept.includes(line.promotion_id) && !isRepriced;
-    line.isSoldOut = code === "sold_out" && isRepriced;
-    if (code === "sku_mismatch" && isRepriced) line.lostSale = line.promotion_id;
+    line.keepsSale = sale !== null && kept.includes(sale) && !isRepriced;
+    if (sale && isRepriced && !WRONG_PRICES.includes(code)) line.loss = { sale, code, remaining, atMs };
+
+    const text = notes[line.sku];
+    line.note = text ? { text, code, sale: saleOf(line) } : undefined;
   }
+  if (USED_UP.includes(code)) takeNewKey(cart);
 }
 
 /**
@@ -169,7 +213,7 @@ function removeOrder(cart, order) {
 /** @type {(line: CartLine, product: Product) => void} */
 function applyOffer(line, product) {
   const lowestCents = line.earlierCents ?? line.price_cents;
-  const isLost = product.promotion_id === line.lostSale;
+  const isLost = product.promotion_id === line.loss?.sale;
   line.promotion_id = isLost ? null : product.promotion_id;
   line.price_cents = isLost ? product.usual_cents : product.price_cents;
   line.earlierCents = line.price_cents > lowestCents ? lowestCents : undefined;
@@ -179,13 +223,38 @@ function applyOffer(line, product) {
     line.quantity = limit;
     line.isReduced = true;
   }
+  line.isReduced &&= line.quantity === limit;
+}
+
+/** @type {(loss: Loss, product: Product, page: Page) => boolean} */
+function isStillLost({ sale, code, remaining, atMs }, { offers }, { now, stale }) {
+  if (stale || Date.parse(now) < atMs + VIEW_LAG_MS) return true;
+
+  const offer = offers.find(({ promotion_id }) => promotion_id === sale);
+  if (!offer) return !TEMPORARY.includes(code);
+  return offer.reason ? offer.reason === code : offer.available <= remaining;
+}
+
+/**
+ * Gives a line today's offer, and drops what is no longer true of it.
+ * @type {(line: CartLine, product: Product, page: Page) => void}
+ */
+function followOffer(line, product, page) {
+  if (line.loss && !isStillLost(line.loss, product, page)) {
+    line.loss = undefined;
+    line.note = undefined;
+  }
+
+  applyOffer(line, product);
+  if (line.note?.code !== "price_changed" && line.note?.sale !== saleOf(line)) line.note = undefined;
 }
 
 /**
  * Brings the cart up to date with what the shop reports.
- * @type {(cart: Cart, page: { buyer: string, products: Product[], orders: Order[] }) => void}
+ * @type {(cart: Cart, page: Page) => void}
  */
-export function update(cart, { buyer, products, orders }) {
+export function update(cart, page) {
+  const { buyer, products, orders } = page;
   if (cart.buyer !== buyer) Object.assign(cart, emptyCart(buyer));
 
   // An expired order keeps its number, because qiang holds its units for a little longer.
@@ -203,7 +272,7 @@ export function update(cart, { buyer, products, orders }) {
   if (awaitsPayment(cart, orders)) return;
   cart.lines = cart.lines.filter((line) => {
     const product = products.find(({ sku }) => sku === line.sku);
-    if (product && !line.keepsSale) applyOffer(line, product);
+    if (product && !line.keepsSale) followOffer(line, product, page);
     return product && line.quantity > 0;
   });
 }

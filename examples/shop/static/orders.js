@@ -5,7 +5,7 @@
 import { copyOf, find, money, setText } from "./display.js";
 
 /** @typedef {{ sku: string, quantity: number, price_cents: number, promotion_id: string | null }} Line */
-/** @typedef {{ title: string, cents: number, reason: string }} Refund */
+/** @typedef {{ title: string, cents: number, sentence: string }} Refund */
 
 /**
  * @typedef {object} Order
@@ -20,21 +20,6 @@ import { copyOf, find, money, setText } from "./display.js";
  * @property {string} pay_by
  * @property {"expired" | "user" | "refused" | null} reason Only `user` is her own cancel.
  */
-
-/**
- * Why paid goods were refunded. qiang may add codes or give none, so any other code gets a general text.
- * @type {Record<string, string | undefined>}
- */
-const REFUND_REASONS = {
-  key_limit: "Your card has reached the limit of this sale.",
-  pin_limit: "You have reached the limit per buyer.",
-  sold_out: "Your payment arrived after your reservation had expired, and the sale has sold out.",
-  out_of_stock: "Your payment arrived after your reservation had expired, and the goods are out of stock.",
-  payment_too_high: "The price was lower than what you paid.",
-  payment_too_late: "Your payment arrived too late.",
-  order_cancelled: "Your reservation was cancelled before your payment arrived.",
-  taken_back: "Our staff have taken these goods back.",
-};
 
 /** The orders as they were last drawn. Drawing them again would clear a selection, such as of an order's number. */
 let drawn = "";
@@ -61,8 +46,7 @@ export function statusOf(order, currency) {
 }
 
 /** @type {(refund: Refund) => string} */
-export const describeRefund = ({ title, reason }) =>
-  `Refund for ${title}: ${REFUND_REASONS[reason] ?? "We could not complete this purchase."}`;
+export const describeRefund = ({ title, sentence }) => `Refund for ${title}: ${sentence}`;
 
 /** @type {(line: Line, title: string) => string} */
 export const describeLine = ({ quantity, promotion_id }, title) =>

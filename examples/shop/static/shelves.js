@@ -23,7 +23,8 @@ import { countdown, elementOf, find, money, setText } from "./display.js";
  * @property {number} price_cents The price in the cart.
  * @property {string | null} promotion_id Null while the product sells at its usual price.
  * @property {boolean} buyable
- * @property {Sale | null} sale
+ * @property {Sale | null} sale The sale that its shelf shows.
+ * @property {{ promotion_id: string, reason: string | null, available: number }[]} offers All its sales.
  */
 
 /** @type {(times: (string | null | undefined)[]) => string | undefined} */

@@ -214,7 +214,7 @@ const hasPaid = (key, { orders }) => orders.some((order) => keyOf(order) === key
 
 /** @type {(cart: Cart, refusal: Refusal | undefined) => void} */
 function editAfterRefusal(cart, refusal) {
-  if (refusal) carts.applyRefusal(cart, refusal);
+  if (refusal) carts.applyRefusal(cart, refusal, Date.now() + clockOffsetMs);
 }
 
 /** @returns {Promise<void>} */
@@ -261,7 +261,10 @@ function addProduct(sku) {
 
   clearMessages();
   if (!carts.changeCart((cart) => carts.add(cart, product))) {
-    failure = { text: `${product.title}: your cart already has as many as one buyer can get.` };
+    failure = {
+      text: `${product.title}: Your cart already has as many as one buyer can get.`,
+      isDone: ({ products }) => !products.some((it) => it.sku === sku && carts.isAtLimit(carts.loadCart(), it)),
+    };
   }
   draw();
 }

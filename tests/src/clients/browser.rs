@@ -109,8 +109,13 @@ impl Browser {
 
     /// Gives the page a window of this many CSS pixels across.
     pub fn set_width(&self, width: u32) -> &Self {
+        self.set_size(width, 800)
+    }
+
+    /// Gives the page a window of this size, in CSS pixels.
+    pub fn set_size(&self, width: u32, height: u32) -> &Self {
         let screen =
-            json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.call("Emulation.setDeviceMetricsOverride", &screen);
         self
     }

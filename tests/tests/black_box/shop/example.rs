@@ -149,12 +149,35 @@ fn buyer_and_order(page: &Browser) -> (String, String) {
     (field("buyer"), format!("orders/{}", field("key")))
 }
 
-/// Waits until an element with these words is on the screen, without scrolling.
+/// Makes the page's polls fail, so that it does not learn of the next change.
+fn stop_polls(page: &Browser) {
+    page.until(
+        "const send = window.realFetch = fetch;
+        return window.fetch = (url, options) =>
+            url === 'api/page' ? Promise.reject() : send(url, options)",
+    );
+    page.sees("The shop is not responding");
+}
+
+fn resume_polls(page: &Browser) {
+    page.until("return window.fetch = window.realFetch");
+}
+
+/// For three seconds after a refusal, the cart does not trust the shop's view of the sale.
+fn wait_until_the_view_is_newer_than_the_refusal(page: &Browser) {
+    page.until(
+        "const {loss} = JSON.parse(localStorage.cart).lines.find((line) => line.loss);
+        return Date.now() > loss.atMs + 4000",
+    );
+}
+
+/// Waits until an element with these words is on the screen and uncovered, without scrolling.
 #[track_caller]
 fn sees_on_screen(page: &Browser, selector: &str, words: &str) {
     page.until(&format!(
         "const element = document.querySelector({}), box = element.getBoundingClientRect();
-        return element.innerText.includes({}) && box.top >= 0 && box.bottom <= innerHeight + 1",
+        const isInFront = (y) => element.contains(document.elementFromPoint(box.x + box.width / 2, y));
+        return element.innerText.includes({}) && [box.top + 2, box.bottom - 2].every(isInFront)",
         json!(selector),
         json!(words)
     ));
@@ -239,17 +262,12 @@ fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_anot
     page.sees("Your cart ¥199.00").sees("already has as many as one buyer can get");
 
     // Bob takes the last unit before her page learns of it.
-    page.until(
-        "const send = window.realFetch = fetch;
-        return window.fetch = (url, options) =>
-            url === 'api/page' ? Promise.reject() : send(url, options)",
-    );
-    page.sees("The shop is not responding");
+    stop_polls(&page);
     node.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
     check_out(&page, "Sold out");
-    page.until("return window.fetch = window.realFetch");
-    page.sees("the price is now ¥399.00, not ¥199.00").sees("Sold out");
-    page.reload().sees("Sold out: Wireless earbuds");
+    resume_polls(&page);
+    page.sees("The price is now ¥399.00, not ¥199.00").sees("Sold out");
+    page.reload().sees("Wireless earbuds: Sold out.");
     page.sees("Your cart ¥399.00 1 × Wireless earbuds ¥399.00");
 
     // A removed product leaves her reservation, and does not come back.
@@ -287,6 +305,101 @@ fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_anot
     check_out(&page, "Reserved for you");
     page.press("Back to the cart").press("Remove Mug").sees("Your order is cancelled");
     page.reload().sees("Your cart Empty");
+}
+
+#[test]
+fn a_refused_checkout_changes_the_cart_or_names_the_product_until_that_is_no_longer_true() {
+    let Some((page, _shop, node)) = open_shop(1280) else {
+        return;
+    };
+    let pool = node.promotion("pool").quantity(1).channels(&["web"]).create();
+    for sku in ["cable", "mug"] {
+        let sale = node.promotion(sku).with("sku_ids", json!([sku])).channels(&["web"]);
+        sale.price(2900, 1000).pools(&["pool"]).create();
+    }
+
+    // Two members of a pool want its last unit. The next checkout succeeds.
+    page.press("Add for ¥10.00: Charging cable").press("Add for ¥10.00: Mug");
+    check_out(&page, "Mug: The sale had too few units for your whole cart");
+    page.sees("The price is now ¥45.00, not ¥10.00").sees("Your cart ¥55.00");
+    page.does_not_see("reduced your cart").does_not_see("Another buyer was quicker");
+    wait_until_the_view_is_newer_than_the_refusal(&page);
+    check_out(page.sees("Your cart ¥55.00"), "Pay ¥55.00");
+
+    // Without the cable, the mug gets that unit.
+    page.press("Back to the cart").press("Remove Charging cable").sees("Your cart ¥10.00");
+    page.press("Cancel the order").sees("Your cart Empty");
+
+    // A limit names the products of its pool, but not the others.
+    pool.patch(&json!({"add_quantity": 8, "limits": {"per_order": 1}})).expect(200);
+    page.press("Add for ¥199.00: Wireless earbuds");
+    page.press("Add for ¥10.00: Mug").press("Add for ¥10.00: Mug");
+    check_out(&page, "Mug: Your cart exceeds the sale's limit per order. Please remove it");
+    page.does_not_see("Wireless earbuds:");
+    pool.patch(&json!({"limits": {"per_order": null, "per_ip": 1}})).expect(200);
+    check_out(&page, "Mug: The orders from your network would exceed");
+
+    // She loses the race for the earbuds, and then the winner gives them back.
+    page.press("Remove Mug");
+    stop_polls(&page);
+    node.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
+    check_out(&page, "Wireless earbuds: Sold out.");
+    resume_polls(&page);
+    wait_until_the_view_is_newer_than_the_refusal(&page);
+    page.sees("Wireless earbuds: Sold out.").sees("Your cart ¥399.00");
+    node.order("o-1").cancel("user").expect(200);
+    page.sees("Your cart ¥199.00").does_not_see("Sold out").does_not_see("The price is now");
+
+    // One sale is called off before her payment, and the other one after it.
+    check_out(page.press("Add for ¥329.00: Portable speaker"), "Reserved for you");
+    node.promotion_by_id("speaker-sale").call_off(false).expect(200);
+    page.press("Pay ¥528.00").sees("Portable speaker: These goods were no longer reserved");
+    node.promotion_by_id("earbuds-sale").call_off(true).expect(200);
+    page.sees("Wireless earbuds: Our staff have cancelled this purchase.");
+    page.does_not_see("taken these goods back").does_not_see("We could not complete");
+}
+
+#[test]
+fn on_a_phone_in_landscape_a_refusal_stays_in_view_and_the_buttons_suit_a_finger() {
+    let Some((page, _shop, node)) = open_shop(390) else {
+        return;
+    };
+    page.press("Add for ¥199.00: Wireless earbuds").press("Add for ¥329.00: Portable speaker");
+    page.press("Add for ¥29.00: Charging cable").press("Add for ¥45.00: Mug");
+    page.press("Add for ¥249.00: Desk lamp");
+    stop_polls(&page);
+    node.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
+    check_out(&page, "Sold out");
+    resume_polls(&page);
+    page.sees("The price is now");
+
+    let screens = [(667, 375), (844, 390), (390, 664)];
+    for (width, height) in screens {
+        page.set_size(width, height);
+        sees_on_screen(&page, "#messages", "Sold out");
+        sees_on_screen(&page, "#buy", "Check out");
+    }
+
+    check_out(&page, "Reserved for you");
+    for (width, height) in screens {
+        page.set_size(width, height);
+        for (selector, words) in [("#pay", "Pay"), ("#cancel", "Cancel"), ("#back", "Back")] {
+            sees_on_screen(&page, selector, words);
+        }
+        page.until(
+            "const box = (id) => document.getElementById(id).getBoundingClientRect();
+            return [box('cancel'), box('back')]
+                .every(({height, top}) => height >= 44 && top - box('pay').bottom >= 16)",
+        );
+    }
+}
+
+#[test]
+fn every_refusal_and_every_refund_has_a_sentence() {
+    if !has_python_venv() {
+        return skip_missing("python3-venv");
+    }
+    run_within(&mut python("tests/shops/codes.py"), STARTS_WITHIN).ok();
 }
 
 #[test]
@@ -342,7 +455,7 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
         return localStorage.cart = JSON.stringify(cart)",
         line("speaker", 100, Some("speaker-sale"))
     ));
-    check_out(page.reload().sees("Add for ¥299.00"), "A price has changed");
+    check_out(page.reload().sees("Add for ¥299.00"), "Portable speaker: The price has changed");
     page.sees("Your cart ¥528.00");
     costs(19_900);
     page.reload().press("Remove Portable speaker");
@@ -353,11 +466,12 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let leader = leader.and_then(Pid::from_raw).expect("a process id");
     kill_process(leader, Signal::KILL).expect("a signal reaches the node");
     page.press("Pay ¥228.00").sees("Your order is confirmed");
-    check_out(page.press(on_sale), "reached the limit per buyer");
+    check_out(page.press(on_sale), "Wireless earbuds: You would exceed the sale's limit per buyer");
 
     qiang.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
     page.sees("Wireless earbuds ¥399.00 0 of 2 left The sale has sold out Add for ¥399.00");
-    page.sees("the price is now ¥399.00, not ¥199.00").sees("Your cart ¥399.00");
+    page.sees("The price is now ¥399.00, not ¥199.00").sees("Your cart ¥399.00");
+    page.does_not_see("limit per buyer");
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
     assert_eq!(counters, [4, 2, 1]);
 
@@ -428,9 +542,13 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     node.order("dan-1").cancel("downstream").expect(200);
     shop.call("dan", "POST", "orders/1/pay");
     shop.wait_for_order("dan", "returned", "refunded");
-    for (buyer, reason) in [("bob", "order_cancelled"), ("dan", "unknown")] {
+    for (buyer, reason, sentence) in [
+        ("bob", "order_cancelled", "Your reservation was cancelled before your payment arrived."),
+        ("dan", "unknown", "We could not complete this purchase."),
+    ] {
         let refund = json!({
             "sku": "earbuds", "title": "Wireless earbuds", "cents": 19_900, "reason": reason,
+            "sentence": sentence,
         });
         assert_eq!(shop.latest_order(buyer)["refunds"], json!([refund]));
     }
