@@ -1,6 +1,7 @@
 // Numbers and money as people read and type them.
 
 import { t } from "../texts/language.js";
+import { CURRENCIES } from "./currencies.js";
 
 /**
  * `12,345`; a dash for what nobody said.
@@ -13,6 +14,14 @@ export const sum = (numbers) => numbers.reduce((all, number) => all + number, 0)
 
 /** @type {Record<string, Intl.NumberFormat>} They are dear to make. */
 const formats = {};
+
+/** The number of decimals, by the code of each currency of ISO 4217. */
+const DIGITS = new Map(
+  Object.entries(CURRENCIES).flatMap(([count, codes]) => codes.split(/\s+/).map((code) => [code, Number(count)])),
+);
+
+/** @param {string} code */
+export const isIsoCurrency = (code) => DIGITS.has(code);
 
 /** @param {string} currency */
 function formatOf(currency) {
@@ -31,8 +40,7 @@ function formatOf(currency) {
  * @param {string} currency
  */
 export function digits(currency) {
-  if (/BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF/.test(currency)) return 0;
-  return /BHD|IQD|JOD|KWD|LYD|OMR|TND/.test(currency) ? 3 : 2;
+  return DIGITS.get(currency) ?? 2;
 }
 
 /**

@@ -4,7 +4,7 @@
 
 import { api, Problem } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
-import { money, namesIn, toAmount } from "../base/format.js";
+import { isIsoCurrency, money, namesIn, toAmount } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { DAY_MS, dateOf, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
@@ -39,7 +39,7 @@ export function createPromotion(model) {
     quantity: Number(values.quantity),
     sku_ids: editedSkus(terms, values) ?? terms.sku_ids,
     kind: Number(values.kind),
-    ...checkDraw(checkEnd(termsOf(values))),
+    ...checkDraw(checkEnd(termsOf(values, terms))),
     ...(values.pools === terms.pools?.join(", ") && { pools: terms.pools }),
     // By default, a promotion also gets the declared channels, which not every role may read.
     ...(!model && String(channelsOf(values)) === String(CHANNELS) && { channels: undefined }),
@@ -162,7 +162,7 @@ export function changePromotion(promotion) {
   const id = promotion.promotion_id;
   /** @type {(values: Values) => Terms} */
   const changed = (values) => {
-    const after = checkEnd(termsOf(values));
+    const after = checkEnd(termsOf(values, promotion));
     const changes = { ...mergePatch(before, after), sku_ids: editedSkus(promotion, values) };
     // Null would also remove limits that the form does not show. The node drops a rate without any.
     if (before.rate && !after.rate) {
@@ -209,7 +209,7 @@ export function changePromotion(promotion) {
     },
     done: (saved) => withWarnings(t("change.done", { id }), saved),
   });
-  const before = termsOf(valuesOf(dialog.querySelector("form")));
+  const before = termsOf(valuesOf(dialog.querySelector("form")), promotion);
 }
 
 /**
@@ -353,8 +353,9 @@ function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout
 /**
  * The terms as the API takes them. What is empty is null.
  * @param {Values} values
+ * @param {Pick<Terms, "price">} opened The terms with which the form was filled in.
  */
-function termsOf(values) {
+function termsOf(values, opened) {
   const channels = channelsOf(values);
   if (channels.length === 0) throw mistake("channels", t("mistake.no_channel"));
   return {
@@ -365,7 +366,7 @@ function termsOf(values) {
     rate: promotionRateOf(values),
     payment_timeout_ms: Math.round(Number(values.payment_timeout_ms) * MINUTE_MS),
     channels,
-    price: priceOf(values),
+    price: priceOf(values, opened.price?.currency),
     ...fairTermsOf(values),
   };
 }
@@ -373,12 +374,16 @@ function termsOf(values) {
 /** @param {Values} values */
 const channelsOf = (values) => [...CHANNELS.filter((name) => values[name]), ...namesIn(values.declared_channels)];
 
-/** @param {Values} values */
-function priceOf(values) {
+/**
+ * @param {Values} values
+ * @param {string | undefined} current The promotion's currency, which may be a shop's own code.
+ */
+function priceOf(values, current) {
   const names = ["price.promotion_cents", "price.original_cents"];
   if (names.every((name) => !values[name])) return null;
-  const currency = values["price.currency"].toUpperCase().replace(/^RMB$/, "CNY");
-  if (!/^[A-Z]{3}$/.test(currency)) throw mistake("price.currency", t("mistake.currency"));
+  const typed = values["price.currency"].toUpperCase();
+  const currency = typed === current ? typed : typed.replace(/^RMB$/, "CNY");
+  if (currency !== current && !isIsoCurrency(currency)) throw mistake("price.currency", t("mistake.currency"));
   if (!values[names[0]]) throw mistake(names[0], t("mistake.half_a_price"));
   // Without a usual price, the promotion has one price.
   const given = names.filter((name) => values[name]);

@@ -28,6 +28,7 @@ const OFFERS = /** @type {const} */ ([
   ["duplicate_id", "id_from", { [ID_WITH_START]: "rule.id_with_start" }],
   ["slots_needed", "slots", { each: "rule.each", shared: "rule.shared" }],
   ["unclear_time", "date_order", { mdy: "rule.mdy", dmy: "rule.dmy" }],
+  ["unclear_number", "decimal_mark", { point: "rule.point", comma: "rule.comma" }],
 ]);
 
 /** The columns of one table, and what the user has decided about them. */
@@ -142,6 +143,7 @@ export class Mapping {
       id_from: this.#rules.id_from,
       slots: this.#rules.slots,
       date_order: this.#rules.date_order,
+      decimal_mark: this.#rules.decimal_mark,
       current_stock: this.#rules.current_stock,
       column: choices.flatMap(([cell, { field, unit }]) =>
         field && field !== IGNORE ? `${field}${unit ? `(${unit})` : ""}=${cell}` : [],

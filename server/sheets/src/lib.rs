@@ -56,6 +56,7 @@ pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
 pub use row::is_pool_of_slots;
 
+use cell::decimal_mark::DecimalMark;
 use cell::time::DateOrder;
 use error::{Result, check_count};
 use file::{FileBounds, Grid, Guess, Opened};
@@ -117,6 +118,10 @@ impl SheetOptions {
 
     fn date_order(&self) -> Option<DateOrder> {
         self.mapping.date_order.or(self.saved.date_order)
+    }
+
+    fn decimal_mark(&self) -> Option<DecimalMark> {
+        self.mapping.decimal_mark.or(self.saved.decimal_mark)
     }
 }
 

@@ -61,6 +61,9 @@ pub struct Row {
     /// Neither the sale price, nor its heading, nor a currency cell names its currency.
     #[serde(skip)]
     pub has_implied_currency: bool,
+    /// All currencies that the price's signs can mean. The row cannot replace one of them.
+    #[serde(skip)]
+    pub currencies_of_signs: Vec<&'static str>,
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
@@ -193,7 +196,7 @@ impl Row {
             .find(|change| change["field"] == "price.currency")
             .and_then(|change| change["old"].as_str());
         if let Some(current) = converted_from
-            && self.has_implied_currency
+            && (self.has_implied_currency || self.currencies_of_signs.contains(&current))
             && outcome == Outcome::Changed
         {
             let implied = self.term("price")["currency"].as_str().unwrap_or_default();

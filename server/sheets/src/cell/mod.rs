@@ -2,6 +2,8 @@
 //!
 //! Invariant: text written by `guarded` is read back unchanged.
 
+pub mod currency;
+pub mod decimal_mark;
 pub mod money;
 pub(super) mod number;
 pub mod time;
@@ -75,16 +77,27 @@ pub(super) fn shortened(cell: &str) -> String {
     trimmed(cell).chars().take(QUOTED_CHARS_MAX).collect()
 }
 
-/// Converts to lower case, and replaces the full-width characters of Chinese keyboards with ASCII.
+/// Converts [`narrowed`] text to lower case.
 pub(super) fn normalized(cell: &str) -> String {
+    let mut text = narrowed(cell);
+    text.make_ascii_lowercase();
+    text
+}
+
+/// Replaces the full-width characters of Chinese keyboards with ASCII, and removes Unicode's
+/// direction marks, which Arabic and Hebrew have around numbers.
+pub(super) fn narrowed(cell: &str) -> String {
     let narrow = |c: char| match c {
-        '！'..='～' => char::from((u32::from(c) - 0xFEE0) as u8),
-        '￥' => '¥',
-        c if c.is_whitespace() => ' ',
-        c => c,
+        '！'..='～' => Some(char::from((u32::from(c) - 0xFEE0) as u8)),
+        '￥' => Some('¥'),
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+            None
+        }
+        c if c.is_whitespace() => Some(' '),
+        c => Some(c),
     };
 
-    trimmed(cell).chars().map(|c| narrow(c).to_ascii_lowercase()).collect()
+    trimmed(cell).chars().filter_map(narrow).collect()
 }
 
 /// Whether `text` equals one of `words`, which are separated by `|`.

@@ -5,40 +5,16 @@
 
 use qiang_api::limits::CENTS_MAX;
 
-use super::number::{check_unambiguous, factor_in_column, multiply, split_factor, split_unit};
-use super::{CellError, Parsed, Unit, is_one_of, normalized};
+use super::currency::{Sign, common_codes, decimals, is_like_code, set_by};
+use super::decimal_mark::{Evidence, Notation};
+use super::number::{multiply, split_factor, split_unit};
+use super::{CellError, Parsed, Unit, narrowed};
 
 /// The ISO 4217 code for no currency. It has two decimals, and serves to recognise an amount.
 pub(crate) const NO_CURRENCY: &str = "XXX";
 
-/// The currency codes that one sign or name can stand for, separated by `|`.
-pub(crate) type Codes = &'static str;
-
-/// Maps currency signs and names to the currency codes that they can stand for.
-#[rustfmt::skip]
-const SIGNS: [(&str, &str); 21] = [
-    ("¥", "CNY|JPY"), ("元", "CNY|HKD|TWD|MOP"), ("rmb|yuan|人民币|人民币元|人民幣", "CNY"),
-    ("€|欧元|歐元|euro|euros", "EUR"), ("£|英镑|英鎊", "GBP"), ("円|日元|日圓|yen", "JPY"),
-    ("hk$|港币|港幣|港元", "HKD"), ("nt$|台币|新台币|台幣|新台幣|臺幣|新臺幣", "TWD"),
-    ("us$|美元|美金", "USD"), ("rm", "MYR"), ("s$", "SGD"), ("a$", "AUD"),
-    ("r$", "BRL"), ("rp", "IDR"), ("฿|泰铢", "THB"), ("₩|￦|원", "KRW"), ("₹", "INR"), ("₫", "VND"),
-    ("₱", "PHP"), ("₽|руб|руб.", "RUB"), ("$|dollar|dollars", "USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
-];
-
-/// The currency codes that are recognised next to an amount or in a heading. Not every three-letter
-/// word can count as a code, because words such as `net` and `VAT` also appear there.
-const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW|KWD|MOP|MXN|MYR|\
-                     NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
-
-/// The number of decimals of a currency, as in ISO 4217.
-pub(crate) fn decimals(currency: &str) -> u32 {
-    let without = "BIF|CLP|DJF|GNF|ISK|JPY|KMF|KRW|PYG|RWF|UGX|VND|VUV|XAF|XOF|XPF";
-    match currency {
-        "BHD" | "IQD" | "JOD" | "KWD" | "LYD" | "OMR" | "TND" => 3,
-        _ if is_one_of(currency, without) => 0,
-        _ => 2,
-    }
-}
+/// The most decimals that a currency has.
+const DECIMALS_MAX: u32 = 3;
 
 /// Formats minor units as an amount: 499900 becomes `4999.00`.
 pub fn amount(cents: u64, currency: &str) -> String {
@@ -49,107 +25,137 @@ pub fn amount(cents: u64, currency: &str) -> String {
     }
 }
 
-/// The codes that a sign or code can stand for.
-pub(crate) fn codes_of(sign: &str) -> Option<Codes> {
-    let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
-    let code = || CODES.split('|').find(|code| code.eq_ignore_ascii_case(sign));
-    known.map(|(_, currencies)| *currencies).or_else(code)
+/// An amount as it is written.
+struct Parts<'a> {
+    before: &'a str,
+    number: &'a str,
+    after: &'a str,
 }
 
-/// The currency that the `signs` name together, if they leave exactly one. For example, only CNY is
-/// both `¥` and `元`.
-pub(crate) fn only_code(signs: &[Codes]) -> Option<&'static str> {
-    let is_common = |code: &&str| signs.iter().all(|sign| is_one_of(code, sign));
-    let mut codes = signs.first()?.split('|').filter(is_common);
-    let first = codes.next()?;
-    codes.next().is_none().then_some(first)
-}
-
-/// The currency that an amount such as `€9.90` names.
-pub fn currency_in(amount: &str) -> Option<&'static str> {
-    only_code(&signs_in(amount))
-}
-
-/// Parses the code, the name or an unambiguous sign of a currency into its code.
-pub fn currency(cell: &str) -> Parsed<String> {
-    let text = normalized(cell);
-    let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    only_code(codes_of(&text).as_slice())
-        .map(str::to_owned)
-        .or_else(|| is_code.then(|| text.to_ascii_uppercase()))
-        .ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))
-}
-
-/// Splits an amount into its prefix, its number and its suffix.
-fn parts(text: &str) -> (&str, &str, &str) {
-    let start = text.find(|c: char| c.is_ascii_digit() || c == '-').unwrap_or(0);
-    let (before, rest) = text.split_at(start);
-    let (number, after) = split_unit(rest);
-    (before.trim(), number, after)
-}
-
-/// What the currency signs after and before an amount can stand for.
-pub(crate) fn signs_in(cell: &str) -> Vec<Codes> {
-    let text = normalized(cell);
-    let (before, number, after) = parts(&text);
-    if number.is_empty() {
-        return Vec::new();
+impl<'a> Parts<'a> {
+    fn of(text: &'a str) -> Self {
+        let start = text.find(|c: char| c.is_ascii_digit() || c == '-').unwrap_or(0);
+        let (before, rest) = text.split_at(start);
+        let (number, after) = split_unit(rest);
+        Parts { before: before.trim(), number, after }
     }
-    [split_factor(after).1, before].into_iter().filter_map(codes_of).collect()
+
+    /// The factor and the sign after the number. A bare number has the factor of its column.
+    fn factor_and_sign(&self, column: &Unit) -> (u64, &'a str) {
+        match split_factor(self.after) {
+            _ if self.after.is_empty() => (column.factor.unwrap_or(1), ""),
+            // The K of Kč is no factor.
+            (_, rest) if !rest.is_empty() && Sign::of(self.after).is_some() => (1, self.after),
+            split => split,
+        }
+    }
+
+    fn signs(&self) -> Vec<&'static Sign> {
+        if self.number.is_empty() {
+            return Vec::new();
+        }
+        let (_, after) = self.factor_and_sign(&Unit::default());
+        [after, self.before].into_iter().filter_map(Sign::of).collect()
+    }
 }
 
-/// What the currency sign in an amount can stand for. `None` if the amount has no currency sign.
-pub(crate) fn codes_in(cell: &str) -> Option<Codes> {
-    signs_in(cell).first().copied()
+/// The currency signs after and before an amount.
+pub(crate) fn signs_in(cell: &str) -> Vec<&'static Sign> {
+    Parts::of(&narrowed(cell)).signs()
 }
 
-/// Parses an amount into minor units of `currency`.
+/// The currency that an amount such as `€9.90` sets. A sign that can also mean the `current`
+/// currency sets none.
+pub fn currency_in(amount: &str, current: Option<&str>) -> Option<&'static str> {
+    let signs = signs_in(amount);
+    let confirms = current.is_some_and(|code| signs.iter().all(|sign| sign.can_mean(code)));
+    if confirms { None } else { set_by(&signs) }
+}
+
+/// An amount in minor units of any currency that it can be in.
+pub(crate) fn cents_in_any_currency(cell: &str) -> Option<u64> {
+    let codes = common_codes(&signs_in(cell));
+    cents(cell, codes.first().unwrap_or(&NO_CURRENCY)).ok()
+}
+
+/// What a price shows about the decimal mark. `stated` is its currency if no sign sets another.
+pub(crate) fn evidence(cell: &str, column: &Unit, stated: Option<&str>) -> Evidence {
+    let text = narrowed(cell);
+    let parts = Parts::of(&text);
+
+    Evidence::of(parts.number).checked(|mark| {
+        let (factor, after) = parts.factor_and_sign(column);
+        let is_sign =
+            |text: &str| text.is_empty() || Sign::of(text).is_some() || is_like_code(text);
+
+        let mut signs = parts.signs();
+        signs.extend(&column.currencies);
+        let decimals = set_by(&signs).or(stated).map_or(DECIMALS_MAX, decimals);
+        let scale = if column.is_minor { 1 } else { 10_u64.pow(decimals) };
+
+        is_sign(parts.before)
+            && is_sign(after)
+            && multiply(parts.number, mark, factor * scale).is_some()
+    })
+}
+
+/// Parses an amount that is not in a file into minor units of `currency`.
 pub fn cents(text: &str, currency: &str) -> Parsed<u64> {
-    cents_in_column(text, &Unit::default(), currency)
+    cents_in_column(text, &Unit::default(), Notation::Alone, currency)
 }
 
 /// Parses an amount into minor units of `currency`. A bare number has the unit of its column.
-pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Parsed<u64> {
+pub(crate) fn cents_in_column(
+    cell: &str,
+    column: &Unit,
+    notation: Notation,
+    currency: &str,
+) -> Parsed<u64> {
     let invalid = || {
         let example = amount(499_900, currency);
         let reason = format!("is not an amount in {currency}, such as {example}");
         CellError::new("not_money", reason)
     };
 
-    let text = normalized(cell);
-    let (before, number, after) = parts(&text);
-    let (factor, after) = factor_in_column(after, column);
+    let text = narrowed(cell);
+    let parts = Parts::of(&text);
+    let (factor, after) = factor_in_currency(&parts, column, currency)?;
 
     let unknown = |sign: &str| {
         let mut error = invalid();
-        if !number.is_empty() {
+        if !parts.number.is_empty() {
             error.reason = format!("{}: {sign:?} is not a known currency sign", error.reason);
         }
         error
     };
-    let named = [before, after]
+    let signs = [parts.before, after]
         .into_iter()
-        .filter(|sign| !sign.is_empty())
-        .map(|sign| codes_of(sign).ok_or_else(|| unknown(sign)))
-        .collect::<Parsed<Vec<&str>>>()?;
+        .filter(|sign| !sign.is_empty() && !sign.eq_ignore_ascii_case(currency))
+        .map(|sign| Sign::of(sign).ok_or_else(|| unknown(sign)))
+        .collect::<Parsed<Vec<&Sign>>>()?;
 
-    if column.is_minor && !named.is_empty() {
+    if column.is_minor && !(parts.before.is_empty() && after.is_empty()) {
         let reason = "has a currency sign in a column of cents: write the cents as a plain number";
         return Err(CellError::new("unclear_format", reason));
     }
 
-    let decimals = decimals(currency) * u32::from(!column.is_minor);
-    check_unambiguous(number, if decimals == 3 { ',' } else { '.' })?;
-    let cents = multiply(number, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
+    let decimals = if column.is_minor { 0 } else { decimals(currency) };
+    let mark = notation.mark_of(parts.number, decimals == 3)?;
+    let cents = multiply(parts.number, mark, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
 
     if let Some(name) = &column.unknown_name {
         let reason = format!("is in the unknown currency {name}: write a code such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
 
-    let mut stated_codes = named.iter().chain(&column.currencies);
-    if let Some(codes) = stated_codes.find(|codes| !is_one_of(currency, codes)) {
-        let reason = format!("is in {}, not in {currency}", codes.replace('|', " or "));
+    if let Some(sign) = signs.iter().chain(&column.currencies).find(|sign| !sign.can_mean(currency))
+    {
+        // A sign such as p more often means something else than the currency that has it.
+        let reason = if sign.can_set {
+            format!("is in {sign}, not in {currency}")
+        } else {
+            format!("has a sign that is not one of {currency}, but of {sign}")
+        };
         return Err(CellError::new("unclear_currency", reason));
     }
 
@@ -157,4 +163,27 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
         .ok()
         .filter(|cents| *cents <= CENTS_MAX)
         .ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
+}
+
+/// Like [`Parts::factor_and_sign`], but the currency's own sign is no factor: `12,000 K` is 12,000
+/// kyat. In such a currency, `12k` could mean either.
+fn factor_in_currency<'a>(
+    parts: &Parts<'a>,
+    column: &Unit,
+    currency: &str,
+) -> Parsed<(u64, &'a str)> {
+    let (factor, after) = parts.factor_and_sign(column);
+    let written_factor = parts.after.strip_suffix(after).unwrap_or_default().trim();
+    if !Sign::of(written_factor).is_some_and(|sign| sign.can_mean(currency)) {
+        return Ok((factor, after));
+    }
+
+    if parts.before.is_empty() && parts.after.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        return Ok((1, parts.after));
+    }
+    let reason = format!(
+        "has {written_factor:?}, which could be a factor or the sign of {currency}: write the \
+         number in full"
+    );
+    Err(CellError::new("not_money", reason))
 }

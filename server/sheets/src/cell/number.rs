@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use qiang_engine::limits::QUANTITY_MAX;
 
+use super::decimal_mark::{DecimalMark, Evidence, Notation};
 use super::{CellError, Parsed, Unit, is_digits, is_one_of, normalized};
 
 /// Unit words that may follow a count, such as 件 or `pcs`. Words that multiply the count, such as
@@ -27,11 +28,21 @@ const DURATIONS: [(&str, u64); 5] = [
 
 /// Multipliers that may follow a number.
 #[rustfmt::skip]
-const FACTORS: [(&str, u64); 7] =
-    [("百万", 1_000_000), ("万", 10_000), ("萬", 10_000), ("w", 10_000), ("千", 1000), ("k", 1000), ("百", 100)];
+const FACTORS: [(&str, u64); 9] = [
+    ("百万", 1_000_000), ("万", 10_000), ("萬", 10_000), ("w", 10_000), ("W", 10_000),
+    ("千", 1000), ("k", 1000), ("K", 1000), ("百", 100),
+];
+
+/// The characters besides a point and a comma that separate thousands.
+const GROUP_SEPARATORS: [char; 3] = [' ', '\'', '’'];
 
 /// Parses a count. A cell without a unit of its own has the unit of its column.
-pub fn count(cell: &str, column: &Unit, range: RangeInclusive<u64>) -> Parsed<u64> {
+pub fn count(
+    cell: &str,
+    column: &Unit,
+    notation: Notation,
+    range: RangeInclusive<u64>,
+) -> Parsed<u64> {
     let invalid = || CellError::new("not_a_number", "is not a whole number");
 
     let text = normalized(cell);
@@ -41,13 +52,19 @@ pub fn count(cell: &str, column: &Unit, range: RangeInclusive<u64>) -> Parsed<u6
         return Err(invalid());
     }
 
-    check_unambiguous(number, '.')?;
-    within(multiply(number, factor).ok_or_else(invalid)?, range, "")
+    let mark = notation.mark_of(number, false)?;
+    within(multiply(number, mark, factor).ok_or_else(invalid)?, range, "")
+}
+
+/// What a count shows about the decimal mark.
+pub fn count_evidence(cell: &str, column: &Unit) -> Evidence {
+    let is_valid = |mark| count(cell, column, Notation::Stated(mark), 0..=u64::MAX).is_ok();
+    Evidence::of(split_unit(&normalized(cell)).0).checked(is_valid)
 }
 
 /// Parses a purchase limit. The cell may name the limit's scope, such as 人 (person) in
 /// `每人限购2件` or `2件/人`. That scope must be one of the column's `scopes`.
-pub fn limit(cell: &str, column: &Unit, scopes: &str) -> Parsed<u64> {
+pub fn limit(cell: &str, column: &Unit, notation: Notation, scopes: &str) -> Parsed<u64> {
     let text = normalized(cell);
     let without_scope = |scope: &str| {
         let rest = text.strip_prefix(&format!("每{scope}"));
@@ -62,7 +79,7 @@ pub fn limit(cell: &str, column: &Unit, scopes: &str) -> Parsed<u64> {
     }
 
     let text = text.trim_start_matches(['限', '购']);
-    let units = count(text, column, 0..=QUANTITY_MAX)?;
+    let units = count(text, column, notation, 0..=QUANTITY_MAX)?;
     if units == 0 {
         let reason = "would let nobody buy: leave it empty for no limit";
         return Err(CellError::new("zero_limit", reason));
@@ -76,18 +93,24 @@ pub(super) fn duration_unit(word: &str) -> Option<u64> {
 }
 
 /// Parses a duration into milliseconds. The cell or its column must state the unit.
-pub fn duration(cell: &str, column: &Unit, max_ms: u64) -> Parsed<u64> {
+pub fn duration(cell: &str, column: &Unit, notation: Notation, max_ms: u64) -> Parsed<u64> {
     let reason = "is not a duration with a unit, such as 15 min";
 
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
     let unit_ms = if suffix.is_empty() { column.duration_ms } else { duration_unit(suffix) };
 
-    check_unambiguous(number, '.')?;
+    let mark = notation.mark_of(number, false)?;
     let ms = unit_ms
-        .and_then(|unit_ms| multiply(number, unit_ms))
+        .and_then(|unit_ms| multiply(number, mark, unit_ms))
         .ok_or_else(|| CellError::new("not_a_duration", reason))?;
     within(ms, 1..=max_ms, " ms")
+}
+
+/// What a duration shows about the decimal mark.
+pub fn duration_evidence(cell: &str, column: &Unit) -> Evidence {
+    let is_valid = |mark| duration(cell, column, Notation::Stated(mark), u64::MAX).is_ok();
+    Evidence::of(split_unit(&normalized(cell)).0).checked(is_valid)
 }
 
 /// Whether the cell is a count, a fraction, a percentage or a discount such as `8折`.
@@ -96,7 +119,8 @@ pub fn is_numeric(cell: &str) -> bool {
     let (number, suffix) = split_unit(&text);
     let suffix = split_factor(suffix).1;
 
-    let is_digit_or_mark = |c: char| c.is_ascii_digit() || ",. '".contains(c);
+    let is_digit_or_mark =
+        |c: char| c.is_ascii_digit() || ",.".contains(c) || GROUP_SEPARATORS.contains(&c);
     !number.is_empty()
         && number.chars().all(is_digit_or_mark)
         && (is_one_of(suffix, PIECES) || is_one_of(suffix, "%|% off|折"))
@@ -117,7 +141,7 @@ pub(super) fn split_unit(text: &str) -> (&str, &str) {
 }
 
 /// Like [`split_factor`], but returns the column's factor if `suffix` is empty.
-pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a str) {
+fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a str) {
     match suffix {
         "" => (column.factor.unwrap_or(1), ""),
         _ => split_factor(suffix),
@@ -157,42 +181,34 @@ pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     })
 }
 
-/// Refuses a number whose separator could be either a decimal point or a thousands separator. That
-/// is the case if `mark` occurs once and exactly three digits follow it, as in `1.200`.
-pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
-    // These are ambiguous too: 10,0000 (Chinese groups of four) and 1000,000 (partly grouped).
-    let is_long_group = number.rsplit_once(',').is_some_and(|(whole, last)| {
-        let decimals_max = if mark == ',' { 3 } else { 2 };
-        let could_be_group = is_digits(last) && last.len() > decimals_max;
-        could_be_group && is_digits(whole) && whole != "0" && !is_grouped(number, ',')
-    });
+/// Whether a number is grouped as in India, where only the last group has three digits: `1,20,000`.
+fn is_grouped_in_lakhs(number: &str) -> bool {
+    let groups: Vec<&str> = number.split(',').collect();
+    let [first, middle @ .., last] = &groups[..] else {
+        return false;
+    };
 
-    if is_long_group || is_grouped(number, mark) && number.matches(mark).count() == 1 {
-        let reason = "has a separator that could mark thousands or decimals: remove the \
-                      separator, or round the number";
-        return Err(CellError::new("unclear_number", reason));
-    }
-    Ok(())
+    groups.iter().all(|group| is_digits(group))
+        && first.len() <= 2
+        && !first.starts_with('0')
+        && middle.iter().all(|group| group.len() == 2)
+        && last.len() == 3
 }
 
-/// Parses a number and multiplies it by `factor`. Returns `None` unless the result is an integer.
-/// The last `.` or `,` is the decimal point, as in `1.234,5`, except in a whole number such as
-/// `1,200` or `1.200.000`.
-pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
+/// Parses a number with this decimal mark, and multiplies it by `factor`. Returns `None` unless the
+/// result is an integer.
+pub(super) fn multiply(number: &str, mark: DecimalMark, factor: u64) -> Option<i128> {
     let (sign, number) = match number.strip_prefix(['-', '−']) {
         Some(number) => (-1, number),
         None => (1, number),
     };
-    let (number, power) = number.split_once('e').unwrap_or((number, "0"));
+    let (number, power) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, decimals) = number.split_once(mark.character()).unwrap_or((number, "0"));
 
-    let is_whole =
-        is_grouped(number, ',') || number.matches('.').count() > 1 && !number.contains(',');
-    let parts = if is_whole { None } else { number.rsplit_once(['.', ',']) };
-    let (whole, decimals) = parts.unwrap_or((number, "0"));
-
-    let point = number[whole.len()..].chars().next();
-    let is_grouped_by = |mark| Some(mark) != point && is_grouped(whole, mark);
-    let is_valid = is_digits(whole) || ",. '".chars().any(is_grouped_by);
+    let is_valid = is_digits(whole)
+        || is_grouped(whole, mark.other().character())
+        || GROUP_SEPARATORS.into_iter().any(|separator| is_grouped(whole, separator))
+        || is_grouped_in_lakhs(whole);
     if !is_valid || !is_digits(decimals) {
         return None;
     }

@@ -5,8 +5,9 @@
 use jiff::tz::TimeZone;
 use qiang_api::fields::Measure;
 
+use super::currency::Sign;
 use super::time::Place;
-use super::{is_one_of, mentions, money, number, time};
+use super::{is_one_of, mentions, number, time};
 
 /// Words that say nothing about the unit.
 const FILLERS: &str = "|per|in|of|each|total|net|gross|vat|tax|incl|incl.|excl|excl.|with|\
@@ -17,7 +18,7 @@ const WEIGHTS: &str = "千克|公斤|克|斤|吨|升|米|kg|g|lb|l";
 
 /// Units that qiang knows but cannot apply.
 pub(crate) const OTHER_UNITS: &str = "打|角|亿|美分|欧分|韩元|dozen|dozens|hundreds|\
-    million|millions|pence|zł|kr|kč";
+    million|millions|pence";
 
 /// Words in a heading that scale its numbers.
 const OTHER_SCALES: &str = "%|折|折扣|倍|百分比|percent|hundred|m|mn";
@@ -36,9 +37,8 @@ pub struct Unit {
     pub(crate) factor: Option<u64>,
     /// Bare amounts are in minor units, such as cents.
     pub(crate) is_minor: bool,
-    /// One entry for each currency sign in the heading. It lists the sign's possible currency
-    /// codes, separated by `|`.
-    pub(crate) currencies: Vec<&'static str>,
+    /// The currency signs in the heading.
+    pub(crate) currencies: Vec<&'static Sign>,
     /// The `currencies` come from the user's mapping, and not from the heading.
     pub(crate) has_mapped_currency: bool,
     pub duration_ms: Option<u64>,
@@ -49,8 +49,10 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// Updates the unit from a normalized phrase. Returns false if any word is not understood.
+    /// Updates the unit from a normalized phrase, in which a currency's code has its capitals.
+    /// Returns false if any word is not understood.
     pub(crate) fn add_phrase(&mut self, measure: Measure, phrase: &str) -> bool {
+        let phrase = phrase.strip_prefix("w/ ").unwrap_or(phrase);
         let joined = phrase.replace(" +", "+").replace(" -", "-");
         let mut trial = self.clone();
         if trial.add_word(measure, &joined) {
@@ -63,6 +65,10 @@ impl Unit {
 
     /// Updates the unit from one normalized word. Returns false if the word is not understood.
     pub(crate) fn add_word(&mut self, measure: Measure, word: &str) -> bool {
+        // WST is a currency, but also a time zone.
+        let lower_case = word.to_ascii_lowercase();
+        let word = if measure == Measure::Money { word } else { &lower_case };
+
         // Try a time zone first. Otherwise the colon in +08:00 would be mistaken for the colon in a
         // label such as "unit:".
         if measure == Measure::Time && self.add_zone(word) {
@@ -87,6 +93,8 @@ impl Unit {
     fn add_factor(&mut self, word: &str, is_unit: impl Fn(&str) -> bool) -> bool {
         let (factor, rest) = match word.trim_start_matches('\'') {
             "000" | "000s" | "thousand" | "thousands" => (1000, ""),
+            // The w and k of a heading are more often words, as in `Ilość w magazynie`.
+            word if word.starts_with(|c: char| c.is_ascii_alphabetic()) => return false,
             word => number::split_factor(word),
         };
         factor > 1 && is_unit(rest) && *self.factor.get_or_insert(factor) == factor
@@ -99,11 +107,12 @@ impl Unit {
             return true;
         }
 
-        let sign = number::split_factor(word).1;
-        if let Some(codes) = money::codes_of(sign.trim_end_matches('分')) {
-            self.is_minor |= sign.ends_with('分');
-            self.currencies.push(codes);
-            return sign == word || self.add_factor(word, |_| true);
+        let is_sign = Sign::among_words(word).is_some();
+        let text = if is_sign { word } else { number::split_factor(word).1 };
+        if let Some(sign) = Sign::among_words(text.trim_end_matches('分')) {
+            self.is_minor |= text.ends_with('分');
+            self.currencies.push(sign);
+            return text == word || self.add_factor(word, |_| true);
         }
 
         if word.ends_with(['元', '币', '角']) && !word.contains(char::is_numeric) {
@@ -205,8 +214,28 @@ pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
     let mut words = phrase.split([' ', '/']).map(without_introduction);
     match measure {
         Measure::Time => mentions(phrase, "时区|utc|gmt|zone"),
-        _ => words.any(is_unit) || mentions(phrase, "单位|cent|thousand"),
+        _ => {
+            words.any(is_unit)
+                || mentions(phrase, "单位|cent|thousand")
+                || with_letter_as_factor(phrase).is_some()
+        }
     }
+}
+
+/// Spells out a letter that may be a factor, because it stands alone or before a unit: `k`,
+/// `w件`, `in k€`. Only the user can decide that it is one. `None` for any other phrase.
+pub(crate) fn with_letter_as_factor(phrase: &str) -> Option<String> {
+    let phrase = without_introduction(phrase);
+    let factor = match phrase.chars().next()? {
+        'k' => '千',
+        'w' => '万',
+        _ => return None,
+    };
+
+    let (multiplier, rest) = number::split_factor(phrase);
+    let unit = rest.strip_prefix('/').unwrap_or(rest);
+    let is_unit = is_piece(unit) || Sign::among_words(unit).is_some();
+    (multiplier > 1 && is_unit).then(|| format!("{factor}{unit}"))
 }
 
 /// Whether a character is a currency or percent sign.

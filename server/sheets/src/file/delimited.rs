@@ -13,7 +13,7 @@ pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 /// Splits a text into cells. Its lines must end with `\n`. After an error, the grid has the cells
 /// that were read until then, which show whether the separator was the right one.
 pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> (Grid, Result<()>) {
-    let mut grid = Grid::default();
+    let mut grid = Grid { separator: Some(separator), ..Grid::default() };
     let result = fill(&mut grid, text, separator, bounds);
     (grid, result)
 }

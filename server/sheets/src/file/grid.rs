@@ -25,6 +25,8 @@ pub(crate) struct Grid {
     /// The style of each cell. Cells with the default style have no entry.
     pub(super) styles: HashMap<Position, Style>,
     pub hidden_columns: Vec<RangeInclusive<u32>>,
+    /// The character between the cells of a CSV file.
+    pub separator: Option<u8>,
 }
 
 impl Grid {
@@ -81,6 +83,7 @@ pub(crate) enum Oddity {
 
 /// How a cell of a workbook is displayed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(crate) struct Style {
     pub shown: Shown,
     pub(crate) strike: Option<Strike>,
@@ -88,6 +91,8 @@ pub(crate) struct Style {
     pub(crate) merged_rows: Option<RangeInclusive<u32>>,
     /// The last column that a merged cell spans. 0 if the cell is not merged.
     pub(crate) merged_to_column: u32,
+    /// The cell stores a number with decimals. Its text has a point, however the cell is displayed.
+    pub(crate) is_fraction: bool,
     /// The number format hides some decimals.
     pub(crate) is_rounded: bool,
     /// The stored time ends with `Z` (UTC). Spreadsheets ignore this suffix.

@@ -41,7 +41,7 @@ pub(super) fn guess(bytes: &[u8]) -> Option<Guess> {
 /// file may by chance be in that encoding, so only the user can decide.
 pub(crate) fn check_saved_encoding(bytes: &[u8], name: &str) -> Result<()> {
     let is_used = Encoding::for_bom(bytes).is_none();
-    let is_other = Encoding::for_label(name.as_bytes()) != Some(UTF_8);
+    let is_other = encoding_named(name) != Some(UTF_8);
     if is_used && is_other && !bytes.is_ascii() && str::from_utf8(bytes).is_ok() {
         let reason = format!(
             "the mapping's encoding is {name}, but the file is valid UTF-8: remove the encoding \
@@ -52,6 +52,17 @@ pub(crate) fn check_saved_encoding(bytes: &[u8], name: &str) -> Result<()> {
     Ok(())
 }
 
+/// The encoding with this name on the web, or with this number among the code pages of Windows.
+fn encoding_named(name: &str) -> Option<&'static Encoding> {
+    match name.trim().to_ascii_lowercase().as_str() {
+        "cp932" => Some(encoding_rs::SHIFT_JIS),
+        "cp936" => Some(encoding_rs::GBK),
+        "cp949" => Some(encoding_rs::EUC_KR),
+        "cp950" => Some(encoding_rs::BIG5),
+        label => Encoding::for_label_no_replacement(label.as_bytes()),
+    }
+}
+
 /// Decodes a file as its byte-order mark says, or else as UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
     decode_as(bytes, None)
@@ -60,7 +71,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
 /// The same, with the encoding of this `name` in place of UTF-8.
 pub(super) fn decode_as<'a>(bytes: &'a [u8], name: Option<&str>) -> Result<Cow<'a, str>> {
     let name = name.unwrap_or(UTF_8.name());
-    let Some(encoding) = Encoding::for_label_no_replacement(name.as_bytes()) else {
+    let Some(encoding) = encoding_named(name) else {
         let reason = format!("{name:?} is not an encoding such as gbk, shift_jis or windows-1252");
         return Err(SheetError::InvalidMapping("encoding", reason));
     };

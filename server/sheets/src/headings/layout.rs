@@ -4,13 +4,14 @@
 //! to the same field. A heading or note states a unit that the import would ignore. An imported
 //! column is hidden or struck out.
 
-use qiang_api::fields::Field;
+use qiang_api::fields::{Field, Measure};
 use serde::Serialize;
 
 use super::locate::is_requirement;
 use super::meaning::Meaning;
 use super::notes::Applied;
 use super::{Column, Heading, Table};
+use crate::cell::currency::Sign;
 use crate::cell::unit::states_other_unit;
 use crate::cell::{is_error, normalized, shortened, trimmed};
 use crate::file::{cell_name, column_letters};
@@ -262,6 +263,16 @@ impl Table<'_> {
         notes.chain(comments).map(|(code, place, text)| (code, place, &**text))
     }
 
+    /// Whether a phrase in the heading of a price is a sign of the user's currency, such as `Ft`.
+    fn confirms_currency(&self, column: &Column, phrase: &str) -> bool {
+        let confirms = |code: &str| {
+            phrase.eq_ignore_ascii_case(code)
+                || Sign::of(phrase).is_some_and(|sign| sign.can_mean(code))
+        };
+        column.meaning.field.measure() == Some(Measure::Money)
+            && self.options.currency.as_deref().is_some_and(confirms)
+    }
+
     fn is_note(&self, row: u32, at: u32, text: &str) -> bool {
         let heading = self.headings.iter().find(|heading| heading.at == at);
         let is_heading = heading.is_some_and(|heading| heading.text.starts_with(&shortened(text)));
@@ -277,7 +288,8 @@ impl Table<'_> {
             let is_ignored = self.ignored.contains(&at) && self.grid.rows[&row].filled.len() > 1;
             !is_leftover && !is_ignored && self.grid.at(self.heading_row, at) != text
         } else if let Some(column) = self.column_at(at) {
-            !column.meaning.unknown.is_empty() && self.problem_of(column).is_none()
+            let is_remark = |phrase: &String| !self.confirms_currency(column, phrase);
+            column.meaning.unknown.iter().any(is_remark) && self.problem_of(column).is_none()
         } else {
             // A remark beside the headings has no values below it.
             let is_remark = normalized(text).contains(|c: char| c == ':' || c.is_numeric());

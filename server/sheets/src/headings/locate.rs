@@ -6,6 +6,7 @@ use qiang_api::fields::{Field, Measure};
 
 use super::mapping::{Assignment, is_same};
 use super::meaning::Meaning;
+use crate::cell::currency::normalized_with_codes;
 use crate::cell::{Unit, Written, is_one_of, normalized, number, shortened};
 use crate::error::{Result, check_count};
 use crate::file::{Cells, Grid};
@@ -101,7 +102,7 @@ impl Candidate {
     /// is saved as CSV.
     fn is_continued_by(&self, cells: &Cells, grid: &Grid) -> bool {
         let is_heading = |(_, text): &(u32, String)| {
-            let phrase = normalized(&shortened(text));
+            let phrase = normalized_with_codes(&shortened(text));
             let phrase = phrase.trim_matches(['(', ')']);
             let is_unit = |measure| Unit::default().add_word(measure, phrase);
             Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)

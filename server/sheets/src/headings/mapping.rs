@@ -9,6 +9,7 @@ use qiang_engine::ids::PlanName;
 use serde::{Deserialize, Serialize};
 
 use super::meaning::Meaning;
+use crate::cell::decimal_mark::DecimalMark;
 use crate::cell::time::DateOrder;
 use crate::cell::{normalized, shortened};
 
@@ -41,6 +42,8 @@ pub struct Mapping {
     pub current_stock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date_order: Option<DateOrder>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decimal_mark: Option<DecimalMark>,
     /// The encoding of a text file without a byte-order mark.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
@@ -109,7 +112,7 @@ impl Assignment {
         };
 
         let column = column.trim().to_owned();
-        match Meaning::parse(field) {
+        match Meaning::parse(field).map(Meaning::with_letters_as_factors) {
             Some(mut meaning) if meaning.is_understood() => {
                 meaning.assigned = Some(field.to_owned());
                 Ok(Assignment { meaning, column })

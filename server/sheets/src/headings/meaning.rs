@@ -3,8 +3,9 @@
 use qiang_api::fields::{Field, Measure};
 
 use super::name::Name;
-use crate::cell::unit::{Unit, is_sign};
-use crate::cell::{is_one_of, normalized};
+use crate::cell::currency::normalized_with_codes;
+use crate::cell::is_one_of;
+use crate::cell::unit::{Unit, is_sign, with_letter_as_factor};
 
 /// The characters that separate the phrases of a heading.
 pub(super) const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',', ';', '、', '。'];
@@ -59,7 +60,7 @@ pub(crate) struct Meaning {
 impl Meaning {
     /// Parses a heading. Returns `None` if it does not start with a known name.
     pub(super) fn parse(heading: &str) -> Option<Self> {
-        let text = normalized(heading);
+        let text = normalized_with_codes(heading);
         let (start, note) = text.split_once(['(', '[', '【', '/']).unwrap_or((&text, ""));
         let (name, rest) = if let Some(name) = Name::find(&text) {
             (name, symbols(&text))
@@ -83,7 +84,7 @@ impl Meaning {
     /// The meaning of a heading that is not known, if its column is read as `field`. The remarks in
     /// the heading count as they do in a known heading.
     pub(super) fn suggested(field: Field, heading: &str) -> Self {
-        let text = normalized(heading);
+        let text = normalized_with_codes(heading);
         let (start, note) = text.split_once(BRACKETS).unwrap_or((&text, ""));
 
         let name = Name { text: field.name(), field, rank: 0 };
@@ -93,6 +94,17 @@ impl Meaning {
             meaning.unit.add_zone_of_name(start);
         }
         meaning
+    }
+
+    /// Applies a letter such as the k in `quantity(k)`. The user's own words leave no doubt.
+    pub(super) fn with_letters_as_factors(mut self) -> Self {
+        if let Some(measure) = self.field.measure() {
+            self.unknown.retain(|phrase| {
+                !with_letter_as_factor(phrase)
+                    .is_some_and(|unit| self.unit.add_word(measure, &unit))
+            });
+        }
+        self
     }
 
     fn named(name: Name) -> Self {
@@ -107,7 +119,7 @@ impl Meaning {
 
     /// Refines the meaning with more text: a note in the heading, or a heading cell above or below.
     pub(super) fn add(&mut self, note: &str) {
-        for phrase in normalized(note).split(PUNCTUATION).map(str::trim) {
+        for phrase in normalized_with_codes(note).split(PUNCTUATION).map(str::trim) {
             let is_name = phrase.contains(char::is_alphanumeric) && self.add_name(phrase);
             if is_name {
                 continue;
@@ -173,6 +185,13 @@ impl Meaning {
     pub(crate) fn is_among(&self, names: &str) -> bool {
         is_one_of(self.name.text, names)
     }
+}
+
+/// The remark of a heading that may be a factor, such as the k in `Qty (k)`.
+pub(super) fn doubtful_factor(heading: &str) -> Option<String> {
+    let text = normalized_with_codes(heading);
+    let mut remarks = text.split(PUNCTUATION).skip(1).map(str::trim);
+    remarks.find(|remark| with_letter_as_factor(remark).is_some()).map(str::to_owned)
 }
 
 /// Extracts the currency and percent signs from a name, because [`Name::find`] ignores them.

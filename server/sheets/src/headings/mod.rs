@@ -14,6 +14,7 @@ mod locate;
 mod mapping;
 mod meaning;
 mod name;
+mod notation;
 mod notes;
 #[cfg(test)]
 mod reference_tests;
@@ -33,9 +34,11 @@ use std::collections::BTreeSet;
 use qiang_api::fields::{Field, Measure};
 use serde_json::Value;
 
+use super::cell::currency::{Sign, normalized_with_codes};
+use super::cell::decimal_mark::Notation;
 use super::cell::time::DateOrders;
 use super::cell::{
-    CellError, Parsed, is_none, is_one_of, money, normalized, number, shortened, trimmed, unguarded,
+    CellError, Parsed, is_none, is_one_of, normalized, number, shortened, trimmed, unguarded,
 };
 use super::file::{Cells, Grid, Guess, Oddity, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
@@ -79,6 +82,7 @@ pub(super) struct Table<'a> {
     /// Empty if each id is the text of its cell.
     pub(super) id_parts: Vec<IdPart>,
     pub(super) date_orders: DateOrders,
+    notation: Notation,
     /// The unread columns that have no values, or only prices of 0.
     pub(super) vacant_columns: Vec<u32>,
     /// The unread columns whose values are all currencies.
@@ -143,6 +147,7 @@ impl<'a> Table<'a> {
             suggestions: Vec::new(),
             id_parts: Vec::new(),
             date_orders: DateOrders::default(),
+            notation: Notation::Alone,
             vacant_columns: Vec::new(),
             currency_columns: Vec::new(),
             is_current_stock: options.mapping.current_stock,
@@ -156,8 +161,9 @@ impl<'a> Table<'a> {
         let is_time = |column: &&Column| column.meaning.field.measure() == Some(Measure::Time);
         let cells = table.columns.iter().filter(is_time).flat_map(|column| table.values(column.at));
         table.date_orders = DateOrders::of(options.date_order(), cells);
+        table.notation = table.find_notation();
 
-        let is_currency = |cell| money::codes_of(&normalized(cell)).is_some();
+        let is_currency = |cell| Sign::among_words(&normalized_with_codes(cell)).is_some();
         for heading in &table.headings {
             let at = heading.at;
             if !table.is_unread(at) {
@@ -353,15 +359,18 @@ impl<'a> Table<'a> {
 
     /// The text of a cell, or the text that `fill_down` takes from a cell above it.
     pub(super) fn text(&self, row: u32, at: u32) -> &'a str {
-        let reach = usize::from(self.fill_down.contains(&at)) * FILL_ROWS_MAX;
-        self.grid
-            .rows
-            .range(self.heading_row + 1..=row)
-            .rev()
-            .take(1 + reach)
-            .map(|(_, cells)| cells.at(at))
-            .find(|text| !text.is_empty())
-            .unwrap_or_default()
+        self.grid.at(self.source_row(row, at), at)
+    }
+
+    /// The row from which a cell has its text.
+    fn source_row(&self, row: u32, at: u32) -> u32 {
+        if !self.fill_down.contains(&at) {
+            return row;
+        }
+
+        let mut above =
+            self.grid.rows.range(self.heading_row + 1..=row).rev().take(1 + FILL_ROWS_MAX);
+        above.find(|(_, cells)| !cells.at(at).is_empty()).map_or(row, |(source, _)| *source)
     }
 
     /// The cells of a column, except those that are empty or say "none".
@@ -386,7 +395,10 @@ impl<'a> Table<'a> {
         };
         let assignment = |column: &Column| {
             let field = column.meaning.assigned.as_deref().unwrap_or(column.meaning.field.name());
-            format!("{field}={}", name(column.at))
+            // The unit `each` says that a letter in the heading is no factor.
+            let doubt = select::unanswered_factor(&self.heading(column.at).text, &column.meaning);
+            let unit = if doubt.is_some() { "(each)" } else { "" };
+            format!("{field}{unit}={}", name(column.at))
         };
 
         // Saving `quantity=Stock` would end the question about a column Flash sale stock, also if
@@ -419,6 +431,7 @@ impl<'a> Table<'a> {
         mapping.slots = self.slots();
         mapping.current_stock = self.is_current_stock;
         mapping.date_order = self.options.date_order();
+        mapping.decimal_mark = self.options.decimal_mark();
         mapping.encoding = self.options.encoding().map(str::to_owned);
         mapping.plan = self.options.plan().cloned();
 

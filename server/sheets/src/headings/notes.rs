@@ -13,9 +13,9 @@ use qiang_api::fields::{Field, Measure};
 
 use super::meaning::PUNCTUATION;
 use super::{Heading, Table};
-use crate::cell::money::Codes;
-use crate::cell::unit::{OTHER_UNITS, Unit, without_introduction};
-use crate::cell::{is_one_of, mentions, money, normalized, time};
+use crate::cell::currency::{self, Sign, normalized_with_codes};
+use crate::cell::unit::{OTHER_UNITS, Unit, with_letter_as_factor, without_introduction};
+use crate::cell::{is_one_of, mentions, normalized, time};
 use crate::preview::Row;
 
 /// Words that separate a unit from the rest of its sentence.
@@ -60,7 +60,7 @@ impl<'a> Applied<'a> {
             }
 
             let original = price["original_cents"].as_u64().unwrap_or(sale);
-            let minor_units = 10_u64.pow(money::decimals(currency));
+            let minor_units = 10_u64.pow(currency::decimals(currency));
             percentages.insert(sale * 100 / original.max(1));
             savings.insert(original.abs_diff(sale).saturating_mul(1000) / minor_units);
         }
@@ -84,9 +84,9 @@ impl<'a> Applied<'a> {
 
         // The first value stands for the column, but any row may have another currency.
         let values: HashSet<&str> = self.table.values(heading.at).collect();
-        let mut currencies = values.iter().filter_map(|value| money::codes_of(&normalized(value)));
-        note.is_some_and(|note| self.lacks(&note))
-            || currencies.any(|codes| self.lacks_currency(codes))
+        let mut signs =
+            values.iter().filter_map(|value| Sign::among_words(&normalized_with_codes(value)));
+        note.is_some_and(|note| self.lacks(&note)) || signs.any(|sign| self.lacks_currency(sign))
     }
 
     fn lacks_unit(&self, phrase: &str) -> bool {
@@ -98,6 +98,8 @@ impl<'a> Applied<'a> {
             return self.lacks_zone(None);
         }
 
+        let spelled_out = with_letter_as_factor(phrase);
+        let phrase = spelled_out.as_deref().unwrap_or(phrase);
         let mut money = Unit::default();
         let mut count = Unit::default();
         let is_money = money.add_word(Measure::Money, phrase);
@@ -113,12 +115,12 @@ impl<'a> Applied<'a> {
         is_one_of(phrase, OTHER_UNITS)
             || factor.is_some() && !factors.is_empty() && !factors.contains(&factor)
             || price.is_some_and(|unit| money.is_minor && !unit.is_minor)
-            || is_money && money.currencies.iter().any(|codes| self.lacks_currency(codes))
+            || is_money && money.currencies.iter().any(|sign| self.lacks_currency(sign))
     }
 
-    /// Whether a price that names no currency would get another one than these `codes`.
-    fn lacks_currency(&self, codes: Codes) -> bool {
-        self.implied_currencies.iter().any(|currency| !is_one_of(currency, codes))
+    /// Whether a price that names no currency would get another one than the sign can mean.
+    fn lacks_currency(&self, sign: &Sign) -> bool {
+        self.implied_currencies.iter().any(|currency| !sign.can_mean(currency))
     }
 
     /// Whether some times are read in the default zone, although a note states a different zone.
@@ -172,7 +174,7 @@ fn column_note(heading: &Heading, value: Option<&str>) -> Option<String> {
 
 /// Normalizes a note, and joins an offset such as +8 to the name of its time zone.
 fn normalized_note(note: &str) -> String {
-    normalized(note).replace(" +", "+").replace(" -", "-")
+    normalized_with_codes(note).replace(" +", "+").replace(" -", "-")
 }
 
 /// Splits a normalized note into the phrases that may each be a unit.

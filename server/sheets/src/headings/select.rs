@@ -7,9 +7,10 @@
 use qiang_api::fields::{Field, Measure};
 
 use super::mapping::{Assignment, is_same, matches};
-use super::meaning::{GENERIC, Meaning, PRODUCT_FACTS, PUNCTUATION};
+use super::meaning::{BRACKETS, GENERIC, Meaning, PRODUCT_FACTS, PUNCTUATION, doubtful_factor};
 use super::{Column, Heading, Result, SheetError, Table};
-use crate::cell::{Unit, Written, normalized};
+use crate::cell::currency::normalized_with_codes;
+use crate::cell::{Unit, Written};
 use crate::file::{column_letters, parse_cell_name};
 
 impl Table<'_> {
@@ -55,7 +56,7 @@ impl Table<'_> {
                 && !self.ignored.contains(&at)
                 && self.column(assignment.meaning.field).is_none()
             {
-                self.columns.push(assigned(self.heading(at), assignment));
+                self.columns.push(assigned_by_saved(self.heading(at), assignment));
             }
         }
 
@@ -267,9 +268,27 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     Column { at, meaning }
 }
 
+/// Like [`assigned`]. But a saved `quantity=Qty (k)` may rely on the letter as a factor, so that
+/// column stops the import until its assignment has a unit.
+fn assigned_by_saved(heading: &Heading, assignment: &Assignment) -> Column {
+    let mut column = assigned(heading, assignment);
+    if let Some(remark) = unanswered_factor(&heading.text, &column.meaning) {
+        column.meaning.unknown.push(remark);
+        column.meaning.assigned = None;
+    }
+    column
+}
+
+/// The heading's [`doubtful_factor`], unless the user has stated the column's unit.
+pub(super) fn unanswered_factor(heading: &str, meaning: &Meaning) -> Option<String> {
+    let has_unit = meaning.assigned.as_ref().is_some_and(|field| field.contains(BRACKETS));
+    let is_number = matches!(meaning.field.measure(), Some(Measure::Count | Measure::Money));
+    if is_number && !has_unit && !meaning.unit.scales() { doubtful_factor(heading) } else { None }
+}
+
 /// The unit that the recognised words of an unknown heading state.
 fn unit_in(heading: &str, measure: Measure) -> Unit {
-    let text = normalized(heading);
+    let text = normalized_with_codes(heading);
     let mut phrases = text.split(PUNCTUATION).map(str::trim);
     let name = phrases.next().unwrap_or_default();
 

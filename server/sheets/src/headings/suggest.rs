@@ -15,6 +15,7 @@ use qiang_api::fields::Field;
 use super::meaning::{BRACKETS, GENERIC, Meaning, PRODUCT_FACTS};
 use super::shop_headings::{CURRENT_STOCK, SHOP_HEADINGS, ShopHeadings};
 use super::{Heading, Table};
+use crate::cell::money::cents_in_any_currency as amount;
 use crate::cell::time::{DateOrder, DateOrders};
 use crate::cell::{Written, mentions, money, normalized, number};
 
@@ -70,9 +71,8 @@ impl Table<'_> {
 
     /// Whether a column of prices has only 0, which a shop's export has for "no special price".
     pub(super) fn has_only_zero_prices(&self, heading: &Heading) -> bool {
-        let name = normalized(&heading.text);
-        let is_price = PRICE_WORDS.split('|').any(|word| name.contains(word));
-        is_price && self.values(heading.at).all(|cell| amount(cell) == Some(0))
+        has_price_word(&normalized(&heading.text))
+            && self.values(heading.at).all(|cell| amount(cell) == Some(0))
     }
 
     /// Whether a field's column has the heading of a shop system, however it was chosen.
@@ -250,15 +250,12 @@ impl<'a> Search<'a> {
 
     fn is_price(&self, heading: &Heading) -> bool {
         let name = normalized(&heading.text);
-        let has_form = |cell: &str| {
-            let decimals = cell.trim().rsplit_once(['.', ',']);
-            money::codes_in(cell).is_some() || decimals.is_some_and(|(_, digits)| digits.len() == 2)
-        };
+        let has_sign = |cell: &str| money::signs_in(cell).iter().any(|sign| sign.can_set);
 
         !mentions(&name, OTHER_AMOUNTS)
             && self.may_be_price(heading.at)
             && self.mostly(heading.at, |cell| amount(cell).is_some())
-            && (mentions(&name, PRICE_WORDS) || self.mostly(heading.at, has_form))
+            && (has_price_word(&name) || self.mostly(heading.at, has_sign))
     }
 
     /// Rules out a cost, and a column of zeros.
@@ -362,10 +359,9 @@ fn is_period(cell: &str) -> bool {
     Written::period(cell).is_some()
 }
 
-/// An amount in minor units of whichever currency it names.
-fn amount(cell: &str) -> Option<u64> {
-    let currency = money::codes_in(cell).and_then(|codes| codes.split('|').next());
-    money::cents(cell, currency.unwrap_or(money::NO_CURRENCY)).ok()
+/// The word may be part of a longer one, as in `Aktionspreis`.
+fn has_price_word(name: &str) -> bool {
+    PRICE_WORDS.split('|').any(|word| name.contains(word))
 }
 
 /// Turns `UnitCost` into `Unit Cost`.

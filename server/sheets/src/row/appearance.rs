@@ -35,10 +35,14 @@ impl RowReader<'_> {
             let number = format!("{},{}", pair[0].1, pair[1].1);
             pair[0].0 + 1 == pair[1].0 && money::cents(&number, money::NO_CURRENCY).is_ok()
         };
-        if fields > width && (filled.iter().any(is_beyond) || filled.windows(2).any(is_split)) {
+        let has_commas = self.table.grid.separator == Some(b',');
+        if fields > width
+            && (filled.iter().any(is_beyond) || has_commas && filled.windows(2).any(is_split))
+        {
+            let separator = if has_commas { "a comma" } else { "the separator" };
             let detail = format!(
                 "the row has {fields} cells under {width} headings: put quotation marks around \
-                 values that contain a comma"
+                 values that contain {separator}"
             );
             self.row.refuse("extra_cells", &detail);
         }
@@ -77,7 +81,7 @@ impl RowReader<'_> {
         let is_unclear = match &style.shown {
             shown if measure == Measure::Time || *shown == Shown::Value => false,
             // The money parser refuses a currency sign in a column of cents.
-            Shown::Text(text) if unit.is_minor && money::codes_in(text).is_some() => false,
+            Shown::Text(text) if unit.is_minor && !money::signs_in(text).is_empty() => false,
             // The heading may state a scale, such as 分 (cents) or 万 (10,000). A sign or unit that
             // the number format adds must not override that scale.
             Shown::Text(text) => {

@@ -6,65 +6,116 @@ use qiang_api::fields::Field;
 
 use super::RowReader;
 use super::times::Schedule;
-use crate::cell::money::{self, codes_of, only_code, signs_in};
-use crate::cell::{CellError, is_one_of, normalized};
-
-/// The currencies besides GBP that are written with `£`.
-const OTHER_POUNDS: &str = "EGP|FKP|GIP|LBP|SDG|SHP|SSP|SYP";
+use crate::cell::currency::{self, Sign, common_codes, is_iso, set_by};
+use crate::cell::money::signs_in;
+use crate::cell::{CellError, narrowed};
 
 impl RowReader<'_> {
     /// The row's currency. Refuses the row if nothing states one.
     pub(super) fn currency(&mut self, schedule: &Schedule) -> Option<String> {
+        let cell = self.given(Field::Currency).map(|(cell, _)| narrowed(cell));
+
+        // An export has a shop's own code as it is stored, even one such as RMB.
+        let may_be_own = self.table.is_export && cell.as_ref().is_some_and(|code| !is_iso(code));
+        if may_be_own && self.sale_currency(schedule) == cell {
+            return cell;
+        }
+
         // A currency cell with a sign such as `¥` only narrows the choice, as that sign does in a
         // price.
-        let cell = self.given(Field::Currency).map(|(cell, _)| cell);
-        let cell_sign = cell.and_then(|cell| codes_of(&normalized(cell)));
-        if cell.is_some() && cell_sign.is_none_or(|sign| only_code(&[sign]).is_some()) {
-            return self.read(Field::Currency, |cell, _| money::currency(cell));
-        }
+        let sign = cell.as_deref().and_then(Sign::of).filter(|sign| !sign.is_unambiguous());
+        let (field, code) = if cell.is_some() && sign.is_none() {
+            (Field::Currency, self.read(Field::Currency, |cell, _| currency::code(cell))?)
+        } else {
+            (Field::Price, self.currency_of_price(sign, schedule)?)
+        };
 
+        if let Err(error) = currency::check_new(&code)
+            && self.sale_currency(schedule).as_ref() != Some(&code)
+        {
+            self.refuse(field, &error);
+            return None;
+        }
+        Some(code)
+    }
+
+    /// The currency of a row whose currency cell has at most a sign.
+    fn currency_of_price(
+        &mut self,
+        cell_sign: Option<&'static Sign>,
+        schedule: &Schedule,
+    ) -> Option<String> {
         let (price, unit) = self.given(Field::Price)?;
-        let users_currency = self.table.options.currency.as_deref();
         let mut signs = signs_in(price);
         signs.extend(cell_sign);
-        let in_cells = only_code(&signs);
+        let in_cells = set_by(&signs);
         signs.extend(&unit.currencies);
 
-        if let Some(code) = in_cells.or_else(|| only_code(&signs)) {
-            if let Some(pound) = users_currency.filter(|other| is_one_of(other, OTHER_POUNDS))
-                && code == "GBP"
-                && !price.contains(code)
-            {
-                let reason = format!("may be in GBP or in {pound}: remove the £, or write GBP");
-                self.refuse(Field::Price, &CellError::new("unclear_currency", reason));
-                return None;
-            }
+        if let Some(code) = set_by(&signs).or(in_cells) {
             self.row.has_implied_currency = in_cells.is_none() && unit.has_mapped_currency;
-            return Some(code.to_owned());
+            return Some(self.meant_currency(code, &signs, schedule));
         }
 
-        // An original price in another currency than the user's is refused when it is read.
-        if let Some((original, unit)) = self.given(Field::OriginalPrice) {
-            signs.extend(signs_in(original));
-            signs.extend(&unit.currencies);
-        }
         self.row.has_implied_currency = true;
-        let stated = users_currency.or_else(|| only_code(&signs)).map(str::to_owned);
-        let implied = stated.or_else(|| self.sale_currency(schedule));
-        let (field, reason) = match implied {
-            Some(code) if cell_sign.is_none_or(|sign| is_one_of(&code, sign)) => return Some(code),
-            Some(code) => (Field::Currency, format!("is not {code}: write the currency's code")),
-            None => (Field::Price, "does not say which currency it is in".to_owned()),
+        let fits = |code: &String| signs.iter().all(|sign| sign.can_mean(code));
+        let stated = self.table.options.currency.clone();
+
+        // An original price in another currency than the user's is refused when it is read.
+        let stated = stated.or_else(|| self.currency_of_original_price(&signs, schedule));
+        if stated.as_ref().is_some_and(fits) {
+            return stated;
+        }
+
+        let (field, reason) = match self.sale_currency(schedule) {
+            Some(code) if fits(&code) => return Some(code),
+            current => match stated.or(current) {
+                Some(code) if cell_sign.is_none_or(|sign| sign.can_mean(&code)) => {
+                    // The price is refused when it is read, with the sign that does not fit.
+                    return Some(code);
+                }
+                Some(code) => {
+                    (Field::Currency, format!("is not {code}: write the currency's code"))
+                }
+                None => (Field::Price, "does not say which currency it is in".to_owned()),
+            },
         };
         self.refuse(field, &CellError::new("unclear_currency", reason));
         None
     }
 
+    fn currency_of_original_price(
+        &mut self,
+        price_signs: &[&'static Sign],
+        schedule: &Schedule,
+    ) -> Option<String> {
+        let (original, unit) = self.given(Field::OriginalPrice)?;
+        let signs = [price_signs, &signs_in(original), &unit.currencies].concat();
+        Some(self.meant_currency(set_by(&signs)?, &signs, schedule))
+    }
+
+    /// The `usual` currency of the signs, unless they can also mean the user's or the sale's. For
+    /// example, `£` is also the sign of EGP.
+    fn meant_currency(&mut self, usual: &str, signs: &[&Sign], schedule: &Schedule) -> String {
+        let options = self.table.options;
+        let codes = common_codes(signs);
+        let fits = |code: &String| codes.contains(&code.as_str());
+
+        let mut meant = options.currency.clone().filter(fits);
+        if meant.is_none() && codes.len() > 1 && options.updates() {
+            meant = self.sale_currency(schedule).filter(fits);
+        }
+
+        let meant = meant.unwrap_or_else(|| usual.to_owned());
+        self.row.has_implied_currency |= meant != usual;
+        self.row.currencies_of_signs = codes;
+        meant
+    }
+
     /// Whether a cell names the currency that the row's price has got.
     pub(super) fn has_currency(&self, cell: &str) -> bool {
         let currency = self.promotion["price"]["currency"].as_str();
-        let codes = codes_of(&normalized(cell));
-        currency.zip(codes).is_some_and(|(currency, codes)| is_one_of(currency, codes))
+        let sign = Sign::of(&narrowed(cell));
+        currency.zip(sign).is_some_and(|(currency, sign)| sign.can_mean(currency))
     }
 
     /// The currency of the sale that the row corrects. Of several slots, that is the next one.

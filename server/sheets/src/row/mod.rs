@@ -23,6 +23,7 @@ use qiang_engine::limits::QUANTITY_MAX;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::cell::decimal_mark::Notation;
 use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
@@ -195,7 +196,8 @@ impl<'a> RowReader<'a> {
 
     fn quantity(&mut self) -> Option<u64> {
         self.require(Field::Quantity, "the quantity");
-        let parse = |cell: &str, unit: &Unit| number::count(cell, unit, 0..=QUANTITY_MAX);
+        let notation = self.notation(Field::Quantity);
+        let parse = |cell: &str, unit: &Unit| number::count(cell, unit, notation, 0..=QUANTITY_MAX);
         self.read(Field::Quantity, parse)
     }
 
@@ -252,6 +254,10 @@ impl<'a> RowReader<'a> {
             Shown::Text(shown) if is_number(column.meaning.field) => shown,
             _ => self.table.text(self.row.number, column.at),
         }
+    }
+
+    fn notation(&self, field: Field) -> Notation {
+        self.table.notation_of(self.row.number, field)
     }
 
     /// Parses the cell of a field, if it is given. An error is recorded as a problem of the row.

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::RowReader;
 use super::times::Schedule;
 use crate::Warning;
+use crate::cell::decimal_mark::Notation;
 use crate::cell::number::{count, duration, limit};
 use crate::cell::{self, COMMAS, CellError, Parsed, Unit, money, trimmed};
 
@@ -35,8 +36,9 @@ impl RowReader<'_> {
         };
 
         for field in both {
-            let mut cents =
-                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency));
+            let notation = self.notation(field);
+            let mut cents = self
+                .read(field, |cell, unit| money::cents_in_column(cell, unit, notation, &currency));
             if field == Field::OriginalPrice && cents == Some(0) {
                 let literal = ("/price/original_cents", cents.take().into());
                 self.row.literal_terms.push(literal);
@@ -50,17 +52,20 @@ impl RowReader<'_> {
     pub(super) fn other_terms(&mut self) {
         let declared = self.table.options.channels.as_deref();
         for &field in Field::ALL.iter().filter(|field| **field != Field::Quantity) {
+            let notation = self.notation(field);
             match field.spec().form {
                 Form::Title => self.term(field, |cell, _| cell::title(cell)),
                 Form::Channels => self.term(field, |cell, _| cell::channels(cell, declared)),
                 Form::Limit(scopes) => self.limit(field, scopes),
                 Form::Count(min, max) | Form::Code(min, max) => {
-                    self.term(field, |cell, unit| count(cell, unit, min..=max));
+                    self.term(field, |cell, unit| count(cell, unit, notation, min..=max));
                 }
-                Form::Duration(max) => self.term(field, |cell, unit| duration(cell, unit, max)),
+                Form::Duration(max) => {
+                    self.term(field, |cell, unit| duration(cell, unit, notation, max));
+                }
                 Form::Ids(max) if field == Field::Skus => self.skus(max),
                 Form::Ids(max) => self.term(field, |cell, _| cell::ids(cell, max)),
-                Form::KeyLimits => self.term(field, key_limits),
+                Form::KeyLimits => self.term(field, |cell, unit| key_limits(cell, unit, notation)),
                 Form::YesOrNo => self.term(field, |cell, _| yes_or_no(cell)),
                 Form::Id | Form::Time | Form::Zone | Form::Money | Form::Currency => {}
             }
@@ -93,7 +98,8 @@ impl RowReader<'_> {
     /// Shop systems write 0 for no limit. In other files, 0 may be meant to stop the sale.
     fn limit(&mut self, field: Field, scopes: &str) {
         let table = self.table;
-        self.term(field, |cell, unit| match limit(cell, unit, scopes) {
+        let notation = self.notation(field);
+        self.term(field, |cell, unit| match limit(cell, unit, notation, scopes) {
             Err(error) if error.code == "zero_limit" && table.has_shop_heading(field) => Ok(None),
             units => units.map(Some),
         });
@@ -133,7 +139,7 @@ fn yes_or_no(cell: &str) -> Parsed<bool> {
 }
 
 /// Parses a list such as `card=1, device=2`.
-fn key_limits(cell: &str, unit: &Unit) -> Parsed<Value> {
+fn key_limits(cell: &str, unit: &Unit, notation: Notation) -> Parsed<Value> {
     let reason = "is not a list of different keys with their limits, such as card=1, device=2";
     let invalid = || CellError::new("not_key_limits", reason);
 
@@ -141,7 +147,7 @@ fn key_limits(cell: &str, unit: &Unit) -> Parsed<Value> {
     let mut limits = Map::new();
     for pair in list.split(COMMAS).filter(|pair| !trimmed(pair).is_empty()) {
         let (name, units) = pair.split_once(['=', '＝', ':', '：']).ok_or_else(invalid)?;
-        let units = json!(count(units, unit, 1..=QUANTITY_MAX)?);
+        let units = json!(count(units, unit, notation, 1..=QUANTITY_MAX)?);
         if limits.insert(trimmed(name).to_owned(), units).is_some() {
             return Err(invalid());
         }

@@ -3,12 +3,14 @@
 use super::*;
 
 /// Reads a file whose lines are separated by `|`, with `currency` as the user's currency. The
-/// promotion `old` exists, and is in TWD. Returns each row's currency, with `?` if the row does not
-/// name it, or else `refused` or `stops`.
+/// promotion `old` exists in TWD, `cairo` in EGP, and `points` and `yuan` in a shop's own codes.
+/// Returns each row's currency, with `?` if the row does not name it, or else `refused` or `stops`.
 fn currencies(currency: &str, file: &str) -> String {
     let currency = (!currency.is_empty()).then(|| currency.to_owned());
-    let existing = HashMap::from([("old".to_owned(), json!({"price": {"currency": "TWD"}}))]);
-    let options = SheetOptions { currency, existing, ..options(&[]) };
+    let existing = [("old", "TWD"), ("cairo", "EGP"), ("points", "PTS"), ("yuan", "RMB")]
+        .map(|(id, code)| (id.to_owned(), json!({"price": {"currency": code}})))
+        .into();
+    let options = SheetOptions { currency, existing, update: true, ..options(&[]) };
     let Ok(sheet) = sheet_with(file.replace('|', "\n"), &options) else {
         return "stops".to_owned();
     };
@@ -42,7 +44,7 @@ fn a_cell_or_an_unambiguous_sign_or_heading_names_a_currency() {
         ("", "id,qty,price,original price (日元)|a,5,8,9|b,5,¥8,9|c,5,€8,", "JPY? JPY? EUR"),
     ]);
 
-    let price = |cell| first(&format!("id;qty;price\na;5;{cell}"), &[])["price"].clone();
+    let price = |cell| first(&format!("id,qty,price\na,5,\"{cell}\""), &[])["price"].clone();
     assert_eq!(price("690,00 ₽"), json!({"promotion_cents": 69_000, "currency": "RUB"}));
     assert_eq!(price("6,300원"), json!({"promotion_cents": 6300, "currency": "KRW"}));
 }
@@ -66,7 +68,56 @@ fn a_sign_that_may_not_be_the_sale_prices_currency_does_not_overrule_the_user() 
     check(&[
         ("CHF", "id,qty,price,list price (EUR)|a,5,9,20|b,5,€9,20", "refused EUR"),
         ("USD", "id,qty,price,list price|a,5,9,€20", "refused"),
-        ("EGP", "id,qty,price|a,5,£99|b,5,99 GBP|c,5,99", "refused GBP EGP?"),
+        ("EGP", "id,qty,price|a,5,£99|b,5,99 GBP|c,5,99", "EGP? GBP EGP?"),
+        ("EGP", "id,qty,price,currency|a,5,99,£", "EGP?"),
+        ("BYN", "id,qty,price|a,5,9 руб.|b,5,9 ₽", "BYN? RUB"),
+        ("", "id,qty,price|a,5,£9|cairo,5,£9|old,5,£9|b,5,9 руб.", "GBP EGP? GBP RUB"),
+        ("", "id,qty,price,list price|cairo,5,9,£20", "EGP?"),
+        ("", "id,qty,price (EGP)|a,5,£9", "EGP"),
+    ]);
+
+    let pounds = SheetOptions { currency: Some("GBP".to_owned()), ..options(&[]) };
+    for (old, outcome) in [("EGP", Outcome::Refused), ("USD", Outcome::Changed)] {
+        let mut row = sheet_with("id,qty,price\na,5,£9", &pounds).unwrap().rows.remove(0);
+        let change = json!({"field": "price.currency", "old": old, "new": "GBP"});
+        row.record(Outcome::Changed, vec![change], Timestamp::MIN);
+        assert_eq!(row.outcome, outcome, "{old}");
+    }
+}
+
+#[test]
+fn a_code_in_capitals_sets_a_currency_and_a_local_sign_only_confirms_one() {
+    check(&[
+        ("", "id,qty,price|a,5,990 HUF|b,5,990 huf|c,5,9 zł|d,5,9 usd", "HUF refused refused USD"),
+        ("GBP", "id,qty,price|a,5,99p|b,5,9 kr|c,5,£.99", "refused refused refused"),
+        ("ZAR", "id,qty,price|a,5,R 99|b,5,R.99", "ZAR? refused"),
+        ("MMK", "id,qty,price|a,5,12 K|b,5,12k", "MMK? refused"),
+        ("", "id,qty,price|cairo,5,9 LE", "EGP?"),
+        ("SEK", "id,qty,price,currency|a,5,9,kr|b,5,9,zł|c,5,9,huf", "SEK? refused HUF"),
+        ("EUR", "id,qty,price (HUF)|a,5,9", "HUF"),
+        ("EUR", "id,qty,price (MAD)|a,5,9", "MAD"),
+        ("EUR", "id,qty,price (per cup)|a,5,9", "EUR?"),
+        ("EUR", "ALL PRICES|ID,QTY,PRICE (PER CUP),SIZE,REGION|a,5,9,L,ALL", "EUR?"),
+        ("PLN", "Prices in zł|id,qty,price (zł)|a,5,9", "PLN?"),
+        ("EUR", "id,qty,price (zł)|a,5,9", "refused"),
+        ("EUR", "Prices in zł|id,qty,price|a,5,9", "stops"),
+        ("EUR", "Prices in HUF|id,qty,price|a,5,9", "stops"),
+    ]);
+
+    let strict = SheetOptions { currency: Some("HUF".to_owned()), strict: true, ..options(&[]) };
+    let read = sheet_with("id,qty,price (Ft)\na,5,990", &strict).unwrap();
+    assert_eq!(read.rows[0].outcome, Outcome::Valid);
+}
+
+#[test]
+fn only_a_sale_that_has_it_gets_a_currency_that_iso_4217_lacks() {
+    let export = "id,qty,price,currency,added,remaining";
+    check(&[
+        ("", "id,qty,price,currency|a,5,9,Won|b,5,9,JYP|old,5,9,NTD", "refused refused refused"),
+        ("KRW", "id,qty,price,currency|a,5,9,Won", "KRW?"),
+        ("PTS", "id,qty,price|a,5,9|points,5,9 PTS", "refused PTS?"),
+        ("", "id,qty,price,currency|points,5,9,PTS|a,5,9,PTS", "PTS refused"),
+        ("", &format!("{export}|points,5,9,PTS,0,5|yuan,5,9,RMB,0,5"), "PTS RMB"),
     ]);
 }
 
@@ -83,7 +134,11 @@ fn a_currency_in_a_mapping_is_not_the_rows_own() {
 fn a_refused_price_names_its_cause() {
     let row =
         |cell: &str| sheet(format!("id,qty,price\na,5,{cell}\n"), &[]).unwrap().rows.remove(0);
-    for (cell, words) in [("99 zł", "\"zł\" is not a known"), ("$9", "or TWD, not in CNY")] {
+    for (cell, words) in [
+        ("99 coins", "\"coins\" is not a known"),
+        ("99 zł", "not one of CNY, but of PLN"),
+        ("$9", "with the sign $, not in CNY"),
+    ] {
         let problems = row(cell).problems;
         assert!(problems[0].detail.contains(words), "{problems:?}");
     }

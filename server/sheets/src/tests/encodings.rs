@@ -1,6 +1,6 @@
 //! Text without a byte-order mark. A wrong guess of its encoding never reaches an id.
 
-use encoding_rs::{GBK, SHIFT_JIS, WINDOWS_1252};
+use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, WINDOWS_1252};
 
 use super::*;
 
@@ -16,6 +16,22 @@ fn a_local_code_page_is_read_and_named_as_a_guess() {
         assert_eq!(read.rows[0].term("title"), title);
         assert_eq!(read.guessed_encoding, Some(Guess(encoding.name())));
         assert_eq!(sheet(text, &[]).unwrap().guessed_encoding, None);
+    }
+}
+
+#[test]
+fn a_code_page_of_windows_can_be_stated_by_its_number() {
+    for (name, encoding, title) in [
+        ("cp932", SHIFT_JIS, "炊飯器"),
+        ("cp936", GBK, "电饭煲"),
+        ("CP949", EUC_KR, "밥솥"),
+        ("cp950", BIG5, "電鍋"),
+    ] {
+        let mut stated = options(&[]);
+        stated.mapping.encoding = Some(name.to_owned());
+        let text = format!("id,qty,title\na,1,{title}\n");
+        let read = sheet_with(encoding.encode(&text).0, &stated).unwrap();
+        assert_eq!(read.rows[0].term("title"), title);
     }
 }
 

@@ -122,6 +122,20 @@ fn a_cell_is_read_as_it_is_shown_or_is_refused() {
 }
 
 #[test]
+fn a_numeric_cell_needs_no_decimal_mark_and_proves_none() {
+    let text = |text| format!(r#"<c t="inlineStr"><is><t>{text}</t></is></c>"#);
+    let table = |quantity: &str, price: &str| data(&format!("id|qty|price\na|{quantity}|{price}"));
+    assert_eq!(first(&table("1.125@3", "9,90")), json!([11_250, 990]));
+    assert_eq!(first(&table(&text("12.000"), "9.9")), "B2 unclear_number");
+
+    let mut options = super::options(&[]);
+    options.mapping.decimal_mark = Some(super::DecimalMark::Comma);
+    let read = super::sheet_with(alone(&table(&text("12.000"), "9.9")), &options).unwrap();
+    assert_eq!(read.rows[0].term("quantity"), 12_000);
+    assert_eq!(read.rows[0].term("price")["promotion_cents"], 990);
+}
+
+#[test]
 fn hidden_decimals_and_a_date_marked_as_utc_get_a_warning() {
     let date = r#"<c t="d"><v>2127-11-11T20:00:00.000Z</v></c>"#;
     let sheet = data(&format!("id|qty|limit|start|原价|活动价\na|2|1|{date}|99|49.4@5"));

@@ -7,6 +7,7 @@ mod encodings;
 mod formatting;
 mod mappings;
 mod notes;
+mod numbers;
 mod plans;
 mod questions;
 mod schedules;
@@ -134,7 +135,10 @@ fn warnings(file: impl AsRef<[u8]>) -> Vec<warnings::Warning> {
 fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
     let quantities = [
         ("id,数量（万支）\na,2", json!(20_000)),
-        ("id,Qty (k)\na,2", json!(2000)),
+        ("id,Qty (k)\na,2", json!("B1")),
+        ("id,Qty (W)\na,2", json!("B1")),
+        ("id,数量（w件）\na,2", json!("B1")),
+        ("id,Qty (w magazynie)\na,2", json!(2)),
         ("id,Qty ('000s)\na,2", json!(2000)),
         ("id,数量 in thousands\na,2", json!(2000)),
         ("id,数量（百件，必填）\na,2", json!(200)),
@@ -149,7 +153,9 @@ fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
         ("id,qty,原价（元/件）,活动价（含税，保留两位小数）\na,1,99,49", json!(4900)),
         ("id,qty,List price,Sale price %\na,1,99,49", json!("D1")),
         ("id,qty,原价,活动价（折）\na,1,99,8", json!("D1")),
-        ("id,qty,原价（美分）,活动价（zł）\na,1,99,49", json!("C1 D1")),
+        ("id,qty,原价（美分）,活动价（₿）\na,1,99,49", json!("C1 D1")),
+        ("id,qty,Sale price (w/ VAT)\na,1,49", json!(4900)),
+        ("id,qty,Sale price (k€)\na,1,49", json!("C1")),
     ];
     check("/price/promotion_cents", &prices);
     check("/price/currency", &[("id,qty,List price (RM),Sale price (RM)\na,1,9,4", json!("MYR"))]);
@@ -284,6 +290,24 @@ fn a_mapping_resolves_what_is_not_understood() {
     for flag in ["quantity", "quantity=", "colour=B", "quantity(打)=B"] {
         assert!(Assignment::parse(flag).is_err(), "{flag}");
     }
+}
+
+#[test]
+fn only_the_user_makes_a_letter_in_a_heading_a_factor() {
+    assert_eq!(first("id,Ilość w magazynie\na,50", &["quantity=B"])["quantity"], 50);
+    assert_eq!(first("Quantities in k\nid,qty\na,50", &[]), "A1");
+
+    let file = "id,Qty (k)\na,50";
+    let with_saved = |saved| sheet_with(file, &SheetOptions { saved, ..options(&[]) });
+    for (flag, quantity) in [("quantity=B", 50), ("quantity(k)=B", 50_000)] {
+        let read = sheet(file, &[flag]).unwrap();
+        assert_eq!(read.rows[0].term("quantity"), quantity);
+        assert_eq!(with_saved(read.mapping).unwrap().rows[0].term("quantity"), quantity);
+    }
+
+    let columns = vec!["quantity=Qty (k)".to_owned()];
+    let unanswered = with_saved(Mapping { columns, ..Mapping::default() });
+    assert!(matches!(unanswered, Err(SheetError::MappingNeeded(_))));
 }
 
 #[test]

@@ -78,7 +78,10 @@ fn future_dates_suggest_a_start_and_an_end() {
 #[test]
 fn a_price_that_only_its_values_suggest_is_never_accepted() {
     for (columns, expected) in [
-        ("X,Y\na,5,99.00,49.00", "C=original_price? D=promotion_price?"),
+        ("X,Y\na,5,€99.00,€49.00", "C=original_price? D=promotion_price?"),
+        ("X,Y\na,5,99.00,49.00", ""),
+        ("Precio,Peso (kg),Volumen\na,5,120.50,0.45,2 L", "C=promotion_price?"),
+        ("Price,Wochenpreis\na,5,99,49", "D=promotion_price?"),
         ("Price,Our price\na,5,99,49", "D=promotion_price?"),
         ("Sale price,Shelf price\na,5,49,99", "D=original_price?"),
         ("Sale price,Net price\na,5,49,20", ""),

@@ -20,7 +20,7 @@ use qiang_programs::client::url::url_encode;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_sheets as sheets;
-use qiang_sheets::cell::{money, time};
+use qiang_sheets::cell::{currency, time};
 use qiang_sheets::file::{FileBounds, has_json_lines};
 use qiang_sheets::plan::Planned;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
@@ -65,7 +65,7 @@ pub(crate) struct ImportArgs {
     #[arg(value_parser = |text: &str| time::zone(text).map(|_| text.to_owned()))]
     time_zone: Option<String>,
     /// Currency for prices that do not name one; it never changes the currency of a promotion
-    #[arg(long, value_name = "CODE", value_parser = money::currency)]
+    #[arg(long, value_name = "CODE", value_parser = currency::code)]
     currency: Option<String>,
     /// The sheet to import, if a workbook has several with promotions
     #[arg(long, value_name = "NAME")]
@@ -293,7 +293,7 @@ impl ImportArgs {
             .currency
             .as_ref()
             .or(saved.currency.as_ref())
-            .map(|text| money::currency(text))
+            .map(|text| currency::code(text))
             .transpose();
 
         Ok(SheetOptions {

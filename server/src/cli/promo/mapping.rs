@@ -7,6 +7,7 @@ use qiang_api::fields::Field;
 use qiang_engine::ids::PlanName;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
+use qiang_sheets::cell::decimal_mark::DecimalMark;
 use qiang_sheets::cell::time::DateOrder;
 use qiang_sheets::file::decode;
 use qiang_sheets::{Assignment, Mapping, SlotQuantity};
@@ -61,6 +62,9 @@ pub(super) struct MappingArgs {
     /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it
     #[arg(long, value_name = "mdy|dmy")]
     date_order: Option<DateOrder>,
+    /// Whether a point or a comma marks the decimals in 1.200, if no other number in the file shows it
+    #[arg(long, value_name = "point|comma")]
+    decimal_mark: Option<DecimalMark>,
     /// The encoding of a text file without a byte-order mark, such as gbk or windows-1252
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
@@ -90,6 +94,7 @@ impl MappingArgs {
             slots: self.slots,
             current_stock: self.current_stock,
             date_order: self.date_order,
+            decimal_mark: self.decimal_mark,
             encoding: self.encoding.clone(),
             plan: self.plan.clone(),
             ..Mapping::default()

@@ -12,7 +12,7 @@ use qiang_engine::limits::SKUS_MAX;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::time_of;
-use qiang_sheets::cell::{COMMAS, ids, money};
+use qiang_sheets::cell::{COMMAS, currency, ids, money};
 use qiang_sheets::questions::{DURATIONS, PLAUSIBLE_MS_MIN};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ pub(super) struct TermsArgs {
     #[arg(long, value_name = "AMOUNT")]
     original_price: Option<String>,
     /// ISO 4217 currency code; needed unless the price names one, or the promotion has one
-    #[arg(long, value_name = "CODE", requires = "prices", value_parser = money::currency)]
+    #[arg(long, value_name = "CODE", requires = "prices", value_parser = currency::code)]
     currency: Option<String>,
 }
 
@@ -113,14 +113,19 @@ impl TermsArgs {
             return Ok(None);
         }
 
+        let current = before["currency"].as_str();
         let named = [&self.price, &self.original_price]
             .into_iter()
-            .find_map(|amount| money::currency_in(amount.as_deref()?));
-        let Some(currency) = self.currency.as_deref().or(named).or(before["currency"].as_str())
-        else {
+            .find_map(|amount| money::currency_in(amount.as_deref()?, current));
+        let Some(currency) = self.currency.as_deref().or(named).or(current) else {
             let reason = "the price has no currency: add --currency with a code such as USD";
             return Err(Failure::Usage(reason.to_owned()));
         };
+
+        if current != Some(currency) {
+            currency::check_new(currency)
+                .map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
+        }
 
         let cents = |flag: &str, amount: Option<&str>| {
             let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));

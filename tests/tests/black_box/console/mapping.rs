@@ -60,6 +60,12 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .press("忽略 A1：单位：打")
         .sees("1 个待创建")
         .sees("以下列不会导入：核定库存");
+
+    page.upload("beans.csv", b"SKU;Qty\nbeans;1.200\n")
+        .sees("有些数字有歧义")
+        .press("逗号，如 1.234,50")
+        .sees("1 个待创建")
+        .sees("1,200");
 }
 
 #[test]

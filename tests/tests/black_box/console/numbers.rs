@@ -17,6 +17,7 @@ fn a_form_saves_the_number_that_was_meant_or_says_why_not() {
     the_wheel_changes_no_field(&page);
     amounts_are_read_in_their_currency(&page, &node);
     counts_and_durations_are_read(&page, &node);
+    a_sale_in_a_shops_own_currency_can_be_corrected(&page, &node);
     the_other_forms_read_numbers_in_chinese_too(&page, &node);
 }
 
@@ -54,6 +55,7 @@ fn amounts_are_read_in_their_currency(page: &Browser, node: &Node) {
         ("CNY", "1e3", "“1e3” is not a number"),
         ("CNY", "10²", "“10²” is not a number"),
         ("CNY", "-0.5", "Sale price: Enter at least 0."),
+        ("JYP", "990", "Currency: Enter a three-letter code from ISO 4217"),
         ("JPY", "9,90", "JPY allows 0 decimal places"),
     ] {
         enter(currency, typed).sees(shown);
@@ -93,6 +95,18 @@ fn counts_and_durations_are_read(page: &Browser, node: &Node) {
     assert_eq!(saved["payment_timeout_ms"], 67_500);
 
     page.press("Adjust stock").fill("Adjust by", "1,000").press("Adjust").sees("Remaining 1,100");
+}
+
+fn a_sale_in_a_shops_own_currency_can_be_corrected(page: &Browser, node: &Node) {
+    let tea = node.promotion_by_id("tea");
+    tea.patch(
+        &json!({"price": {"promotion_cents": 500, "original_cents": 900, "currency": "PTS"}}),
+    )
+    .expect(200);
+
+    page.reload().press("Edit").fill("Sale price", "4").press("Save");
+    page.press(CONFIRMATION).press("Save").sees("Changes to tea saved");
+    assert_eq!(tea.view()["price"]["promotion_cents"], 400);
 }
 
 fn the_other_forms_read_numbers_in_chinese_too(page: &Browser, node: &Node) {

@@ -33,6 +33,21 @@ fn the_command_names_what_it_does_not_understand_and_flags_resolve_it() {
 }
 
 #[test]
+fn the_command_and_the_route_take_the_decimal_mark() {
+    const GERMAN: &str = "id;qty\na;1.200\n";
+    let node = Node::start();
+    let with = |mark| node.post_text(&format!("/v1/sheets/preview?decimal_mark={mark}"), GERMAN);
+    assert_eq!(rows(&with("comma")), json!([[2, {"promotion_id": "a", "quantity": 1200}]]));
+    with("dot").invalid_field("decimal_mark");
+
+    let file = saved(&node, GERMAN);
+    node.cli(&["promo", "import", &file]).fails_naming(1, &["--decimal-mark comma"]);
+    node.cli(&["promo", "import", &file, "--decimal-mark", "comma"])
+        .fails_naming(0, &["1 created"]);
+    assert_eq!(node.promotion_by_id("a").view()["quantity"], 1200);
+}
+
+#[test]
 fn the_route_reports_every_column_and_accepts_repeated_parameters() {
     let node = Node::start();
     let refusal = preview(&node, FILE).refused(400, "mapping_needed");

@@ -14,7 +14,7 @@ const PAGE: &str = "index.html";
 pub static FILES: &[(&str, &str)] = embedded![
     "index.html" "style.css" "icon.svg" "main.js" "frame.js"
     "texts/en.js" "texts/fields.js" "texts/findings.js" "texts/language.js" "texts/zh.js"
-    "base/access.js"
+    "base/access.js" "base/currencies.js"
     "base/api.js" "base/dom.js" "base/format.js" "base/place.js" "base/time.js"
     "parts/dialog.js" "parts/download.js" "parts/fields.js" "parts/parts.js" "parts/rate.js"
     "parts/numbers.js" "parts/refusal.js" "parts/token.js"

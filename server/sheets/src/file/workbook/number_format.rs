@@ -13,7 +13,8 @@ const CODE_BYTES_MAX: usize = 1024;
 
 /// A format can divide a number and add a suffix that compensates for it: `#,##0,"k"` shows 5000 as
 /// 5k. Each entry is a power of ten and the suffixes that stand for it.
-const SCALES: [(usize, [&str; 2]); 3] = [(3, ["k", "千"]), (4, ["w", "万"]), (6, ["m", "百万"])];
+const SCALES: [(usize, [&str; 3]); 3] =
+    [(3, ["k", "K", "千"]), (4, ["w", "W", "万"]), (6, ["m", "M", "百万"])];
 
 /// The format code for a built-in format id. The code is simplified: it keeps only the parts that
 /// round a number or change its meaning.
@@ -47,9 +48,11 @@ pub(super) fn has_hours(code: &str) -> bool {
     Section::parse(&mut simplified(code).chars()).has_hours
 }
 
+/// Replaces the names of the general format. The other letters keep their case, because that of a
+/// currency's sign or code matters.
 fn simplified(code: &str) -> String {
-    let code = code.to_lowercase().replace("general", "@");
-    code.replace("g/通用格式", "@")
+    let names = ["General", "general", "GENERAL", "G/通用格式", "g/通用格式"];
+    names.into_iter().fold(code.to_owned(), |code, name| code.replace(name, "@"))
 }
 
 /// How the format `code` shows a number, and whether it hides some decimals.
@@ -62,7 +65,7 @@ pub(super) fn show(code: &str, number: f64) -> (Shown, bool) {
     let mut chars = code.chars();
     // The format is ignored for zero and negative numbers, which have their own checks and
     // warnings.
-    while number > 0.0 && !chars.as_str().is_empty() && !mentions(&code, "0e+|?/") {
+    while number > 0.0 && !chars.as_str().is_empty() && !mentions(&code, "0e+|0E+|?/") {
         let section = Section::parse(&mut chars);
         if section.applies_to(number) {
             return section.show(&number_text(number), number);
@@ -119,8 +122,8 @@ impl Section {
                 ',' => section.trailing_commas += 1,
                 c => {
                     section.is_percent |= c == '%';
-                    section.is_time |= "ymdhs".contains(c);
-                    section.has_hours |= c == 'h';
+                    section.is_time |= "ymdhsYMDHS".contains(c);
+                    section.has_hours |= matches!(c, 'h' | 'H');
                     section.literal().push(c);
                 }
             }
@@ -210,6 +213,7 @@ mod tests {
             ("\"$\"#,##0.00", "49", text("$49")),
             ("_ \"¥\"* #,##0.00_ ;_ \"¥\"* \\-#,##0.00_ ", "49", text("¥49")),
             ("#,##0.00\\ [$€-407]", "49.5", text("49.5€")),
+            ("#,##0\\ [$HUF]", "990", text("990HUF")),
             ("0.0%", "0.85", text("85%")),
             ("G/通用格式\"万\"", "2", text("2万")),
             ("0\\.0,\"万\"", "20000", Shown::Value),

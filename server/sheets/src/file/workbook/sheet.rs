@@ -118,7 +118,9 @@ impl Book {
             }
             ("" | "n", Ok(number)) => {
                 (style.shown, style.is_rounded) = number_format::show(code, number);
-                number_text(number)
+                let text = number_text(number);
+                style.is_fraction = text.contains('.');
+                text
             }
 
             _ => cell.content.clone(),

@@ -88,6 +88,30 @@ fn a_change_names_only_what_was_given() {
 }
 
 #[test]
+fn a_new_currency_is_in_iso_4217_and_a_shared_sign_keeps_the_current_one() {
+    let currency = |flags: &str, current: &str| {
+        let line = format!("promo update A {flags}");
+        let line = CommandLine::try_parse_from(line.split(' ')).unwrap();
+        let PromoCommand::Update(args) = line.command else { panic!("{line:?}") };
+        let price = json!({"promotion_cents": 5, "original_cents": 5, "currency": current});
+        args.body(&json!({"price": price})).ok().map(|body| body["price"]["currency"].clone())
+    };
+
+    for (flags, current, expected) in [
+        ("--price 9 --currency JYP", "JPY", None),
+        ("--price 9 --currency Won", "USD", None),
+        ("--price 9 --currency PTS", "PTS", Some("PTS")),
+        ("--price 9", "PTS", Some("PTS")),
+        ("--price £9", "EGP", Some("EGP")),
+        ("--price £9", "USD", Some("GBP")),
+        ("--price 9zł", "PLN", Some("PLN")),
+        ("--price 9zł", "USD", None),
+    ] {
+        assert_eq!(currency(flags, current), expected.map(Value::from), "{flags} in {current}");
+    }
+}
+
+#[test]
 fn a_copy_moves_its_draw_and_has_no_seed() {
     let model = json!({
         "quantity": 5, "starts_at": "2026-06-18T00:00:00.000Z", "waiting_list": {"max": 9},

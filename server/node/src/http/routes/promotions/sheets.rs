@@ -20,7 +20,7 @@ use qiang_engine::PromotionId;
 use qiang_engine::promotion::Channel;
 use qiang_sheets as sheets;
 use qiang_sheets::SheetError;
-use qiang_sheets::cell::{money, time};
+use qiang_sheets::cell::{currency, time};
 use qiang_sheets::file::FileBounds;
 use qiang_sheets::plan::Planned;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetOptions};
@@ -155,7 +155,7 @@ fn parse_query(
 
     let currency = query
         .take("currency")
-        .map(|text| money::currency(&text))
+        .map(|text| currency::code(&text))
         .transpose()
         .map_err(|error| Problem::invalid("currency", &error.to_string()))?;
 
@@ -174,6 +174,7 @@ fn parse_query(
             slots: take_parsed(&mut query, "slots")?,
             current_stock: query.take_flag("current_stock")?,
             date_order: take_parsed(&mut query, "date_order")?,
+            decimal_mark: take_parsed(&mut query, "decimal_mark")?,
             encoding: query.take("encoding"),
             plan: plans::take_plan(&mut query)?,
             ..Mapping::default()

@@ -1,0 +1,194 @@
+//! Decides whether a point or a comma marks the decimals of a number such as `1.200`.
+//!
+//! Invariant: the user states the mark, or another number of the same file proves it. Otherwise an
+//! ambiguous number is refused, except in the two forms that [`Notation::mark_of`] names.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::number::is_grouped;
+use super::{CellError, Parsed, is_digits};
+
+/// The character before the decimals. The other one may separate thousands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DecimalMark {
+    Point,
+    Comma,
+}
+
+impl DecimalMark {
+    pub(super) fn character(self) -> char {
+        match self {
+            DecimalMark::Point => '.',
+            DecimalMark::Comma => ',',
+        }
+    }
+
+    pub(super) fn other(self) -> Self {
+        match self {
+            DecimalMark::Point => DecimalMark::Comma,
+            DecimalMark::Comma => DecimalMark::Point,
+        }
+    }
+}
+
+impl FromStr for DecimalMark {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "point" => Ok(DecimalMark::Point),
+            "comma" => Ok(DecimalMark::Comma),
+            _ => Err("write point for 1,234.50, or comma for 1.234,50".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for DecimalMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            DecimalMark::Point => "point",
+            DecimalMark::Comma => "comma",
+        })
+    }
+}
+
+/// What one number shows about the decimal mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// The number has neither a point nor a comma.
+    None,
+    /// Only this mark fits, as in `18,90`, `0,990` and `1.200.000`.
+    Proves(DecimalMark),
+    /// The number has this mark, unless it is grouped in an unusual way: `1000,000`, or `10,0000`
+    /// as in Chinese.
+    Suggests(DecimalMark),
+    /// The number's only separator is either this mark or separates thousands: `1.200`.
+    Open(DecimalMark),
+}
+
+impl Evidence {
+    pub(super) fn of(number: &str) -> Self {
+        let Some((whole, last)) = number.rsplit_once(['.', ',']) else {
+            return Evidence::None;
+        };
+        let is_point = number[whole.len()..].starts_with('.');
+        let mark = if is_point { DecimalMark::Point } else { DecimalMark::Comma };
+
+        let may_be_group = is_digits(last) && (last.len() == 3 || last.len() > 3 && !is_point);
+        if whole.contains(mark.character()) {
+            Evidence::Proves(mark.other())
+        } else if is_grouped(number, mark.character()) {
+            Evidence::Open(mark)
+        } else if may_be_group && is_digits(whole) && !whole.starts_with('0') {
+            Evidence::Suggests(mark)
+        } else {
+            Evidence::Proves(mark)
+        }
+    }
+
+    /// A cell that is invalid with the mark that it proves may be a typing error, such as `1,20`
+    /// for 1,200 units. So it only suggests that mark.
+    pub(super) fn checked(self, is_valid_with: impl FnOnce(DecimalMark) -> bool) -> Self {
+        match self {
+            Evidence::Proves(mark) if !is_valid_with(mark) => Evidence::Suggests(mark),
+            evidence => evidence,
+        }
+    }
+}
+
+/// What is known about the decimal mark of a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Notation {
+    Stated(DecimalMark),
+    Proved(DecimalMark),
+    /// The file has numbers with each mark.
+    Mixed,
+    /// Nothing proves the mark. A comma before three digits may still count as a separator of
+    /// thousands, because programs that write decimal commas do not put commas between cells.
+    Unknown {
+        has_thousands_commas: bool,
+    },
+    /// The number is not in a file.
+    Alone,
+}
+
+impl Notation {
+    /// The notation that the numbers of a file show. `has_thousands_commas` is the default of its
+    /// file type.
+    pub(crate) fn of(numbers: impl Iterator<Item = Evidence>, has_thousands_commas: bool) -> Self {
+        let mut seen = None;
+        let mut is_proved = false;
+        for evidence in numbers {
+            let (Evidence::Proves(mark) | Evidence::Suggests(mark)) = evidence else {
+                continue;
+            };
+            if *seen.get_or_insert(mark) != mark {
+                return Notation::Mixed;
+            }
+            is_proved |= evidence == Evidence::Proves(mark);
+        }
+
+        match seen {
+            Some(mark) if is_proved => Notation::Proved(mark),
+            Some(DecimalMark::Comma) => Notation::Unknown { has_thousands_commas: false },
+            _ => Notation::Unknown { has_thousands_commas },
+        }
+    }
+
+    /// The mark with which to read a number. If none is known, `1,200` may still be thousands, and
+    /// `1.200` has decimals if it is a price that `has_three_decimals`, as the export writes it.
+    pub(super) fn mark_of(self, number: &str, has_three_decimals: bool) -> Parsed<DecimalMark> {
+        use DecimalMark::{Comma, Point};
+        use Evidence::{Open, Proves, Suggests};
+
+        let is_usual_price =
+            has_three_decimals && number.rfind(['.', ',']) == number.len().checked_sub(4);
+        match (self, Evidence::of(number)) {
+            (_, Evidence::None) => Ok(Point),
+            (Notation::Stated(stated), Proves(mark) | Suggests(mark)) if mark != stated => {
+                let reason = format!("does not have the stated --decimal-mark {stated}");
+                Err(CellError::new("unclear_number", reason))
+            }
+            (_, Proves(mark)) | (Notation::Stated(mark) | Notation::Proved(mark), Open(_)) => {
+                Ok(mark)
+            }
+            (Notation::Stated(known) | Notation::Proved(known), Suggests(mark))
+                if mark == known =>
+            {
+                Ok(mark)
+            }
+
+            (Notation::Unknown { .. } | Notation::Alone, Open(Point)) if is_usual_price => {
+                Ok(Point)
+            }
+            (Notation::Unknown { has_thousands_commas: true } | Notation::Alone, Open(Comma))
+                if !has_three_decimals =>
+            {
+                Ok(Point)
+            }
+            (Notation::Unknown { .. } | Notation::Alone, Suggests(mark))
+                if mark == Point || is_usual_price =>
+            {
+                Ok(mark)
+            }
+            _ => Err(self.ambiguous()),
+        }
+    }
+
+    fn ambiguous(self) -> CellError {
+        let advice = match self {
+            Notation::Alone => ": remove the separator, or round the number",
+            Notation::Mixed => {
+                ", and the file's numbers have both decimal marks: correct those with the wrong \
+                 one, which --decimal-mark point or --decimal-mark comma finds"
+            }
+            _ => ": add --decimal-mark point or --decimal-mark comma, or remove the separator",
+        };
+        let reason = format!("has a separator that could mark thousands or decimals{advice}");
+        CellError::new("unclear_number", reason)
+    }
+}
