@@ -22,8 +22,7 @@ type Terms = Partial<NewPromotion>;
 type Editable = Promotion & { hasOriginalPrice: boolean };
 
 /** Terms that are seldom meant. */
-type Doubt =
-  Preview["rows"][number]["warnings"][number] | "short_duration" | "adopts" | "overrides" | "unplanned" | "no_end";
+type Doubt = Schemas["SheetWarning"];
 
 type Maybe<T> = T | null | undefined;
 

@@ -14,19 +14,20 @@ import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
+import { Leftovers } from "./sheet_plan.js";
 import {
-  doubledSales,
-  enteredPlan,
-  filteredSales,
+  askAboutName,
+  isTaken,
   isTooLong,
-  Leftovers,
   lastUsed,
-  planOf,
-  planWarnings,
-  rememberPlan,
+  offerOwners,
+  ownerOf,
+  planButtons,
+  proposedPlan,
   rememberUsed,
-} from "./sheet_plan.js";
-import { Questions } from "./sheet_questions.js";
+  stemOf,
+} from "./sheet_plan_name.js";
+import { headline, Questions } from "./sheet_questions.js";
 import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
 import {
   addsUnits,
@@ -42,12 +43,16 @@ import {
 } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
+/** @typedef {ReturnType<Questions["open"]>} OpenQuestions */
 
 /** The maximum request body. A node disconnects on more, which a browser reports as a network error. */
 const BYTES_MAX = 1 << 20;
 
 /** The maximum number of rows that one request creates. */
 const ROWS_AT_ONCE = 200;
+
+/** The most sales that a notice names. */
+const NAMED_MAX = 10;
 
 /** The encodings in which spreadsheet programs usually save text. */
 const ENCODINGS = ["UTF-8", "GBK", "Big5", "Shift_JIS", "EUC-KR", "windows-1250", "windows-1251", "windows-1252"];
@@ -58,10 +63,16 @@ let settings = { time_zone: "", currency: "", plan: "" };
 /** @type {Values} The time zone and the currency, if the user has entered them for this file. */
 let entered = {};
 
+/** Whether the plan in `settings` comes only from the file's name. */
+let isPlanProposed = false;
+
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
-/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers, problem?: Problem }} */
+/**
+ * @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers,
+ *   isNameTaken?: boolean, problem?: Problem }}
+ */
 let read = {};
 
 let mapping = new Mapping(readFile);
@@ -90,7 +101,7 @@ export const show = (_, place) => [
   element(
     "form",
     { class: "filters", onchange: changeSettings },
-    element("label", {}, t("sheet.zone"), element("input", { name: "time_zone", value: settings.time_zone })),
+    zoneField(),
     element(
       "label",
       {},
@@ -114,9 +125,18 @@ export const show = (_, place) => [
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
   read.repeats
-    ? !mapping.needsConfirmation && [read.repeats.show(), preview(read.repeats, place)]
+    ? !mapping.needsConfirmation && (nameQuestion() || [read.repeats.show(), preview(read.repeats, place)])
     : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
+
+const nameQuestion = () =>
+  read.isNameTaken && read.plan && chosen.file && askAboutName(read.plan, chosen.file, usePlan);
+
+function zoneField() {
+  const input = element("input", { name: "time_zone", value: settings.time_zone, list: "zones" });
+  const zones = Intl.supportedValuesOf("timeZone").map((value) => element("option", { value }));
+  return [element("label", {}, t("sheet.zone"), input), element("datalist", { id: "zones" }, zones)];
+}
 
 function guessNote() {
   const encoding = read.guessed_encoding ?? read.problem?.told.guessed_encoding;
@@ -167,14 +187,15 @@ function sheetChoice(sheets) {
 /** @param {{ target: HTMLInputElement }} event */
 function choose({ target }) {
   const file = target.files?.[0];
-  const plan = file ? planOf(file) : "";
-  const isCorrection = plan ? plan === settings.plan : file?.name === chosen.file?.name;
+  const isCorrection = file && chosen.file && stemOf(file) === stemOf(chosen.file);
+  const plan = (isCorrection && settings.plan) || (file ? proposedPlan(file) : "");
   if (chosen.file && !isCorrection) entered = {};
 
   chosen = { file };
   settings.sheet = "";
   settings.encoding = "";
   setPlan(plan);
+  isPlanProposed = true;
   mapping = new Mapping(readFile);
   // Clearing the input lets the user choose the same file again after correcting it.
   target.value = "";
@@ -190,6 +211,7 @@ function changeSettings(event) {
 
   for (const name of ["time_zone", "currency"].filter(isChanged)) entered[name] = settings[name];
   if (isChanged("sheet") || isChanged("encoding")) mapping = new Mapping(readFile);
+  isPlanProposed ||= isChanged("sheet");
   if (isChanged("plan")) usePlan(settings.plan);
   else readFile();
 }
@@ -211,12 +233,15 @@ function setPlan(plan) {
 /** @param {string} name */
 function usePlan(name) {
   setPlan(name);
-  if (chosen.file) rememberPlan(chosen.file, name);
-  readFile();
+  isPlanProposed = false;
+  return readFile();
 }
 
-/** @returns {Promise<void>} */
-async function readFile() {
+/**
+ * @param {import("./sheet_repeats.js").Meanings} meanings The answers that still apply.
+ * @returns {Promise<void>}
+ */
+async function readFile(meanings = new Map()) {
   reading.abort();
   reading = new AbortController();
   const { signal } = reading;
@@ -235,17 +260,23 @@ async function readFile() {
     const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
 
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
-    if (sheet.is_export && sheet.plan && !enteredPlan(chosen.file)) {
-      setPlan("");
-      return readFile();
-    }
+    if (isPlanProposed && sheet.is_export && sheet.plan) return usePlan("");
     if (mapping.update(sheet, false)) return readFile();
 
+    const owner = isPlanProposed && ownerOf(sheet);
+    if (owner && owner !== settings.plan) return usePlan(owner);
+    if (owner) isPlanProposed = false;
+
     const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
-    const other =
-      mayRepeat && (await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal));
-    const leftovers = sheet.plan && new Leftovers(other ? [sheet, other] : [sheet], readFile);
-    read = { ...sheet, leftovers, repeats: new Repeats(sheet.rows, other ? other.rows : []) };
+    const other = mayRepeat
+      ? await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal)
+      : undefined;
+    read = {
+      ...sheet,
+      isNameTaken: isPlanProposed && Boolean(sheet.plan) && isTaken(sheet),
+      leftovers: sheet.plan && new Leftovers(other ? [sheet, other] : [sheet], () => readFile(meanings)),
+      repeats: new Repeats(sheet, other, meanings),
+    };
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
@@ -269,8 +300,9 @@ function rankOf(row) {
 }
 
 /** @type {(repeats: Repeats, place: Place) => Child} */
-function preview({ rows: all, ids, isOpen }, place) {
+function preview({ rows: all, questions: asked, ids, isOpen }, place) {
   const rows = questions.chosen(all);
+  const open = questions.open(asked, rows);
   const undecided = read.leftovers?.undecided(ids) ?? [];
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
   const [pending, bad, differing] = [rows.filter(isPending), outcomes.get("refused") ?? [], rows.filter(differs)];
@@ -291,18 +323,22 @@ function preview({ rows: all, ids, isOpen }, place) {
   );
 
   const isOnlyPlanBehind = pending.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
-  const isDecided = undecided.length === 0 && !isOpen && !questions.areOpen(all);
+  const needsAction = open.has("unread_term") || (read.plan && open.has("filtered_out"));
+  const isDecided = undecided.length === 0 && !isOpen && !needsAction;
+  const kept = read.plan?.kept_sales?.filter((id) => !ids.has(id)) ?? [];
   return [
     mapping.offers(rows),
-    questions.show(all, usePlan),
-    outcomes.has("valid") && planWarnings(doubledSales(read.plan)),
+    offerOwners(rows, usePlan),
+    questions.show(open, alternatives(open, rows)),
     undecided.length > 0 && read.leftovers?.show(undecided),
-    planWarnings(filteredSales(read.plan, ids)),
+    read.plan?.discarded && read.leftovers?.offerToRecreate(read.plan.discarded),
+    kept.length > 0 && paragraph("notice", t("sheet.kept_sales", { count: kept.length, ids: firstOf(kept) })),
+    isDecided && isOnlyPlanBehind && paragraph("notice warning", t("sheet.plan_behind")),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
       isDecided && isOnlyPlanBehind && button(t("sheet.save_plan"), askToSavePlan, "main"),
-      isDecided && pending.length > 0 && button(wordsFor(pending).title, () => ask(pending, bad.length), "main"),
+      isDecided && pending.length > 0 && button(wordsFor(pending).title, () => ask(pending, bad.length, open), "main"),
     ),
     differing.length > 0 && paragraph("notice warning", t("sheet.differing", { count: differing.length })),
     unread.length > 0 && element("div", { class: "notice warning" }, list(unread)),
@@ -315,6 +351,24 @@ function preview({ rows: all, ids, isOpen }, place) {
     rowTable(page.rows),
     pages(place, page.next),
   ];
+}
+
+/** @param {string[]} ids */
+const firstOf = (ids) => ids.slice(0, NAMED_MAX).join(", ") + (ids.length > NAMED_MAX ? ", …" : "");
+
+/**
+ * What the user can do about a question, instead of confirming it.
+ * @type {(open: OpenQuestions, rows: Row[]) => Partial<Record<Doubt, Child>>}
+ */
+function alternatives(open, rows) {
+  const plans = rows.flatMap(({ other_sales = [] }) => other_sales.map(({ plan }) => plan));
+  const correction = read.plan?.leftovers.find(({ sku_correction }) => sku_correction)?.sku_correction;
+  return {
+    unread_term: t("sheet.decide_terms"),
+    corrected_sku: t(`sku_correction.${correction ?? "update_and_restore"}`),
+    other_sales: planButtons(plans, usePlan),
+    filtered_out: read.leftovers?.answersForFiltered(open.get("filtered_out")?.map(({ sale }) => sale) ?? []),
+  };
 }
 
 /** The rows that change no promotion, but that the plan has yet to record. */
@@ -352,35 +406,34 @@ function wordsFor(rows) {
 }
 
 /**
- * Asks once, and then updates and creates the promotions.
- * @type {(rows: Row[], bad: number) => Node}
+ * Has the user confirm the page's questions, and then updates and creates the promotions.
+ * @type {(rows: Row[], bad: number, open: OpenQuestions) => Node}
  */
-function ask(rows, bad) {
+function ask(rows, bad, open) {
   const update = rows.some(({ outcome }) => outcome === "changed");
-  const mayOverride = update && !read.plan;
 
+  const others = rows.flatMap(doubtsOfRow).filter((doubt) => !open.has(doubt));
+  const doubts = [
+    ...[...open, ...Map.groupBy(others, (doubt) => doubt)].map(([code, { length }]) => headline(code, length)),
+    // A changed pool may also stop a sale whose own row is unchanged.
+    ...new Set(read.rows?.flatMap(poolWarningsOf)),
+    ...unreadOf(rows, read.columns),
+  ];
+
+  const boxes = [
+    ...(open.size > 0 ? [{ name: "confirmed", label: t("dialog.meant") }] : []),
+    ...(bad > 0 ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }) }] : []),
+  ];
   return openDialog({
     ...wordsFor(rows),
     about: [
       t("sheet.as_shown"),
+      update && !read.plan && t("sheet.without_plan"),
       update && t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference"),
       rows.some(addsUnits) && t("sheet.set_aside"),
+      doubts.length > 0 && element("div", { class: "notice warning" }, list(doubts)),
     ],
-    fields: bad
-      ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
-      : [],
-    doubts: () => [
-      // Rows may be missing after the last one, even if that changes nothing itself.
-      ...(read.rows?.at(-1)?.questions?.includes("short_last_line") ? [t("doubt.short_last_line")] : []),
-      ...doubledSales(read.plan).map(({ text }) => text),
-      // A changed pool may also stop a sale whose own row is unchanged.
-      ...new Set(read.rows?.flatMap(poolWarningsOf)),
-      ...(mayOverride ? [t("sheet.without_plan")] : []),
-      ...[...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
-        t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),
-      ),
-      ...unreadOf(rows, read.columns),
-    ],
+    fields: boxes.map((box) => ({ ...box, type: "checkbox", required: true })),
     send: importer(rows, importQuery(update)),
     done: () =>
       [...Map.groupBy(rows, ({ outcome }) => outcome)]

@@ -1,4 +1,4 @@
-// A spreadsheet as a plan: its name, and the plan's sales that the sheet no longer describes.
+// The sales of a plan that its sheet no longer describes, and those that staff have discarded.
 //
 // Invariant: no row is imported until the user has chosen what becomes of those sales. A moved slot
 // would otherwise sell twice.
@@ -15,89 +15,13 @@ import { stopSeveral } from "./bulk.js";
 /** The most promotions in one request, and in the table. */
 const IDS_AT_ONCE = 200;
 
-/** A plan's name is an ID, which has at most this many bytes. */
-const NAME_BYTES_MAX = 128;
-
-/** @param {string} plan */
-export const isTooLong = (plan) => new Blob([plan]).size > NAME_BYTES_MAX;
-
-/**
- * A file's name without its extension, and without the number that a browser gives to a copy.
- * @param {File} file
- */
-const stemOf = ({ name }) => name.replace(/(\s*\(\d+\))?\.\w+$/, "").trim();
-
-/** @param {File} file */
-const storageKey = (file) => `sheet_plan ${stemOf(file)}`;
-
-/**
- * The plan that the user has entered for a file of this name, if any.
- * @param {File} file
- */
-export const enteredPlan = (file) => localStorage.getItem(storageKey(file));
-
-/** @type {(file: File, name: string) => void} */
-export const rememberPlan = (file, name) => localStorage.setItem(storageKey(file), name);
-
-/** @param {File} file */
-export const planOf = (file) => enteredPlan(file) ?? (/\.(nd)?jsonl?$/i.test(file.name) ? "" : stemOf(file));
-
-/**
- * The time zone and the currency of the plan's last import in this browser. Both are empty for a new plan.
- * @param {string} plan
- */
-export const lastUsed = (plan) => ({
-  time_zone: localStorage.getItem(`sheet_zone ${plan}`) ?? "",
-  currency: localStorage.getItem(`sheet_currency ${plan}`) ?? "",
-});
-
-/** @param {Values} settings */
-export function rememberUsed({ plan, time_zone, currency }) {
-  if (!plan) return;
-  localStorage.setItem(`sheet_zone ${plan}`, time_zone);
-  localStorage.setItem(`sheet_currency ${plan}`, currency);
-}
-
-/** @typedef {{ id: string, text: string }} PlanWarning */
-
-/**
- * The plan's sales that stay on sale although their rows are filtered out.
- * @type {(plan: Preview["plan"], named: Set<Maybe<string>>) => PlanWarning[]}
- */
-export const filteredSales = (plan, named) =>
-  (plan?.filtered_sales ?? [])
-    .filter((id) => !named.has(id))
-    .map((id) => ({ id, text: t("sheet.filtered_sale", { id }) }));
-
-/**
- * The plan's sales whose stock would double if a new row only corrects their SKU.
- * @type {(plan: Preview["plan"]) => PlanWarning[]}
- */
-export const doubledSales = (plan) =>
-  (plan?.leftovers ?? []).flatMap(({ promotion_id: id, sku_correction }) =>
-    sku_correction ? { id, text: `${t("sheet.doubled_sale", { id })} ${t(`sku_correction.${sku_correction}`)}` } : [],
-  );
-
-/** @param {PlanWarning[]} warnings */
-export const planWarnings = (warnings) =>
-  warnings.length > 0 &&
-  element(
-    "div",
-    { class: "notice warning" },
-    list(
-      warnings.map(({ id, text }) => [text, " ", link(t("sheet.open_sale", { id }), "promotion", { id })]),
-      "names",
-    ),
-  );
-
-/** The promotions of a plan that have no row. */
+/** The promotions of a plan that differ from its sheet as a whole. */
 export class Leftovers {
   #name;
   /** @type {Map<string, Leftover>} Those that the user has yet to decide about. */
   #open;
   #obsolete;
   #newYears;
-  #rows;
   #readAgain;
 
   /**
@@ -107,7 +31,6 @@ export class Leftovers {
   constructor(sheets, readAgain) {
     this.#readAgain = readAgain;
     const readings = sheets.flatMap(({ plan }) => plan ?? []);
-    this.#rows = sheets.flatMap(({ rows }) => rows);
     this.#name = readings[0].name;
     this.#open = new Map(readings.flatMap(({ leftovers }) => leftovers).map((one) => [one.promotion_id, one]));
     const [first, second = first] = readings.map(({ obsolete }) => new Set(obsolete));
@@ -160,10 +83,9 @@ export class Leftovers {
         const skipped = await this.#send(action, certain);
         const done = ids.filter((id) => action === "keep" || !skipped.includes(id));
         for (const id of done) this.#open.delete(id);
-        if (action === "prune") this.#dropOverlaps(new Set(done));
 
-        // The preview has extended the pools over the slots that are now discarded.
-        if (action === "prune" && this.#rows.some(({ is_pool }) => is_pool)) await this.#readAgain();
+        // The preview has counted on the sales that are now discarded.
+        if (action === "prune") await this.#readAgain();
         return done.length;
       },
       done: (count) => t(`${action}.done`, { count }),
@@ -178,16 +100,47 @@ export class Leftovers {
     const ids = chosen.map(({ promotion_id }) => promotion_id);
     return stopSeveral(chosen, new Set(ids), async () => {
       await this.#send("keep", ids);
-      for (const id of ids) this.#open.delete(id);
+      await this.#readAgain();
     });
   }
 
-  /** @param {Set<string>} pruned */
-  #dropOverlaps(pruned) {
-    for (const row of this.#rows) {
-      row.overlaps = row.overlaps?.filter((id) => !pruned.has(id));
-      if (!row.overlaps?.length) row.warnings = row.warnings.filter((warning) => warning !== "overlaps");
-    }
+  /**
+   * The answers about sales whose rows are filtered out. None discards them, because the filter may
+   * only select one store's rows.
+   * @param {{ promotion_id: string }[]} sales
+   */
+  answersForFiltered(sales) {
+    const ids = sales.map(({ promotion_id }) => promotion_id);
+    const count = ids.length;
+    return [
+      button(t("leftovers.stop", { count }), () => stopSeveral(sales, new Set(ids), this.#readAgain)),
+      button(t("keep.title", { count }), () =>
+        openDialog({
+          title: t("keep.title", { count }),
+          about: [list(ids, "names"), t("keep.about")],
+          action: t("keep.action"),
+          send: () => this.#send("keep", ids).then(this.#readAgain),
+          done: () => t("keep.done", { count }),
+        }),
+      ),
+    ];
+  }
+
+  /**
+   * Offers to create discarded sales again. Once the plan forgets them, their rows are new.
+   * @param {string[]} ids
+   */
+  offerToRecreate(ids) {
+    const title = t("recreate.title", { count: ids.length });
+    const ask = () =>
+      openDialog({
+        title,
+        about: [list(ids, "names"), t("recreate.about")],
+        action: t("recreate.action"),
+        send: () => this.#send("forget", ids).then(this.#readAgain),
+        done: () => t("recreate.done"),
+      });
+    return paragraph("notice", t("recreate.offer", { count: ids.length }), " ", button(title, ask));
   }
 
   get isUnsaved() {

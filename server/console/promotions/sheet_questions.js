@@ -1,106 +1,104 @@
-// The node's questions that need an answer of their own: a column that looks like a term, a new price
-// of 0, and a new plan that repeats the sales of another one. The dialog of the import asks the others.
+// Shows the node's questions about a file, which are those of `qiang promo import`.
 //
-// Invariant: no row is imported until the user has answered all three.
+// Invariant: the page invents no question about a row, and leaves none out. All are on the page before
+// the import's dialog opens.
 
 import { element, redraw } from "../base/dom.js";
-import { button, list, paragraph } from "../parts/parts.js";
+import { time } from "../base/time.js";
+import { button, link, list, paragraph, strong } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { hasUnreadTerm, isPending } from "./sheet_rows.js";
+import { label } from "./audit.js";
+import { isPending } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
+/** @typedef {Schemas["SheetQuestion"]} Asked */
 
-/** The most promotions that a question names. */
-const LISTED_MAX = 5;
+/** The most sales that a question lists. */
+const LISTED_MAX = 10;
 
-/** @param {Row} row */
-const makesFree = ({ outcome, promotion, changes = [] }) =>
-  outcome === "changed"
-    ? changes.some((change) => change.field === "price.promotion_cents" && change.new === 0)
-    : outcome === "valid" && promotion?.price?.promotion_cents === 0;
-
-/** @param {Row[]} rows */
-const otherSales = (rows) => rows.filter(isPending).flatMap(({ other_sales = [] }) => other_sales);
-
-/** @type {(text: string, names: string[], buttons: Child) => Node} */
-function question(text, names, buttons) {
-  const more = names.length > LISTED_MAX ? [t("week.more", { count: names.length - LISTED_MAX })] : [];
+/** @type {(text: string, items: Child[], answers: Child) => Node} */
+export function question(text, items, answers) {
+  const more = items.length > LISTED_MAX ? [t("week.more", { count: items.length - LISTED_MAX })] : [];
   return element(
     "section",
     { class: "notice warning" },
-    paragraph(null, element("strong", {}, text)),
-    names.length > 0 && list([...names.slice(0, LISTED_MAX), ...more], "names"),
-    element("div", { class: "actions" }, buttons),
+    paragraph(null, strong(text)),
+    items.length > 0 && list([...items.slice(0, LISTED_MAX), ...more]),
+    element("div", { class: "actions" }, answers),
   );
 }
 
-/** The user's answers about one reading of a file. */
+/** @type {(code: Doubt, count: number) => string} */
+export const headline = (code, count) => t("sheet.doubt", { doubt: t(`doubt.${code}`), count });
+
+/** @param {Schemas["SheetSale"]} sale */
+const datesOf = ({ starts_at, ends_at }) =>
+  `${starts_at ? time(starts_at) : t("word.at_once")} – ${ends_at ? time(ends_at) : t("word.never")}`;
+
+/**
+ * What would happen to the sale of a question.
+ * @param {Asked} asked
+ */
+function describe({ code, sale, before, others = [], sample }) {
+  const fields = code === "overrides" && sample?.split(", ").map((field) => label(field));
+  return [
+    strong(sale.promotion_id),
+    ` ${datesOf(sale)}`,
+    before && ` · ${t("sheet.instead_of", { dates: datesOf(before) })}`,
+    others.map((other) => [
+      ` · ${t("sheet.beside")} `,
+      link(other.promotion_id, "promotion", { id: other.promotion_id }),
+      ` ${datesOf(other)}`,
+    ]),
+    sample && ` · ${fields ? fields.join(", ") : sample}`,
+  ];
+}
+
+/** The questions about one reading of a file, without those of the rows that the user skips. */
 export class Questions {
-  /** @type {"sell" | "skip" | undefined} */
-  #aboutFree;
-  #sellsBoth = false;
+  /** @type {Set<number | null>} */
+  #skipped = new Set();
 
   /**
    * The rows without those that the user skips. A pool is skipped with the slots of its row.
    * @param {Row[]} rows
    */
   chosen(rows) {
-    const skipped = new Set(this.#aboutFree === "skip" ? rows.filter(makesFree).map(({ row }) => row) : []);
-    return rows.filter((row) => !(isPending(row) && skipped.has(row.row)));
-  }
-
-  /** @param {Row[]} rows */
-  areOpen(rows) {
-    if (rows.some(hasUnreadTerm)) return true;
-    return (!this.#aboutFree && rows.some(makesFree)) || (!this.#sellsBoth && otherSales(rows).length > 0);
-  }
-
-  /** @type {(rows: Row[], usePlan: (name: string) => void) => Child} */
-  show(rows, usePlan) {
-    return [
-      rows.some(hasUnreadTerm) && question(t("sheet.decide_terms"), [], null),
-      this.#askAboutPlans(rows, usePlan),
-      this.#askAboutFree(rows.filter(makesFree)),
-    ];
+    return rows.filter((row) => !(isPending(row) && this.#skipped.has(row.row)));
   }
 
   /**
-   * Offers the plans that have these rows' promotions, or their SKUs on the same days, as after a
-   * file was renamed.
-   * @type {(rows: Row[], usePlan: (name: string) => void) => Child}
+   * The questions that still apply, by code.
+   * @type {(all: Asked[], rows: Row[]) => Map<Asked["code"], Asked[]>}
    */
-  #askAboutPlans(rows, usePlan) {
-    const sales = this.#sellsBoth ? [] : otherSales(rows);
-    const owners = rows.flatMap(({ other_plan }) => other_plan ?? []);
-    const plans = [...new Set([...owners, ...sales.map(({ plan }) => plan)])];
-    if (plans.length === 0) return null;
-
-    const sellBoth = () => {
-      this.#sellsBoth = true;
-      redraw();
-    };
-    const ids = [...new Set(sales.map(({ promotion_id }) => promotion_id))].sort();
-    return question(t(ids.length > 0 ? "sheet.other_sales" : "sheet.other_plans"), ids, [
-      plans.map((name) => button(t("sheet.use_plan", { name }), () => usePlan(name))),
-      ids.length > 0 ? button(t("sheet.sell_both"), sellBoth) : button(t("sheet.no_plan"), () => usePlan("")),
-    ]);
+  open(all, rows) {
+    const pending = new Set(rows.filter(isPending).map(({ row }) => row));
+    /** @param {Asked} asked */
+    const applies = ({ code, row }) => row === null || code === "short_last_line" || pending.has(row);
+    return Map.groupBy(all.filter(applies), ({ code }) => code);
   }
 
-  /** @param {Row[]} free */
-  #askAboutFree(free) {
-    if (free.length === 0 || this.#aboutFree === "sell") return null;
-    const count = free.length;
-    if (this.#aboutFree === "skip") return paragraph("notice", t("free.skipped", { count }));
-
-    /** @param {"sell" | "skip"} answer */
-    const choose = (answer) => () => {
-      this.#aboutFree = answer;
+  /**
+   * @param {Map<Asked["code"], Asked[]>} open
+   * @param {Partial<Record<Asked["code"], Child>>} answers What the user can do instead of confirming.
+   */
+  show(open, answers) {
+    /** @param {Asked[]} asked */
+    const skip = (asked) => () => {
+      for (const { row } of asked) this.#skipped.add(row);
       redraw();
     };
-    const names = free.map(({ promotion, promotion_id }) => promotion?.title?.trim() || (promotion_id ?? ""));
-    return question(t("free.question", { count }), names, [
-      button(t("free.skip"), choose("skip")),
-      button(t("free.sell"), choose("sell"), "danger"),
-    ]);
+
+    return [
+      [...open].map(([code, asked]) =>
+        question(
+          headline(code, asked.length),
+          // Only the first are drawn, but all are counted.
+          asked.map((one, at) => at < LISTED_MAX && describe(one)),
+          [answers[code], code === "price_near_zero" && button(t("sheet.skip_rows"), skip(asked))],
+        ),
+      ),
+      this.#skipped.size > 0 && paragraph("notice", t("sheet.skipped_rows", { count: this.#skipped.size })),
+    ];
   }
 }

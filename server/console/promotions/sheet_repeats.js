@@ -23,25 +23,39 @@ export const isMoved = ({ changes, problems }) =>
   Boolean(changes?.some(({ field }) => field === "starts_at")) ||
   problems.some(({ code }) => code === "already_started" || code === "ended");
 
+/** @typedef {Map<number, string>} Meanings The user's answers, by row number. */
+
 /** The two readings of a file, and the user's answers. */
 export class Repeats {
-  /** @type {Map<number, Row>} */
+  #corrected;
+  #renewed;
+  #answers;
+  /** @type {Map<number, Row>} The moved rows as new sales. One may be refused, as for a missing currency. */
   #asNewSales;
-  /** @type {Map<number, string>} By row number. */
-  #answers = new Map();
-  #asCorrections;
 
   /**
-   * @param {Row[]} asCorrections The rows with the IDs of the file.
-   * @param {Row[]} asNewSales The rows with the start in their IDs, if any row is moved.
+   * @param {Preview} corrected The file with its own IDs.
+   * @param {Preview | undefined} renewed The file with the start in its IDs, if any row is moved.
+   * @param {Meanings} answers
    */
-  constructor(asCorrections, asNewSales) {
-    this.#asCorrections = asCorrections;
-    const moved = new Set(asCorrections.filter(isMoved).map(({ row }) => row));
-    const possible = asNewSales.filter(({ row, outcome }) => moved.has(row) && outcome !== "refused");
+  constructor(corrected, renewed, answers) {
+    this.#corrected = corrected;
+    this.#renewed = renewed;
+    this.#answers = answers;
+
+    // A row whose start was emptied cannot be a new sale, so the node's question about it is enough.
+    const withStart = corrected.rows.filter((row) => isMoved(row) && row.promotion?.starts_at);
+    const moved = new Set(withStart.map(({ row }) => row));
+    const possible = renewed?.rows.filter(({ row }) => moved.has(row)) ?? [];
     this.#asNewSales = new Map(possible.map((row) => [row.row, row]));
+
     // A sale that an earlier import has added needs no question.
-    for (const { row, outcome } of possible) if (outcome !== "valid") this.#answers.set(row, "added");
+    for (const { row, outcome } of possible) if (!["valid", "refused"].includes(outcome)) answers.set(row, "added");
+  }
+
+  /** @returns {Row[]} */
+  get #asCorrections() {
+    return this.#corrected.rows;
   }
 
   /** The rows whose meaning is known. */
@@ -52,6 +66,17 @@ export class Repeats {
       if (!asNew || answer === "correction") return row;
       return answer ? asNew : [];
     });
+  }
+
+  /** The node's questions about those rows. To call a row a correction answers the one about its move. */
+  get questions() {
+    /** @param {number | null} row */
+    const meaningOf = (row) => (row !== null && this.#asNewSales.has(row) ? this.#answers.get(row) : "plain");
+    const corrected = this.#corrected.questions?.filter(
+      ({ row, code }) => meaningOf(row) === "plain" || (meaningOf(row) === "correction" && code !== "moves"),
+    );
+    const renewed = this.#renewed?.questions?.filter(({ row }) => ["new", "added"].includes(meaningOf(row) ?? ""));
+    return [...(corrected ?? []), ...(renewed ?? [])];
   }
 
   /** Whether a row still needs an answer. */
@@ -70,7 +95,8 @@ export class Repeats {
     const asked = this.#asCorrections.filter((row) => this.#isAsked(row));
     /** @param {string} answer */
     const answerAll = (answer) => () => this.#answer(asked, answer);
-    const columns = [t("word.promotion"), numbers(t("sheet.row")), t("repeats.start"), t("repeats.is")];
+    const starts = [t("repeats.old_start"), t("repeats.start")];
+    const columns = [t("word.promotion"), numbers(t("sheet.row")), ...starts, t("repeats.is")];
 
     return (
       asked.length > 0 &&
@@ -95,7 +121,7 @@ export class Repeats {
 
   /** @param {Row} row */
   #isAsked({ row, outcome }) {
-    return outcome !== "updated" && this.#asNewSales.get(row)?.outcome === "valid";
+    return outcome !== "updated" && ["valid", "refused"].includes(this.#asNewSales.get(row)?.outcome ?? "");
   }
 
   /** @param {Row} row */
@@ -105,7 +131,10 @@ export class Repeats {
     const select = choice("repeat", t("repeats.of", { id }), options, this.#answers.get(row.row));
     select.onchange = ({ currentTarget }) =>
       this.#answer([row], /** @type {HTMLSelectElement} */ (currentTarget).value);
-    const cells = [link(id, "promotion", { id }), String(row.row), moment(row.promotion?.starts_at), select];
+
+    const move = this.#corrected.questions?.find((asked) => asked.row === row.row && asked.code === "moves");
+    const starts = [moment(move?.before?.starts_at), moment(row.promotion?.starts_at)];
+    const cells = [link(id, "promotion", { id }), String(row.row), ...starts, select];
     return { key: row.row, cells };
   }
 

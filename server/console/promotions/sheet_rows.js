@@ -32,29 +32,15 @@ export const addsUnits = ({ changes = [] }) =>
   changes.some((change) => change.field === "quantity" && Number(change.new) > Number(change.old));
 
 /** These are shown once for the whole sheet, with their details. */
-const OF_SHEET = ["unread_term", "unread_content", "short_last_line", "other_sales"];
+const OF_SHEET = ["unread_term", "unread_content", "short_last_line", "other_sales", "idle_pool"];
 
 /**
- * The node's warnings and questions, and the page's own warning about a missing end.
+ * The row's warnings, including those that are questions.
  * @param {Row} row
  */
-export function doubtsOfRow({
-  warnings,
-  questions = [],
-  promotion,
-  live,
-  changes = [],
-  outcome,
-  unread = [],
-  is_pool,
-}) {
-  const doubts = new Set([...warnings, ...questions]);
+export function doubtsOfRow({ warnings, unread = [] }) {
   const shown = [...OF_SHEET, ...unread.map(({ code }) => code)];
-  const own = /** @type {Doubt[]} */ ([...doubts].filter((doubt) => !shown.includes(doubt)));
-
-  const setsEnd = !is_pool && (outcome === "valid" || changes.some(({ field }) => field === "ends_at"));
-  if (setsEnd && !(live ?? promotion)?.ends_at) own.push("no_end");
-  return own;
+  return warnings.filter((warning) => !shown.includes(warning));
 }
 
 /**

@@ -3,8 +3,9 @@
 //!
 //! An import has three steps. `file` turns bytes into cells, `headings` works out what each column
 //! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
-//! `preview`, `warnings` and `questions` report each row to the user. `plan` compares the rows with
-//! the promotions of their plan. `write` implements the export.
+//! `preview` reports each row to the user, `warnings` says which findings stop an import, and
+//! `questions` lists those. `plan` compares the rows with the promotions of their plan. `write`
+//! implements the export.
 //!
 //! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
@@ -15,8 +16,8 @@
 // - A library that reads only values needs a second pass for formats, hidden rows and comments.
 // - If a corrected sheet listed additional units, a retry would add them again.
 // - If footnotes counted as settings, "free shipping from 99 USD" would set the currency.
-// - A script does not read warnings, so a costly mistake stops it until a flag answers the
-//   question.
+// - A script does not read warnings, and a list of the mistakes that stop it is never complete. So
+//   every finding is a question, unless it is listed as harmless.
 // - A default currency would sell prices of other countries in CNY, and rules that let notes
 //   correct it cannot be complete.
 // - Every detector of text encodings misjudges short files. So `chardetng` guesses, but a guess
@@ -169,6 +170,12 @@ pub struct Sheet {
     pub rows: Vec<Row>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<SheetPlan>,
+    /// What the user must answer first. [`Sheet::find_questions`] lists it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub questions: Vec<Question>,
+    /// Without a plan: the ids of the rows that a filter leaves out.
+    #[serde(skip)]
+    pub filtered_ids: Vec<String>,
     /// If promotions with these ids exist, read the file again with [`SheetOptions::existing`].
     #[serde(skip)]
     pub lookups: BTreeSet<String>,
@@ -246,7 +253,7 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
     let has_more_than_title = shared.iter().any(|unread| !unread.is_title);
     for row in &mut rows {
         if has_more_than_title {
-            row.ask(Question::UnreadContent);
+            row.warn(Warning::UnreadContent);
         }
         row.add_unread(&shared, options.strict);
         // The first row reports all unread notes and sheets. Each later row reports only one sample
@@ -258,13 +265,16 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
     if table.has_short_last_line() {
         if let Some(last) = rows.last_mut() {
             last.warn(Warning::ShortLastLine);
-            last.ask(Question::ShortLastLine);
         } else if options.plan().is_some() {
             let reason = "its last line is short, so it may be cut off".to_owned();
             return Err(SheetError::Damaged(reason));
         }
     }
 
+    let filtered_ids = match options.plan() {
+        Some(_) => Vec::new(),
+        None => mentions.values().flat_map(|mention| mention.ids.clone()).collect(),
+    };
     let plan = SheetPlan::read(&mut rows, &table, mentions);
 
     let mut lookups = table.lookups.take();
@@ -293,6 +303,8 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
         layout,
         rows,
         plan,
+        questions: Vec::new(),
+        filtered_ids,
         lookups,
     })))
 }

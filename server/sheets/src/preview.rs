@@ -2,6 +2,7 @@
 //!
 //! Invariant: a row is refused if, and only if, it has a problem.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use jiff::Timestamp;
@@ -15,8 +16,8 @@ use super::cell::time::time_of;
 use super::cell::{CellError, shortened};
 use super::file::cell_name;
 use super::headings::Heading;
-use super::questions::Question;
-use super::warnings::Warning;
+use super::questions::Sale;
+use super::warnings::{Warning, is_changed};
 
 /// A row and the result of importing it.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -30,9 +31,9 @@ pub struct Row {
     pub promotion: Option<Value>,
     pub problems: Vec<RowProblem>,
     pub warnings: Vec<Warning>,
-    /// What the user must answer first. [`Row::find_questions`] completes the list.
+    /// The warnings that the user must answer first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub questions: Vec<Question>,
+    pub questions: Vec<Warning>,
     /// The pools that will keep the promotion from selling.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pool_warnings: Vec<PoolWarning>,
@@ -67,6 +68,12 @@ pub struct Row {
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
+    /// The plan's sales that the row may repeat under a corrected SKU.
+    #[serde(skip)]
+    pub may_repeat: Vec<Sale>,
+    /// In an export: the version that the promotion had.
+    #[serde(skip)]
+    pub exported_version: Option<u64>,
     /// The terms that a literal reading of the cells would give, by JSON pointer: an original price
     /// of 0, a SKU with its apostrophe, an end as its day begins. Promotions that older versions
     /// have imported have these.
@@ -177,15 +184,19 @@ impl Row {
             .unwrap_or(&Value::Null)
     }
 
-    /// Whether importing the row may change its promotion or its plan.
-    pub fn is_pending(&self) -> bool {
-        let is_changed = matches!(self.outcome, Outcome::Valid | Outcome::Changed);
-        self.problems.is_empty() && (is_changed || self.plan.unrecorded)
+    /// Whether importing the row creates or changes its promotion.
+    pub fn has_effect(&self) -> bool {
+        matches!(self.outcome, Outcome::Valid | Outcome::Changed)
     }
 
-    /// Records the node's result for this row. For a dry run, it also computes the warnings. The
-    /// dry run refuses the row if it would change the promotion's currency without naming the new
-    /// one itself.
+    /// Whether importing the row may change its promotion or its plan.
+    pub fn is_pending(&self) -> bool {
+        self.problems.is_empty() && (self.has_effect() || self.plan.unrecorded)
+    }
+
+    /// Records the node's result for this row. For a dry run, it also computes the warnings, so
+    /// set `live` first. The dry run refuses the row if it would change the promotion's currency
+    /// without naming the new one itself.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         self.outcome = outcome;
         self.changes = changes;
@@ -208,26 +219,51 @@ impl Row {
             return self.refuse("other_currency", &detail);
         }
 
-        if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
-            self.warnings = Warning::of_changes(promotion, &self.changes, now);
-            self.warnings.extend(&self.cell_warnings);
-            // Without a column of SKUs, an existing promotion keeps its own.
-            if outcome == Outcome::Changed && promotion.get("sku_ids").is_none() {
-                self.warnings.retain(|warning| *warning != Warning::NoSku);
-            }
-            // The slots have the prices and the limits, so they have the warnings too.
-            if self.is_pool {
-                self.warnings.clear();
-            }
+        // The slots have the dates, the prices and the limits, so they have the warnings too.
+        if self.has_effect() && !self.is_pool {
+            self.warnings = self.own_warnings(now);
         }
+    }
+
+    /// The warnings about the row's cells, and about the terms that it sets.
+    fn own_warnings(&self, now: Timestamp) -> Vec<Warning> {
+        let Some(promotion) = &self.promotion else {
+            return Vec::new();
+        };
+        let changes = &self.changes;
+        let is_update = self.outcome == Outcome::Changed;
+
+        let mut warnings = Warning::of_changes(promotion, changes, now);
+        warnings.extend(&self.cell_warnings);
+        warnings.extend(Warning::of_durations(promotion, changes));
+        warnings.extend(changes.iter().filter_map(|change| Warning::of_date(change, now)));
+
+        // A new price is also compared with an original price that only the promotion has.
+        let result = self.resulting_terms();
+        let of_result = Warning::of_changes(result, changes, now);
+        warnings.extend(of_result.into_iter().filter(|warning| warning.is_about_price()));
+
+        if result["ends_at"].is_null() && is_changed("ends_at", changes) {
+            warnings.push(Warning::NoEnd);
+        }
+        if is_update && self.lacks_price && is_changed("price", changes) {
+            warnings.push(Warning::NoPrice);
+        }
+        // Without a column of SKUs, an existing promotion keeps its own.
+        if is_update && promotion.get("sku_ids").is_none() {
+            warnings.retain(|warning| *warning != Warning::NoSku);
+        }
+
+        let mut seen = BTreeSet::new();
+        warnings.retain(|warning| seen.insert(*warning));
+        warnings
     }
 
     /// Records what a dry run has found out about other promotions. `id` differs from the row's own
     /// id if an existing promotion has the same SKU and start.
     pub fn relate(&mut self, id: &str, overlaps: Vec<String>) {
         self.rename(id);
-        if matches!(self.outcome, Outcome::Valid | Outcome::Changed) && !overlaps.is_empty() {
-            self.warnings.push(Warning::Overlaps);
+        if self.has_effect() {
             self.overlaps = overlaps;
         }
     }

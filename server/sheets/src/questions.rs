@@ -1,104 +1,262 @@
-//! The mistakes that cost too much for a warning. Nothing is changed until the user has answered.
+//! Finds what the user must answer before an import changes anything. [`Warning::rule`] decides
+//! which findings are questions.
 //!
-//! Invariant: a person, a script and the console are asked the same questions about a row.
+//! Invariants: a person, a script and the console are asked the same questions. A question is about
+//! what this import brings about, so importing the same file again asks nothing.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
-use qiang_api::fields::Field;
+use qiang_api::reply::plan_view::{OtherSale, PlannedJson};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::cell::time::time_of;
 use crate::warnings::{Warning, is_changed};
-use crate::{Outcome, Row};
+use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
 
-/// The durations for which a value under [`PLAUSIBLE_MS_MIN`] was probably meant in another unit.
-pub const DURATIONS: [Field; 3] =
-    [Field::PaymentTimeout, Field::ListPaymentTimeout, Field::LimitPeriod];
+/// Promotions in the API's format, by id.
+type Promotions = HashMap<String, Value>;
 
-/// No buyer pays or comes back within a second.
-pub const PLAUSIBLE_MS_MIN: u64 = 1000;
-
-/// Each message completes a sentence that starts with "the promotion".
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub enum Question {
-    /// A confirmation does not answer it. The column must be mapped or ignored.
-    #[error("{}", Warning::UnreadTerm)]
-    UnreadTerm,
-    #[error("has a column, note, comment or sheet that is not read")]
-    UnreadContent,
-    #[error("{}", Warning::ShortLastLine)]
-    ShortLastLine,
-    #[error("{}", Warning::PriceNearZero)]
-    PriceNearZero,
-    #[error("{}", Warning::PriceAboveOriginal)]
-    PriceAboveOriginal,
-    #[error("has a payment timeout or a limit period under a second")]
-    ShortDuration,
-    #[error("loses an edit by hand")]
-    Overrides,
-    #[error("is adopted by the plan and changed, which may override an edit by hand")]
-    Adopts,
-    #[error("may repeat a sale outside the plan")]
-    Unplanned,
-    #[error("sells the SKUs of another plan on the same days")]
-    OtherSales,
+/// One question about one sale.
+#[derive(Debug, Clone, Serialize)]
+pub struct Question {
+    pub code: Warning,
+    /// `None` for a sale whose row is filtered out.
+    pub row: Option<u32>,
+    /// The sale as it would be after the import.
+    pub sale: Sale,
+    /// The sale as it is now, if the import would change its dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<Sale>,
+    /// The sales that it may repeat or overlap.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<Sale>,
+    /// The title that may be garbled, or the fields that lose an edit by hand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sample: Option<String>,
 }
 
-impl Question {
-    /// The question that a warning about a price raises.
-    pub fn of_price(warning: Warning) -> Option<Question> {
-        match warning {
-            Warning::PriceNearZero => Some(Question::PriceNearZero),
-            Warning::PriceAboveOriginal => Some(Question::PriceAboveOriginal),
-            _ => None,
+/// A sale and its dates, which are in the API's format.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Sale {
+    pub promotion_id: String,
+    pub starts_at: Value,
+    pub ends_at: Value,
+}
+
+impl Sale {
+    fn new(id: &str, terms: &Value) -> Self {
+        Sale {
+            promotion_id: id.to_owned(),
+            starts_at: terms["starts_at"].clone(),
+            ends_at: terms["ends_at"].clone(),
         }
     }
 
-    /// The question about the durations in `changes`, or about all if `changes` is empty.
-    pub fn of_durations(promotion: &Value, changes: &[Value]) -> Option<Question> {
-        let is_short = |field: &Field| {
-            field.get(promotion).as_u64().is_some_and(|ms| ms < PLAUSIBLE_MS_MIN)
-                && is_changed(field.spec().path, changes)
+    pub(crate) fn planned(sale: &PlannedJson) -> Self {
+        Sale::new(&sale.promotion_id, &json!(sale))
+    }
+
+    fn of_other_plan(sale: &OtherSale) -> Self {
+        Sale::new(&sale.promotion_id, &json!(sale))
+    }
+
+    /// Whether both sales sell at some moment from `now` on.
+    fn overlaps(&self, other: &Sale, now: Timestamp) -> bool {
+        let start = |sale: &Sale| time_of(&sale.starts_at).unwrap_or(now).max(now);
+        let end = |sale: &Sale| time_of(&sale.ends_at).unwrap_or(Timestamp::MAX);
+        start(self).max(start(other)) < end(self).min(end(other))
+    }
+}
+
+/// What the rows of a sheet are compared with.
+struct Surroundings<'a> {
+    now: Timestamp,
+    related: &'a Promotions,
+    /// The sales that the import discards.
+    pruned: HashSet<&'a str>,
+    /// The sales that have a row.
+    in_file: HashSet<String>,
+    applies_export: bool,
+    /// Some row's promotion exists. An export that is loaded into another cluster has no such row.
+    has_existing: bool,
+}
+
+impl Sheet {
+    /// The ids to look up for [`Sheet::find_questions`]. Call it after [`Sheet::find_leftovers`].
+    pub fn related_ids(&self, options: &SheetOptions) -> BTreeSet<String> {
+        let changing = || self.rows.iter().filter(|row| row.has_effect());
+        let others = changing().flat_map(|row| row.overlaps.iter().chain(&row.plan.unplanned));
+        let in_file = self.ids_in_file();
+        let mut ids: BTreeSet<String> =
+            others.chain(&self.filtered_ids).filter(|id| !in_file.contains(*id)).cloned().collect();
+
+        if self.applies_export(options) {
+            let changed = changing().filter(|row| row.outcome == Outcome::Changed);
+            ids.extend(changed.map(|row| row.id().to_owned()));
+        }
+        ids
+    }
+
+    /// Completes the rows' warnings, and lists the questions. `related` has the promotions of
+    /// [`Sheet::related_ids`]. If the import `prunes`, no sale overlaps those that it discards.
+    pub fn find_questions(&mut self, options: &SheetOptions, related: &Promotions, prunes: bool) {
+        let prunable: HashSet<&str> = self
+            .plan
+            .iter()
+            .flat_map(|plan| &plan.leftovers)
+            .filter(|leftover| leftover.obstacle.is_none())
+            .map(|leftover| leftover.promotion_id.as_str())
+            .collect();
+        let has_effect = !prunable.is_empty() || self.rows.iter().any(Row::has_effect);
+
+        let exists = |row: &Row| matches!(row.outcome, Outcome::Exists | Outcome::Changed);
+        let surroundings = Surroundings {
+            now: options.now,
+            related,
+            pruned: if prunes { prunable } else { HashSet::new() },
+            in_file: self.ids_in_file(),
+            applies_export: self.applies_export(options),
+            has_existing: self.rows.iter().any(exists),
         };
-        DURATIONS.iter().any(is_short).then_some(Question::ShortDuration)
+
+        let mut questions = self.ask_about_filtered(options, &surroundings);
+        for row in &mut self.rows {
+            if row.has_effect() {
+                row.compare(&surroundings);
+                let asked = row.warnings.iter().filter(|warning| warning.asks_about(&row.changes));
+                row.questions = asked.copied().collect();
+            } else if has_effect && row.cell_warnings.contains(&Warning::ShortLastLine) {
+                // Rows may be missing after this one, whatever it does itself.
+                row.questions = vec![Warning::ShortLastLine];
+            }
+            questions.extend(row.questions.iter().map(|code| row.question(*code, &surroundings)));
+        }
+        self.questions = questions;
+    }
+
+    fn ids_in_file(&self) -> HashSet<String> {
+        self.rows
+            .iter()
+            .filter(|row| !matches!(row.outcome, Outcome::Refused | Outcome::Past))
+            .map(|row| row.id().to_owned())
+            .collect()
+    }
+
+    /// Whether every cell of an export applies. A plan finds the edits by hand without a version.
+    fn applies_export(&self, options: &SheetOptions) -> bool {
+        self.is_export && options.update && self.plan.is_none()
+    }
+
+    fn ask_about_filtered(
+        &self,
+        options: &SheetOptions,
+        found: &Surroundings<'_>,
+    ) -> Vec<Question> {
+        let in_plan = self.plan.iter().flat_map(|plan| &plan.filtered_sales);
+        let without_plan = self
+            .filtered_ids
+            .iter()
+            .filter(|id| !found.in_file.contains(*id) && !is_pool_of_slots(id))
+            .filter_map(|id| found.selling(id));
+
+        in_plan
+            .map(|id| Sale::planned(&options.planned[id]))
+            .chain(without_plan)
+            .map(|sale| Question {
+                code: Warning::FilteredOut,
+                row: None,
+                sale,
+                before: None,
+                others: Vec::new(),
+                sample: None,
+            })
+            .collect()
+    }
+}
+
+impl Surroundings<'_> {
+    /// The related sale with this id, if it is coming or running, and is not stopped.
+    fn selling(&self, id: &str) -> Option<Sale> {
+        let promotion = self.related.get(id)?;
+        let is_idle = matches!(promotion["state"].as_str()?, "stopped" | "ended" | "deleted");
+        (!is_idle).then(|| Sale::new(id, promotion))
     }
 }
 
 impl Row {
-    pub(crate) fn ask(&mut self, question: Question) {
-        if !self.questions.contains(&question) {
-            self.questions.push(question);
-        }
+    /// Adds the warnings that depend on the plan and on other promotions.
+    fn compare(&mut self, found: &Surroundings<'_>) {
+        self.overlaps.retain(|id| !found.pruned.contains(id.as_str()));
+
+        let is_update = self.outcome == Outcome::Changed;
+        let version = found.related.get(self.id()).and_then(|live| live["version"].as_u64());
+        let is_outdated = is_update && self.exported_version != version;
+        let is_gone = !is_update && self.exported_version.is_some() && found.has_existing;
+
+        let checks = [
+            (Warning::Overlaps, !self.overlaps.is_empty()),
+            (Warning::NewOverlap, !self.new_overlaps(found).is_empty()),
+            (Warning::CorrectedSku, !self.may_repeat.is_empty()),
+            (Warning::IdlePool, !self.pool_warnings.is_empty()),
+            (Warning::Overrides, !self.plan.overrides.is_empty()),
+            (Warning::Adopts, self.plan.adopts && is_update),
+            (Warning::Unplanned, !self.plan.unplanned.is_empty()),
+            (Warning::OtherSales, !self.plan.other_sales.is_empty()),
+            (Warning::ChangedSinceExport, found.applies_export && is_outdated),
+            (Warning::GoneSinceExport, found.applies_export && is_gone),
+        ];
+        let applying = checks.into_iter().filter(|(_, applies)| *applies);
+        self.warnings.extend(applying.map(|(warning, _)| warning));
     }
 
-    /// Completes the row's questions. Call it after the dry run and the search for leftovers.
-    pub fn find_questions(&mut self) {
-        if !matches!(self.outcome, Outcome::Valid | Outcome::Changed) {
-            // Rows may be missing after this one, whatever it does itself.
-            return self.questions.retain(|question| *question == Question::ShortLastLine);
-        }
+    /// The sales outside the file that the row's sale overlaps only because of this import.
+    fn new_overlaps(&self, found: &Surroundings<'_>) -> Vec<Sale> {
+        let has_other_stock =
+            ["sku_ids", "pools"].iter().any(|path| is_changed(path, &self.changes));
+        let is_new = |other: &Sale| has_other_stock || !self.before().overlaps(other, found.now);
+        self.overlaps
+            .iter()
+            .filter(|id| !found.in_file.contains(*id))
+            .filter_map(|id| found.selling(id))
+            .filter(is_new)
+            .collect()
+    }
 
-        // A new price is also compared with an original price that only the promotion has.
-        for warning in Warning::of_changes(self.resulting_terms(), &self.changes, Timestamp::MIN) {
-            if let Some(question) = Question::of_price(warning) {
-                self.ask(question);
-                if !self.warnings.contains(&warning) {
-                    self.warnings.push(warning);
-                }
+    fn after(&self) -> Sale {
+        Sale::new(self.id(), self.resulting_terms())
+    }
+
+    fn before(&self) -> Sale {
+        let mut sale = self.after();
+        for change in &self.changes {
+            match change["field"].as_str() {
+                Some("starts_at") => sale.starts_at = change["old"].clone(),
+                Some("ends_at") => sale.ends_at = change["old"].clone(),
+                _ => {}
             }
         }
+        sale
+    }
 
-        let promotion = self.promotion.as_ref().unwrap_or(&Value::Null);
-        let plan = &self.plan;
-        let others = [
-            Question::of_durations(promotion, &self.changes),
-            (!plan.overrides.is_empty()).then_some(Question::Overrides),
-            (plan.adopts && self.outcome == Outcome::Changed).then_some(Question::Adopts),
-            (!plan.unplanned.is_empty()).then_some(Question::Unplanned),
-            (!plan.other_sales.is_empty()).then_some(Question::OtherSales),
-        ];
-        for question in others.into_iter().flatten() {
-            self.ask(question);
-        }
+    fn question(&self, code: Warning, found: &Surroundings<'_>) -> Question {
+        let unplanned = |id: &String| Some(Sale::new(id, found.related.get(id)?));
+        let others = match code {
+            Warning::NewOverlap => self.new_overlaps(found),
+            Warning::CorrectedSku => self.may_repeat.clone(),
+            Warning::Unplanned => self.plan.unplanned.iter().filter_map(unplanned).collect(),
+            Warning::OtherSales => self.plan.other_sales.iter().map(Sale::of_other_plan).collect(),
+            _ => Vec::new(),
+        };
+        let sample = match code {
+            Warning::GuessedEncoding => self.term("title").as_str().map(str::to_owned),
+            Warning::Overrides => Some(self.plan.overrides.join(", ")),
+            _ => None,
+        };
+
+        let sale = self.after();
+        let before = Some(self.before()).filter(|before| *before != sale);
+        Question { code, row: Some(self.number), sale, before, others, sample }
     }
 }

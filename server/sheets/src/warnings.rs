@@ -1,7 +1,10 @@
-//! Warnings about likely mistakes in valid promotions. The costly ones are also
-//! [questions](crate::questions).
+//! The likely mistakes in valid promotions, and the rule that says which of them stop an import.
+//!
+//! Invariant: whatever may change what is sold, when, how many or at what price, beyond what the
+//! sheet plainly says, is a question. [`Warning::rule`] lists the exceptions.
 
 use jiff::Timestamp;
+use qiang_api::fields::Field;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -9,6 +12,13 @@ use super::cell::time::time_of;
 
 /// A sale price is implausible if the original price is more than this many times as high.
 const DISCOUNT_FACTOR_MAX: u64 = 20;
+
+/// The durations for which a value under [`PLAUSIBLE_MS_MIN`] was probably meant in another unit.
+pub const DURATIONS: [Field; 3] =
+    [Field::PaymentTimeout, Field::ListPaymentTimeout, Field::LimitPeriod];
+
+/// No buyer pays or comes back within a second.
+pub const PLAUSIBLE_MS_MIN: u64 = 1000;
 
 /// A likely mistake. Each message completes a sentence that starts with "the promotion".
 #[derive(
@@ -60,7 +70,7 @@ pub enum Warning {
     UnreadTerm,
     #[error("overlaps another sale of its SKU and shares no pool with it")]
     Overlaps,
-    #[error("has no sale price, although other rows have one (write none if it needs no price)")]
+    #[error("has an empty sale price (write none if it needs no price)")]
     NoPrice,
     #[error("has no SKU, so no product page finds it")]
     NoSku,
@@ -73,6 +83,42 @@ pub enum Warning {
     NightAfterEndDate,
     #[error("limits a new key, so every grab fails until the shop sends that key")]
     KeyAdded,
+    #[error("has no end")]
+    NoEnd,
+    #[error("has a column, note, comment or sheet that is not read")]
+    UnreadContent,
+    #[error("has a title that may be garbled, because the file's encoding is a guess")]
+    GuessedEncoding,
+    #[error("has a payment timeout or a limit period under a second")]
+    ShortDuration,
+    #[error("goes on sale at once, because its start is empty although other rows have one")]
+    NoStart,
+    #[error("moves to another start")]
+    Moves,
+    #[error("ends at once, because its new end has passed")]
+    EndsNow,
+    #[error("has ended, and goes on sale again")]
+    Reopens,
+    #[error("sells its SKU beside a sale that is not in the file, from separate stock")]
+    NewOverlap,
+    #[error("may be an earlier sale with a corrected SKU, whose stock would double")]
+    CorrectedSku,
+    #[error("has a pool that keeps it from selling")]
+    IdlePool,
+    #[error("stays on sale, although its row is filtered out")]
+    FilteredOut,
+    #[error("loses an edit by hand")]
+    Overrides,
+    #[error("is adopted by the plan and changed, which may override an edit by hand")]
+    Adopts,
+    #[error("may repeat a sale outside the plan")]
+    Unplanned,
+    #[error("sells the SKUs of another plan on the same days")]
+    OtherSales,
+    #[error("does not have the version in the export, so it may lose a later edit")]
+    ChangedSinceExport,
+    #[error("is in the export but no longer exists, and is created again")]
+    GoneSinceExport,
     // Only the response to a write has the following.
     #[error(
         "has no IPv6 prefix, so its limit per IP address counts each address of a household \
@@ -81,7 +127,109 @@ pub enum Warning {
     NoIpv6Prefix,
 }
 
+/// What an import does about a warning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rule {
+    /// The import goes ahead, for this reason.
+    Harmless(&'static str),
+    /// The import asks before it creates or changes the promotion.
+    Ask,
+    /// The import asks before it creates the promotion, or changes one of these fields. Any other
+    /// change does not bring the mistake about.
+    AskAbout(&'static [&'static str]),
+}
+
 impl Warning {
+    /// The match has no wildcard, so that each new code needs a choice. If in doubt, ask.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn rule(self) -> Rule {
+        match self {
+            Self::StartsAtOnce | Self::StartedInThePast | Self::AlreadyOver | Self::NoEnd => {
+                Rule::Harmless("The sheet says so, and a surprising case has its own question")
+            }
+            Self::EndsAsDayBegins => {
+                Rule::Harmless("The sale ends at the time that its cell shows")
+            }
+            Self::YearAssumed => Rule::Harmless("It is the next such date, and it keeps that year"),
+            Self::SpaceInNumber => Rule::Harmless("Many countries group digits with a space"),
+            Self::NoLimitPerPin
+            | Self::LimitAboveQuantity
+            | Self::StrictWithoutPerOrder
+            | Self::NoIpv6Prefix => Rule::Harmless("No more than the quantity is sold"),
+            Self::NoSku => Rule::Harmless("A shop can find the sale by its id"),
+            Self::Overlaps => Rule::Harmless("`new_overlap` asks about a sale outside the file"),
+            Self::UnreadRemark | Self::UnreadNote | Self::UnreadComment | Self::UnreadSheet => {
+                Rule::Harmless("`unread_content` asks about all but a title in the first row")
+            }
+
+            Self::NoStart => Rule::AskAbout(&[]),
+            Self::GuessedEncoding => Rule::AskAbout(&["title"]),
+            Self::SpaceInSku => Rule::AskAbout(&["sku_ids"]),
+            Self::NoPrice => Rule::AskAbout(&["price"]),
+            Self::LooksLikeTotal => Rule::AskAbout(&["quantity"]),
+            Self::NightAfterEndDate => Rule::AskAbout(&["ends_at"]),
+            Self::UtcMarkIgnored => Rule::AskAbout(&["starts_at", "ends_at", "draw"]),
+            Self::IdlePool => Rule::AskAbout(&["starts_at", "ends_at", "pools"]),
+
+            Self::UnreadTerm
+            | Self::UnreadContent
+            | Self::ShortLastLine
+            | Self::QuotedLineBreak
+            | Self::RoundedByFormat
+            | Self::PriceAboveOriginal
+            | Self::PriceNearZero
+            | Self::ShortDuration
+            | Self::KeyAdded
+            | Self::Moves
+            | Self::EndsNow
+            | Self::Reopens
+            | Self::NewOverlap
+            | Self::CorrectedSku
+            | Self::FilteredOut
+            | Self::Overrides
+            | Self::Adopts
+            | Self::Unplanned
+            | Self::OtherSales
+            | Self::ChangedSinceExport
+            | Self::GoneSinceExport => Rule::Ask,
+        }
+    }
+
+    /// Whether an import asks before it makes these `changes`. A new promotion has none.
+    pub fn asks_about(self, changes: &[Value]) -> bool {
+        match self.rule() {
+            Rule::Harmless(_) => false,
+            Rule::Ask => true,
+            Rule::AskAbout(fields) => {
+                changes.is_empty() || fields.iter().any(|path| is_changed(path, changes))
+            }
+        }
+    }
+
+    pub fn is_about_price(self) -> bool {
+        matches!(self, Self::PriceAboveOriginal | Self::PriceNearZero)
+    }
+
+    /// The warning about the durations in `changes`, or about all if `changes` is empty.
+    pub fn of_durations(promotion: &Value, changes: &[Value]) -> Option<Warning> {
+        let is_short = |field: &Field| {
+            field.get(promotion).as_u64().is_some_and(|ms| ms < PLAUSIBLE_MS_MIN)
+                && is_changed(field.spec().path, changes)
+        };
+        DURATIONS.iter().any(is_short).then_some(Self::ShortDuration)
+    }
+
+    /// The warning about one change that an import reports, if that is a change of a date.
+    pub(super) fn of_date(change: &Value, now: Timestamp) -> Option<Warning> {
+        let is_past = |side| time_of(&change[side]).is_some_and(|at| at <= now);
+        match (change["field"].as_str()?, is_past("old"), is_past("new")) {
+            ("starts_at", ..) => Some(Self::Moves),
+            ("ends_at", false, true) => Some(Self::EndsNow),
+            ("ends_at", true, false) => Some(Self::Reopens),
+            _ => None,
+        }
+    }
+
     /// The warnings for a promotion in the API's JSON format.
     pub fn all_of(promotion: &Value, now: Timestamp) -> Vec<Warning> {
         Self::of_changes(promotion, &[], now)

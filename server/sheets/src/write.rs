@@ -35,9 +35,10 @@ enum Source {
 /// The English heading, the Chinese heading, and the source of the cells.
 type ExportColumn = (&'static str, &'static str, Source);
 
-/// The report columns, which an export writes and an import ignores. Each group is placed after the
-/// column of the given field. So adding a new field moves no existing column.
-const REPORTS: [(Field, &[ExportColumn]); 2] = [(Field::Kind, COUNTERS), (Field::RatePerIp, SALES)];
+/// The report columns, which are not terms of a promotion. Each group is placed after the column of
+/// the given field. So adding a new field moves no existing column.
+const REPORTS: [(Field, &[ExportColumn]); 3] =
+    [(Field::Kind, COUNTERS), (Field::RatePerIp, SALES), (Field::CountWaiting, VERSION)];
 
 const COUNTERS: &[ExportColumn] = &[
     ("state", "状态", Own),
@@ -56,6 +57,9 @@ const SALES: &[ExportColumn] = &[
     ("revenue_refunded", "已退金额", Totals("refunded_cents")),
     ("revenue_incomplete", "销售额不完整", Own),
 ];
+
+/// An update compares it with the promotion, so that an old export undoes no later edit unasked.
+const VERSION: &[ExportColumn] = &[("version", "版本", Own)];
 
 const ORDERS: &[ExportColumn] = &[
     ("order_id", "订单号", Own),
@@ -78,9 +82,10 @@ const ORDERS: &[ExportColumn] = &[
     ("missing", "缺货下架", Missing),
 ];
 
-/// Whether this is the heading of an exported column that an import ignores.
+/// Whether this is the heading of an exported column that is not a term.
 pub(super) fn is_report(text: &str) -> bool {
-    COUNTERS.iter().chain(SALES).any(|(english, chinese, _)| [*english, *chinese].contains(&text))
+    let mut columns = REPORTS.iter().flat_map(|(_, columns)| *columns);
+    columns.any(|(english, chinese, _)| [*english, *chinese].contains(&text))
 }
 
 /// The language of headings.

@@ -6,6 +6,7 @@ mod field_flags;
 mod import;
 mod import_report;
 mod lines;
+mod lines_review;
 mod list;
 mod mapping;
 mod mapping_step;

@@ -32,8 +32,7 @@ pub struct PlannedJson {
     pub kept: bool,
     pub planned_sku_ids: Vec<String>,
     pub planned_starts_at: Option<Time>,
-    /// `None` only from a node of 0.8.0 or older.
-    pub planned_quantity: Option<u64>,
+    pub planned_quantity: u64,
     pub planned_promotion_cents: Option<u64>,
 }
 

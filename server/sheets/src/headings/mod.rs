@@ -238,6 +238,40 @@ impl<'a> Table<'a> {
         self.is_export && self.headings.iter().any(says_deleted)
     }
 
+    /// The cell of an export that has the promotion's version. `None` without such a column.
+    fn version_cell(&self, row: u32) -> Option<&'a str> {
+        let is_version = |heading: &&Heading| is_one_of(&heading.text, "version|版本");
+        let heading = self.headings.iter().rfind(is_version)?;
+        Some(trimmed(self.grid.at(row, heading.at)))
+    }
+
+    pub(super) fn exported_version(&self, row: u32) -> Option<u64> {
+        if self.is_export { self.version_cell(row)?.parse().ok() } else { None }
+    }
+
+    /// Whether an export has written the row, so that its empty cells are meant. A row that the
+    /// user has added has no version.
+    pub(super) fn is_exported(&self, row: u32) -> bool {
+        self.is_export && self.version_cell(row) != Some("")
+    }
+
+    /// Whether an empty start may be an oversight, because another row has a start. WooCommerce
+    /// leaves the start empty for a sale that is on now.
+    pub(super) fn expects_starts(&self) -> bool {
+        let has_value = |column: &Column| {
+            let mut rows = self.rows.iter().chain(&self.filtered_rows);
+            rows.any(|row| {
+                let text = self.grid.at(*row, column.at);
+                !trimmed(text).is_empty() && !is_none(text)
+            })
+        };
+        [Field::Start, Field::StartDay]
+            .into_iter()
+            .filter_map(|field| self.column(field))
+            .filter(|column| !is_same("Date sale price starts", &self.heading(column.at).text))
+            .any(has_value)
+    }
+
     pub(super) fn slots(&self) -> Option<SlotQuantity> {
         self.options.mapping.slots.or(self.options.saved.slots)
     }

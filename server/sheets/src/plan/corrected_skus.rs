@@ -1,7 +1,8 @@
 //! Finds the leftovers whose row may only have a corrected SKU. If the SKU is part of the id, such
 //! a row is a new sale with the full quantity, although the old sale may have sold its units.
 //!
-//! Invariant: the result is only advice. Other goods may really have taken the slot.
+//! Invariant: the result is a question, never a refusal. Other goods may really have taken the
+//! slot.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -29,7 +30,7 @@ type Offer = (Option<Timestamp>, u64, u64);
 /// The offer that a sale had in its sheet.
 fn planned_offer(sale: &PlannedJson) -> Option<Offer> {
     let start = sale.planned_starts_at.map(Time::timestamp);
-    Some((start, sale.planned_quantity?, sale.planned_promotion_cents?))
+    Some((start, sale.planned_quantity, sale.planned_promotion_cents?))
 }
 
 /// The sales that an import creates.
@@ -76,13 +77,13 @@ impl<'a> NewSales<'a> {
     }
 
     /// Finds out whether a new sale resembles a leftover whose quantity pruning cannot take back.
-    /// Returns the advice, and the id of the new sale unless several are equally likely.
+    /// Returns the advice, and the ids of the new sales that are equally likely.
     pub(super) fn repetition(
         &self,
         sale: &'a PlannedJson,
         obstacle: Option<Obstacle>,
         planned: &Planned,
-    ) -> Option<(SkuCorrection, Option<&'a str>)> {
+    ) -> Option<(SkuCorrection, &[&'a str])> {
         let slot_pool = sale.pools.iter().find(|id| is_pool_of_slots(id));
         let has_used_pool =
             slot_pool.and_then(|id| planned.get(id)).is_some_and(|pool| pool.has_orders);
@@ -101,11 +102,10 @@ impl<'a> NewSales<'a> {
         let ids = offer
             .and_then(|offer| self.ids_by_offer.get(&offer))
             .or_else(|| self.ids_by_start.get(&start?))?;
-        let new_id = ids.first().copied().filter(|_| ids.len() == 1);
 
         // Unrelated goods often share a quantity and a price, so only a single pair counts.
         let leftovers = offer.and_then(|offer| self.leftovers_by_offer.get(&offer));
-        let is_single_pair = new_id.is_some() && leftovers == Some(&1);
+        let is_single_pair = ids.len() == 1 && leftovers == Some(&1);
         if start.is_none() && !is_single_pair {
             return None;
         }
@@ -115,6 +115,6 @@ impl<'a> NewSales<'a> {
         let is_found = self.is_identified_by_sku_and_start && !is_moved && slot_pool.is_none();
         let correction =
             if is_found { SkuCorrection::Update } else { SkuCorrection::UpdateAndRestore };
-        Some((correction, new_id))
+        Some((correction, ids))
     }
 }

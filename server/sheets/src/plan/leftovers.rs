@@ -7,14 +7,18 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use qiang_api::reply::plan_view::PlannedJson;
+use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_api::reply::time::Time;
 use serde::Serialize;
 use serde_json::json;
 
 use super::corrected_skus::{NewSales, SkuCorrection};
+use crate::questions::Sale;
 use crate::row::{Mention, without_start};
 use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
+
+/// The most new sales that are asked about for one sale that they may repeat.
+const SUSPECTS_MAX: usize = 20;
 
 /// A coming or running sale without a row.
 #[derive(Debug, Serialize)]
@@ -178,27 +182,45 @@ impl Sheet {
         }
     }
 
-    /// Lists the plan's sales that stay on sale, although only filtered rows describe them.
-    fn find_filtered_sales(&mut self, options: &SheetOptions) {
+    /// Compares the plan's promotions with the rows. Call it after the dry run, which gives each
+    /// row its final id and outcome.
+    pub fn find_leftovers(&mut self, options: &SheetOptions) {
+        self.list_untouched(options);
+        self.list_leftovers(options);
+        self.narrow_other_sales(options);
+    }
+
+    /// Lists the plan's sales that the import leaves as they are, although the sheet differs.
+    fn list_untouched(&mut self, options: &SheetOptions) {
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
         let unfiltered = Described::without(&self.filtered_rows, &self.rows, &plan.mentions);
 
-        plan.filtered_sales = options
+        let selling = options
             .planned
             .values()
-            .filter(|sale| sale.is_open() && sale.state != "stopped" && !sale.kept)
-            .filter(|sale| !is_pool_of_slots(&sale.promotion_id))
-            .filter(|sale| described.has(sale) && !unfiltered.has(sale))
+            .filter(|sale| sale.is_open() && sale.state != "stopped")
+            .filter(|sale| !is_pool_of_slots(&sale.promotion_id) && !unfiltered.has(sale));
+        for sale in selling {
+            match (sale.kept, described.has(sale)) {
+                (false, true) => plan.filtered_sales.push(sale.promotion_id.clone()),
+                (true, false) => plan.kept_sales.push(sale.promotion_id.clone()),
+                _ => {}
+            }
+        }
+
+        plan.discarded = self
+            .rows
+            .iter()
+            .filter(|row| row.outcome == Outcome::Removed)
+            .filter_map(|row| options.planned.get(row.id()))
+            .filter(|sale| sale.state == DISCARDED)
             .map(|sale| sale.promotion_id.clone())
             .collect();
     }
 
-    /// Lists the plan's promotions that have no row, or only a filtered one. Call it after the dry
-    /// run, which gives each row its final id and outcome.
-    pub fn find_leftovers(&mut self, options: &SheetOptions) {
-        self.find_filtered_sales(options);
-
+    /// Lists the plan's promotions that have no row, and marks the new rows that may repeat one.
+    fn list_leftovers(&mut self, options: &SheetOptions) {
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
 
@@ -214,6 +236,25 @@ impl Sheet {
         let leftovers = rest.iter().copied().filter(|sale| sale.is_open());
         let new_sales = NewSales::of(&self.rows, leftovers, self.is_identified_by_sku_and_start);
 
+        let mut repeated: HashMap<String, Vec<Sale>> = HashMap::new();
+        let mut find_repetition = |sale, obstacle| {
+            let (correction, ids) = new_sales.repetition(sale, obstacle, &options.planned)?;
+            for id in ids.iter().take(SUSPECTS_MAX) {
+                let sales = repeated.entry((*id).to_owned()).or_default();
+                if sales.len() < SUSPECTS_MAX {
+                    sales.push(Sale::planned(sale));
+                }
+            }
+            Some((correction, (ids.len() == 1).then(|| ids[0].to_owned())))
+        };
+
+        // A kept sale is no leftover, but a corrected SKU doubles its stock all the same.
+        for sale in wanted.iter().filter(|sale| !described.has(sale)) {
+            if sale.planned_starts_at.is_some() {
+                find_repetition(sale, described.obstacle(sale, options.now));
+            }
+        }
+
         let mut used_pools = HashSet::new();
         for sale in rest {
             let id = &sale.promotion_id;
@@ -225,19 +266,28 @@ impl Sheet {
                     used_pools.extend(&sale.pools);
                 }
 
-                let (sku_correction, new_id) =
-                    new_sales.repetition(sale, obstacle, &options.planned).unzip();
+                let (sku_correction, new_id) = find_repetition(sale, obstacle).unzip();
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
                     obstacle,
                     sku_correction,
-                    corrected_id: new_id.flatten().map(str::to_owned),
+                    corrected_id: new_id.flatten(),
                 });
             } else if obstacle != Some(Obstacle::UnreadRow) {
                 plan.obsolete.push(id.clone());
             }
         }
+
+        for row in &mut self.rows {
+            row.may_repeat = repeated.remove(row.id()).unwrap_or_default();
+        }
+    }
+
+    /// Keeps only those sales outside the plan that a new sale may really repeat.
+    fn narrow_other_sales(&mut self, options: &SheetOptions) {
+        let Some(plan) = &self.plan else { return };
+        let described = Described::by(&self.rows, &plan.mentions);
 
         // Once the plan has sales, a moved slot is a leftover, and other sales are not its concern.
         let has_no_sales = options.planned.values().all(PlannedJson::is_year_mark);

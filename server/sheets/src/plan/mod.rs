@@ -1,6 +1,6 @@
 //! Compares a whole sheet with the promotions of its plan. `matching` finds each row's promotion,
 //! and `leftovers` finds the promotions without a row. The node compares the cells of each row.
-//! `corrected_skus` warns of a new sale that may repeat a leftover. `years` keeps the year of a
+//! `corrected_skus` finds a new sale that may repeat a leftover. `years` keeps the year of a
 //! date that is written without one.
 
 mod corrected_skus;
@@ -34,6 +34,13 @@ pub struct SheetPlan {
     /// They are not leftovers, because a filter may only select one store's rows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub filtered_sales: Vec<String>,
+    /// The kept sales that have no row at all, and are not stopped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_sales: Vec<String>,
+    /// The rows' promotions that staff have discarded. Once the plan forgets one, its row creates
+    /// it again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub discarded: Vec<String>,
     /// The closed promotions and the year marks that no row needs. The plan can forget them.
     pub obsolete: Vec<String>,
     /// The year marks that the plan has yet to store.
@@ -58,8 +65,11 @@ impl SheetPlan {
         let planned = &options.planned;
 
         matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
-        let named = mentions.values().flat_map(|mention| &mention.ids);
-        matching::match_pools(rows, planned, &named.collect());
+        let named = mentions.values().flat_map(|mention| &mention.ids).collect();
+        if table.id_parts.is_empty() {
+            matching::match_moved(rows, planned, &named, options.now);
+        }
+        matching::match_pools(rows, planned, &named);
 
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
         let is_old = |number: &u32| mentions.get(number).is_some_and(|mention| mention.is_old);
@@ -94,6 +104,8 @@ impl SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),
             filtered_sales: Vec::new(),
+            kept_sales: Vec::new(),
+            discarded: Vec::new(),
             obsolete: Vec::new(),
             new_years,
             old_rows: ranges(&Vec::from_iter(old_rows)),

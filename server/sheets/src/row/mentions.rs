@@ -27,12 +27,14 @@ pub(crate) struct Mention {
     pub frees_id: bool,
 }
 
-/// The mention of every row below the headings, by row number. Empty outside a plan.
+/// The mention of every row below the headings, by row number. Outside a plan, only the filtered
+/// rows have one.
 pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>> {
     let mut mentions = BTreeMap::new();
-    if table.options.plan().is_none() {
-        return Ok(mentions);
-    }
+    let numbers = match table.options.plan() {
+        Some(_) => table.grid.rows.range(table.heading_row + 1..).map(|(row, _)| *row).collect(),
+        None => table.filtered_rows.clone(),
+    };
 
     let mut open_sales = HashSet::new();
     for sale in table.options.planned.values().filter(|sale| sale.is_open()) {
@@ -44,7 +46,7 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
     }
 
     let mut sales = 0;
-    for (&number, _) in table.grid.rows.range(table.heading_row + 1..) {
+    for number in numbers {
         let mut mention = RowReader::new(table, number).mention();
         if mention.is_over && table.id_parts.is_empty() {
             let sale = mention.name.clone().zip(mention.starts.first().copied());

@@ -27,7 +27,6 @@ use super::cell::decimal_mark::Notation;
 use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
-use super::questions::Question;
 use super::{Outcome, Result, Row, SheetError, Unread, Warning, check_count};
 use ids::UsedIds;
 pub(crate) use ids::without_start;
@@ -91,7 +90,9 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
             result.total_rows.push(number);
             continue;
         }
-        if reader.row.promotion_id.is_some() && totals.add(&reader, quantity) {
+        reader.row.exported_version = table.exported_version(number);
+        let is_sale = reader.row.promotion_id.is_some();
+        if is_sale && totals.add(&reader, quantity) && !table.is_exported(number) {
             reader.row.warn(Warning::LooksLikeTotal);
         }
 
@@ -221,19 +222,18 @@ impl<'a> RowReader<'a> {
             let (code, question) = match heading {
                 _ if trimmed(text).is_empty() => continue,
                 Some(_) if table.suggestion(at).is_some() => {
-                    self.row.warn(Warning::UnreadTerm);
-                    (Warning::UnreadRemark, Question::UnreadTerm)
+                    (Warning::UnreadRemark, Warning::UnreadTerm)
                 }
                 Some(_) if table.vacant_columns.contains(&at) => continue,
                 Some(_) if table.currency_columns.contains(&at) && self.has_currency(text) => {
                     continue;
                 }
-                Some(_) => (Warning::UnreadRemark, Question::UnreadContent),
+                Some(_) => (Warning::UnreadRemark, Warning::UnreadContent),
                 None if table.ignores_note(&cell_name(at, row), text) => continue,
-                None => (Warning::UnreadComment, Question::UnreadContent),
+                None => (Warning::UnreadComment, Warning::UnreadContent),
             };
 
-            self.row.ask(question);
+            self.row.warn(question);
             if self.row.unread.len() < UNREAD_MAX {
                 self.row.unread.push(Unread::new(code, Some(cell_name(at, row)), heading, text));
             }

@@ -1,5 +1,5 @@
-//! Finds the sales that lack a price or a SKU. That needs the whole sheet, because a pool has
-//! neither, and some shops keep their prices elsewhere.
+//! Finds the sales that lack a start, a price or a SKU. That needs the whole sheet, because a pool
+//! needs none of them, and some shops keep their prices elsewhere.
 
 use std::collections::HashSet;
 
@@ -17,8 +17,17 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     let pools: HashSet<String> =
         rows.iter().flat_map(|row| row.texts("pools")).map(str::to_owned).collect();
     let has_prices = rows.iter().any(|row| !row.term("price").is_null());
+    let expects_starts = table.expects_starts();
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
+
+    // A pool that has a SKU is on sale itself.
+    for row in rows.iter_mut().filter(|row| expects_starts && !table.is_exported(row.number)) {
+        let is_offered = is_sale(&row) || row.texts("sku_ids").next().is_some();
+        if is_offered && row.time("starts_at").is_none() {
+            row.warn(Warning::NoStart);
+        }
+    }
 
     let mut refused_rows = HashSet::new();
     for row in rows.iter_mut().filter(is_sale) {
@@ -33,7 +42,7 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
             if is_plan {
                 let error = CellError::new("no_price", Warning::NoPrice.to_string());
                 row.refuse_cell(table.heading(column.at), "", &error);
-            } else {
+            } else if !table.is_exported(row.number) {
                 row.warn(Warning::NoPrice);
             }
         }

@@ -54,7 +54,7 @@ impl RowReader<'_> {
         for &field in Field::ALL.iter().filter(|field| **field != Field::Quantity) {
             let notation = self.notation(field);
             match field.spec().form {
-                Form::Title => self.term(field, |cell, _| cell::title(cell)),
+                Form::Title => self.title(),
                 Form::Channels => self.term(field, |cell, _| cell::channels(cell, declared)),
                 Form::Limit(scopes) => self.limit(field, scopes),
                 Form::Count(min, max) | Form::Code(min, max) => {
@@ -92,6 +92,15 @@ impl RowReader<'_> {
             .any(|field| *field == Field::DrawAt || field.spec().path.starts_with("waiting_list."));
         if needs_waiting_list {
             self.require(Field::WaitingList, "the size of its waiting list");
+        }
+    }
+
+    fn title(&mut self) {
+        self.term(Field::Title, |cell, _| cell::title(cell));
+
+        let text = self.given(Field::Title).map_or("", |(cell, _)| cell);
+        if self.table.check_encoding(text).is_err() {
+            self.row.warn(Warning::GuessedEncoding);
         }
     }
 

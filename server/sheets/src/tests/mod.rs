@@ -127,7 +127,10 @@ fn warnings(file: impl AsRef<[u8]>) -> Vec<warnings::Warning> {
     let mut row = sheet(file, &[]).unwrap().rows.pop().unwrap();
     assert!(row.problems.is_empty(), "{row:?}");
     row.record(Outcome::Valid, Vec::new(), Timestamp::UNIX_EPOCH);
-    row.warnings.retain(|warning| ![StartsAtOnce, NoLimitPerPin, NoSku].contains(warning));
+    row.warnings.retain(|warning| {
+        ![StartsAtOnce, NoLimitPerPin, NoSku, Warning::NoEnd, Warning::UnreadContent]
+            .contains(warning)
+    });
     row.warnings
 }
 

@@ -28,7 +28,7 @@ fn imported(rows: &str, quantity: SlotQuantity) -> SheetOptions {
             pools: texts("pools"),
             planned_sku_ids: texts("sku_ids"),
             planned_starts_at: time("starts_at"),
-            planned_quantity: row.term("quantity").as_u64(),
+            planned_quantity: row.term("quantity").as_u64().unwrap_or_default(),
             planned_promotion_cents: row.term("price")["promotion_cents"].as_u64(),
             ..PlannedJson::default()
         };

@@ -2,15 +2,24 @@
 
 use super::*;
 
+/// The sheet after a dry run in which every row has this outcome and these changes.
+fn reviewed(file: &[u8], options: &SheetOptions, outcome: Outcome, changes: &[Value]) -> Sheet {
+    let mut sheet = sheet_with(file, options).unwrap();
+    for row in &mut sheet.rows {
+        row.record(outcome, changes.to_vec(), options.now);
+    }
+    sheet.find_questions(options, &HashMap::new(), false);
+    sheet
+}
+
 /// The questions of the last row, if it is new.
 fn questions(file: &str, options: &SheetOptions) -> Value {
-    let mut row = sheet_with(file, options).unwrap().rows.pop().unwrap();
-    row.find_questions();
-    json!(row.questions)
+    let mut sheet = reviewed(file.as_bytes(), options, Outcome::Valid, &[]);
+    json!(sheet.rows.pop().unwrap().questions)
 }
 
 #[test]
-fn only_costly_mistakes_are_asked_about() {
+fn a_new_sale_is_asked_about_only_if_the_sheet_may_mean_another() {
     for (file, expected) in [
         ("id,qty,price\na,5,9", json!([])),
         ("Week 46\nid,qty\na,5", json!([])),
@@ -23,8 +32,74 @@ fn only_costly_mistakes_are_asked_about() {
         ("id,qty,list price,price\na,5,399,499", json!(["price_above_original"])),
         ("id,qty,price,limit\na,5,39", json!(["short_last_line"])),
         ("id,qty,payment_timeout_ms\na,5,15", json!(["short_duration"])),
+        ("id,qty,start\na,5,\nb,5,", json!([])),
+        ("id,qty,start\na,1 200,6月2日\nb,5,2020/1/1", json!([])),
+        ("id,qty,start\na,5,2127/11/11\nb,5,", json!(["no_start"])),
+        ("id,qty,price\na,5,9\nb,5,", json!(["no_price"])),
+        ("id,qty,price\na,5,9\nb,5,none", json!([])),
+        ("id,qty,SKU\na,5,1000120 1000121", json!(["space_in_sku"])),
+        ("id,qty,price\na,5,none\nb,6,none\nc,11,\n", json!(["looks_like_total"])),
     ] {
         assert_eq!(questions(file, &options(&[])), expected, "{file}");
+    }
+}
+
+#[test]
+fn an_empty_start_is_meant_only_by_woocommerce_and_in_an_exported_row() {
+    let filtered = "id,qty,start,ok\na,5,2127/11/11,n\nb,5,,y";
+    assert_eq!(questions(filtered, &options(&["?ok=y"])), json!(["no_start"]));
+
+    let shop = "ID,Published,Stock,Sale price,Date sale price starts\n1,1,5,9,2127-11-11\n2,1,5,9,";
+    let saved = Mapping::built_in("woocommerce").unwrap();
+    assert_eq!(questions(shop, &SheetOptions { saved, ..options(&[]) }), json!([]));
+
+    let export =
+        "id,qty,starts_at,price,added,remaining,version\na,5,2127/11/11,9,0,5,1\nb,5,,,0,5,";
+    assert_eq!(questions(&format!("{export}1"), &options(&[])), json!([]));
+    assert_eq!(questions(export, &options(&[])), json!(["no_start", "no_price"]));
+}
+
+#[test]
+fn a_correction_is_asked_about_only_for_what_it_changes() {
+    // The row has an empty start, an empty price, two SKUs in one, and a title in a guessed encoding.
+    let file = b"id,qty,start,price,SKU,title\na,5,2127/11/11,9,,\nb,5,,,1000120 1000121,\xa35 off";
+    let (past, coming, later) = ("2127-01-01T00:00:00.000Z", EIGHT, TEN);
+    for (field, old, new, expected) in [
+        ("quantity", json!(4), json!(5), json!([])),
+        ("limits.per_pin", json!(1), json!(null), json!([])),
+        ("starts_at", json!(coming), json!(null), json!(["moves"])),
+        ("starts_at", json!(coming), json!(later), json!(["moves"])),
+        ("ends_at", json!(coming), json!(later), json!([])),
+        ("ends_at", json!(coming), json!(null), json!([])),
+        ("ends_at", json!(null), json!(past), json!(["ends_now"])),
+        ("ends_at", json!(past), json!(coming), json!(["reopens"])),
+        ("price", json!({}), json!(null), json!(["no_price"])),
+        ("sku_ids", json!([]), json!(["1000120 1000121"]), json!(["space_in_sku"])),
+        ("title", json!(""), json!("£5 off"), json!(["guessed_encoding"])),
+    ] {
+        let change = json!({"field": field, "old": old, "new": new});
+        let sheet = reviewed(file, &options(&[]), Outcome::Changed, &[change]);
+        assert_eq!(json!(sheet.rows[1].questions), expected, "{field}: {old} to {new}");
+    }
+    assert!(reviewed(file, &options(&[]), Outcome::Exists, &[]).questions.is_empty());
+}
+
+#[test]
+fn the_reference_has_every_question_and_the_reason_of_every_harmless_warning() {
+    let api: Value = serde_json::from_str(include_str!("../../../openapi.json")).unwrap();
+    let codes = api["components"]["schemas"]["SheetWarning"]["x-extensible-enum"].clone();
+    let page = include_str!("../../../../docs/reference/spreadsheet-formats.md");
+    let (questions, rest) = page.split_once("## Warnings").unwrap();
+
+    for warning in serde_json::from_value::<Vec<Warning>>(codes).unwrap() {
+        let code = format!("`{}`", json!(warning).as_str().unwrap());
+        let is_listed = match warning.rule() {
+            warnings::Rule::Harmless(reason) => {
+                rest.lines().any(|line| line.contains(&code) && line.contains(reason))
+            }
+            _ => questions.contains(&code),
+        };
+        assert!(is_listed, "{code}");
     }
 }
 
@@ -63,10 +138,10 @@ fn a_saved_mapping_does_not_ignore_a_column_that_has_said_nothing_yet() {
 #[test]
 fn a_cut_off_line_is_asked_about_even_if_it_is_no_row() {
     let asks = |last: &str, flags| {
-        let mut row = sheet(format!("id,qty,OK\na,5,y\n{last}"), flags).unwrap().rows.remove(0);
-        row.outcome = Outcome::Exists;
-        row.find_questions();
-        row.questions == [Question::ShortLastLine]
+        let mut sheet = sheet(format!("id,qty,OK\nnew,5,y\na,5,y\n{last}"), flags).unwrap();
+        sheet.rows[1].outcome = Outcome::Exists;
+        sheet.find_questions(&options(flags), &HashMap::new(), false);
+        sheet.rows[1].questions == [Warning::ShortLastLine]
     };
     assert!(asks("TE", &[]) && asks("TEA,5", &["?OK=y"]));
     assert!(!asks("Signed", &["!Signed"]));

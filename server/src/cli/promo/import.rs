@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -33,8 +33,8 @@ use super::import_report::{
 use super::lines::{self, LineResult, Mode, Tally};
 use super::mapping::MappingArgs;
 use super::plan::{self, LeftoverArgs};
-use super::questions::LinesReview;
-use super::{mapping_step, parts, questions};
+use super::questions::Answers;
+use super::{lines_review, mapping_step, parts, questions};
 use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
@@ -100,9 +100,10 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     let (start, rest) = args.open().map_err(unreadable)?;
 
     let mut options = args.options()?;
+    let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
     match options.plan() {
         Some(name) => options.planned = plan::read(name, client).await?,
-        None if args.leftovers.is_chosen() => {
+        None if args.leftovers.prune || args.leftovers.keep && !has_filter => {
             return Err(Failure::Usage("--prune and --keep need --plan NAME".to_owned()));
         }
         None => {}
@@ -118,7 +119,6 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
 
     out.outlive_reader();
     let tally = if start.len() > FILE_BYTES_MAX {
-        let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
         let builds_ids = options.mapping.id_from.len() + options.saved.id_from.len() > 0;
         if !has_json_lines(&start) || has_filter || builds_ids || options.plan().is_some() {
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
@@ -128,9 +128,9 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
         // A pipe cannot be read twice, so only its start is reviewed.
         if args.file.is_file() {
             let again = BufReader::new(File::open(&args.file).map_err(unreadable)?);
-            review_lines(again, mode, *prompt, client).await?;
+            lines_review::run(again, &options, mode, *prompt, client).await?;
         } else {
-            review_lines(start.as_slice(), mode, *prompt, client).await?;
+            lines_review::run(start.as_slice(), &options, mode, *prompt, client).await?;
         }
 
         let whole = BufReader::new(start.as_slice().chain(rest));
@@ -144,7 +144,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
                 import_sheet(*sheet, &options, args, *prompt, client, out).await?
             }
             Ok(Content::Lines(text)) => {
-                review_lines(text.as_slice(), mode, *prompt, client).await?;
+                lines_review::run(text.as_slice(), &options, mode, *prompt, client).await?;
                 lines::import(text.as_slice(), mode, client, out).await?
             }
             Err(error @ SheetError::Empty) => {
@@ -156,29 +156,6 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     };
 
     tally.end(mode, args.skip_bad)
-}
-
-/// Warns of the likely mistakes in JSON lines, and asks about them. Only the lines that may raise a
-/// question get a dry run, which shows what they change.
-async fn review_lines(
-    text: impl BufRead,
-    mode: Mode<'_>,
-    prompt: Prompt,
-    client: &Client,
-) -> Result<(), Failure> {
-    let mut review = LinesReview::read(text, mode)?;
-    let mut checked_rows = review.rows.clone();
-    send(&mut checked_rows, Mode { dry_run: true, ..mode }, client).await?;
-
-    // A line may be refused only because its pool is in a line that was not sent.
-    for (row, mut checked) in review.rows.iter_mut().zip(checked_rows) {
-        if checked.outcome != Outcome::Refused {
-            checked.questions.clear();
-            checked.find_questions();
-            *row = checked;
-        }
-    }
-    review.confirm(mode, prompt)
 }
 
 /// Parses a file. Some rows depend on the cluster's channels or on existing promotions. If the file
@@ -215,7 +192,7 @@ async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
 
 /// Fetches those of the promotions that exist. A missed one could be created a second time, so any
 /// other failure ends the import.
-async fn existing(
+pub(super) async fn existing(
     ids: &BTreeSet<String>,
     client: &Client,
 ) -> Result<HashMap<String, Value>, Failure> {
@@ -350,8 +327,10 @@ async fn import_sheet(
     }
 
     sheet.find_leftovers(options);
-    args.leftovers.drop_pruned_overlaps(&mut sheet);
-    sheet.rows.iter_mut().for_each(Row::find_questions);
+    if tally.failed == 0 {
+        let related = existing(&sheet.related_ids(options), client).await?;
+        sheet.find_questions(options, &related, args.leftovers.prune);
+    }
 
     let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
     print_preview(&sheet, &tally, preview, zone, prompt, out)?;
@@ -362,17 +341,12 @@ async fn import_sheet(
     let is_held_back = has_problems || choice.is_err();
     let sends = !args.dry_run && !is_held_back;
 
-    // An import that changes nothing has nothing to confirm.
-    let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
-    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
-    if has_changes {
-        questions::list(&sheet.rows, prompt.yes && !args.dry_run);
-    }
+    let answers = Answers { yes: prompt.yes && !args.dry_run, keep: args.leftovers.keep };
+    questions::list(&sheet, answers, zone);
 
     if sends {
-        if has_changes {
-            questions::confirm(&sheet.rows, &tally, pruned, prompt)?;
-        }
+        let pruned = plan.map_or(0, |plan| args.leftovers.ids(plan, PlanAction::Prune).len());
+        questions::confirm(&sheet, &tally, pruned, answers, prompt)?;
         if prompt.has_person() && preview.update {
             check_preview(&sheet.rows, preview, client).await?;
         }
@@ -466,7 +440,11 @@ async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Resu
 }
 
 /// Sends the pending rows and records the node's result in each. The tally counts all rows.
-async fn send(rows: &mut [Row], mode: Mode<'_>, client: &Client) -> Result<Tally, Failure> {
+pub(super) async fn send(
+    rows: &mut [Row],
+    mode: Mode<'_>,
+    client: &Client,
+) -> Result<Tally, Failure> {
     let mut tally = Tally::default();
     for row in rows.iter().filter(|row| !row.is_pending()) {
         tally.add(row.outcome);
@@ -490,6 +468,11 @@ async fn send(rows: &mut [Row], mode: Mode<'_>, client: &Client) -> Result<Tally
 }
 
 fn record(row: &mut Row, result: &LineResult, mode: Mode<'_>) {
+    if mode.dry_run {
+        row.live.clone_from(&result.live);
+        row.pool_warnings.clone_from(&result.pool_warnings);
+    }
+
     if let Some(outcome) = result.outcome {
         row.record(outcome, result.changes.clone(), Timestamp::now());
     } else {
@@ -504,8 +487,4 @@ fn record(row: &mut Row, result: &LineResult, mode: Mode<'_>) {
         row.relate(id, result.overlaps.clone());
     }
     row.plan = result.plan.clone();
-    if mode.dry_run {
-        row.live.clone_from(&result.live);
-        row.pool_warnings.clone_from(&result.pool_warnings);
-    }
 }

@@ -2,6 +2,7 @@
 //! leaves out, and how to resolve an error.
 
 use std::collections::{BTreeSet, HashSet};
+use std::fmt::Display;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -9,7 +10,6 @@ use qiang_api::reply::live_view::{Difference, LiveJson};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
-use qiang_sheets::questions::Question;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Layout, Outcome, Row, Sheet, SheetError};
 use serde_json::{Value, json};
@@ -18,10 +18,13 @@ use super::shown::{self, start_and_end};
 use crate::cli::output::Output;
 
 /// The number of columns, sheets or rows that one line lists.
-const LISTED_MAX: usize = 20;
+pub(super) const LISTED_MAX: usize = 20;
 
 const ACCEPT_ADVICE: &str =
     "To read the columns as suggested, add --accept-suggestions or --column FIELD=COLUMN.";
+
+pub(super) const MOVE_ADVICE: &str =
+    "a new start moves the sale that exists; to add another sale, add --id-from sku,start";
 
 /// Joins the first items with commas, and counts the others.
 pub(super) fn listed(mut items: Vec<String>) -> String {
@@ -30,6 +33,21 @@ pub(super) fn listed(mut items: Vec<String>) -> String {
         items.push(format!("and {more} more"));
     }
     items.join(", ")
+}
+
+/// Names one promotion, or counts several, as the subject of a sentence with a singular verb.
+pub(super) fn subject(first_id: &str, count: usize) -> String {
+    match count {
+        1 => format!("promotion {first_id}"),
+        _ => format!("each of {count} promotions"),
+    }
+}
+
+/// One sentence that says the same of all these promotions. `None` if there are none.
+pub(super) fn about(ids: Vec<String>, predicate: impl Display) -> Option<String> {
+    let sentence = format!("{} {predicate}", subject(ids.first()?, ids.len()));
+    let names = if ids.len() > 1 { format!(": {}", listed(ids)) } else { String::new() };
+    Some(printable(&(sentence + &names)))
 }
 
 /// Warns of the columns that look like terms of the sale but are not read, on stderr.
@@ -80,9 +98,6 @@ pub(super) fn print_advice(sheet: &Sheet) {
         row.promotion.as_ref().is_some_and(|promotion| promotion["starts_at"].is_string())
     };
     let dated = || rows.iter().filter(has_start);
-    // A pool only follows its slots, which already have their starts in their ids.
-    let moves =
-        |row: &Row| !row.is_pool && row.changes.iter().any(|change| change["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
 
     let other_plans: BTreeSet<&str> =
@@ -102,15 +117,7 @@ pub(super) fn print_advice(sheet: &Sheet) {
         (any("duplicate_id"), "to sell one SKU at several times, add --id-from sku,start"),
         (exists, &correct_or_add),
         (!exists && any("promotion_exists"), &correct),
-        (
-            sheet.is_export && any("promotion_exists"),
-            "--update applies every cell, so an old export undoes later edits and creates discarded \
-             sales again: edit a new export, and check it with --dry-run",
-        ),
-        (
-            dated().any(|row| moves(row) || has(row, &["already_started", "ended"])),
-            "a new start moves the sale that exists; to add another sale, add --id-from sku,start",
-        ),
+        (dated().any(|row| has(row, &["already_started", "ended"])), MOVE_ADVICE),
         (!other_plans.is_empty(), &use_or_move),
         (
             any("slots_needed"),
@@ -126,23 +133,6 @@ pub(super) fn print_advice(sheet: &Sheet) {
     for (_, line) in advice.iter().filter(|(applies, _)| *applies) {
         print_stderr(line);
     }
-}
-
-fn overridden_edits(row: &Row) -> Option<String> {
-    let fields = row
-        .plan
-        .overrides
-        .join(", ")
-        .replace("price.promotion_cents", "sale price")
-        .replace("price.original_cents", "original price");
-    if fields.is_empty() {
-        return None;
-    }
-
-    let number = row.number;
-    let id = row.id();
-    let line = format!("row {number}, warning: it overrides an edit by hand of {fields} ({id})");
-    Some(printable(&line))
 }
 
 fn kept_edits(row: &Row, zone: &TimeZone) -> Option<String> {
@@ -169,29 +159,19 @@ fn idle_note(row: &Row) -> Option<String> {
 /// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand
 /// and the stopped sales, unless the output `is_json`.
 pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
-    for row in rows {
-        if is_json {
-            overridden_edits(row)
-                .into_iter()
-                .chain(kept_edits(row, zone))
-                .chain(idle_note(row))
-                .for_each(print_stderr);
-        }
-
-        let what = match row.outcome {
-            Outcome::Removed => "was discarded or deleted, and stays so",
-            Outcome::Ended => "has ended, and stays so",
-            _ => continue,
-        };
-        print_stderr(printable(&format!("row {}: {} {what}", row.number, row.id())));
+    if is_json {
+        let notes = |row| kept_edits(row, zone).into_iter().chain(idle_note(row));
+        rows.iter().flat_map(notes).for_each(print_stderr);
     }
 
-    let unplanned: BTreeSet<&String> = rows.iter().flat_map(|row| &row.plan.unplanned).collect();
-    for id in unplanned {
-        print_stderr(printable(&format!(
-            "warning: {id} has the SKU of a new sale, but no row and no plan: if the new sale \
-             replaces it, run qiang promo discard {id}"
-        )));
+    for (outcome, what) in [
+        (Outcome::Removed, "was discarded or deleted, and stays so"),
+        (Outcome::Ended, "has ended, and stays so"),
+    ] {
+        let ids = rows.iter().filter(|row| row.outcome == outcome).map(|row| row.id().to_owned());
+        if let Some(sentence) = about(ids.collect(), what) {
+            print_stderr(sentence);
+        }
     }
 
     let past = rows.iter().filter(|row| row.outcome == Outcome::Past);
@@ -237,7 +217,7 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
     ]
 }
 
-/// Prints the rows as a table, followed by their warnings and problems. Changed rows come first.
+/// Prints the rows as a table, followed by their changes and problems. Changed rows come first.
 pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
     let columns = [
         ">ROW",
@@ -261,8 +241,6 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     let name = zone.iana_name().map_or_else(|| format!("UTC{}", offset()), str::to_owned);
     out.text(&format!("times are in {name}"))?;
 
-    // The time slots of one row have the same warnings.
-    let mut previous = String::new();
     for row in rows {
         let number = row.number;
         if let Some(promotion) = &row.promotion
@@ -272,29 +250,10 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             let id = row.promotion_id.as_deref().unwrap_or_default();
             let line = format!("row {number}, changed: {changes} ({id})");
             out.text(&printable(&line))?;
-            if let Some(line) = overridden_edits(row) {
-                out.text(&line)?;
-            }
         }
 
         for line in kept_edits(row, zone).into_iter().chain(idle_note(row)) {
             out.text(&line)?;
-        }
-
-        // Unread content is listed once for the whole sheet.
-        let is_unread = |warning| {
-            warning == Warning::UnreadTerm || row.unread.iter().any(|unread| unread.code == warning)
-        };
-        let describe = |warning: &Warning| match warning {
-            Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
-            _ => warning.to_string(),
-        };
-        let words: Vec<String> =
-            row.warnings.iter().filter(|warning| !is_unread(**warning)).map(describe).collect();
-        let line = format!("row {number}, warning: it {}", words.join(", and "));
-        if !words.is_empty() && line != previous {
-            out.text(&line)?;
-            previous = line;
         }
     }
 
@@ -407,7 +366,7 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) {
         print_stderr(printable(warning));
     }
 
-    if sheet.rows.iter().any(|row| row.questions.contains(&Question::UnreadContent)) {
+    if sheet.rows.iter().any(|row| row.questions.contains(&Warning::UnreadContent)) {
         print_stderr(
             "If content that is not read matters, add --column FIELD=COLUMN or --where \
              COLUMN=VALUE. If not, --yes --save-mapping FILE answers this for later imports too.",

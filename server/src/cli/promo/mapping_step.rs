@@ -16,8 +16,8 @@ use crate::cli::output::Output;
 const QUESTION: &str =
     "Read the columns this way? Or correct one, as in quantity=C or ignore=D. [y/N]";
 
-/// Shows the columns if some of them are not known. If there are suggestions, asks about them, and
-/// changes `options` to what the user has confirmed.
+/// Shows the columns if some of them are not known. If there are suggestions, or a required column
+/// is missing, asks about them, and changes `options` to what the user has confirmed.
 pub(super) fn run(
     file: &[u8],
     options: &mut SheetOptions,
@@ -33,7 +33,8 @@ pub(super) fn run(
     };
 
     let has_suggestions = layout.columns.iter().any(|column| column.suggestion.is_some());
-    if !(must_ask && has_suggestions) {
+    let lacks_column = !layout.missing.is_empty() && !layout.columns.is_empty();
+    if !(lacks_column || must_ask && has_suggestions) {
         if has_suggestions || layout.columns.iter().any(|column| column.field.is_none()) {
             print_columns(&layout, out)?;
         }
@@ -44,6 +45,11 @@ pub(super) fn run(
         print_columns(&layout, out)?;
         let answer = ask()?;
         if ["y", "Y", "yes"].contains(&answer.as_str()) {
+            if let Some(field) = layout.missing.first() {
+                print_stderr(format_args!("the {field} is required: enter {field}=COLUMN"));
+                continue;
+            }
+
             let Some(term) = layout.missed_terms().into_iter().next() else {
                 *options = trial;
                 return Ok(());

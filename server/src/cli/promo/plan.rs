@@ -3,8 +3,6 @@
 //! Invariant: nothing is imported while there are leftovers and the user has not chosen what
 //! becomes of them. A moved slot would otherwise sell twice.
 
-use std::collections::HashSet;
-
 use clap::Args;
 use jiff::tz::TimeZone;
 use qiang_api::reply::plan_view::{PlanAction, PlanActionResult, PlanPage};
@@ -13,11 +11,11 @@ use qiang_programs::client::Client;
 use qiang_programs::client::url::{url_encode, with_query};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
-use qiang_sheets::Sheet;
 use qiang_sheets::cell::time::written;
-use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan, SkuCorrection};
-use qiang_sheets::warnings::Warning;
+use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan};
 use serde_json::json;
+
+use super::import_report::{LISTED_MAX, listed};
 
 /// The promotions in one request. Grabs run between the requests.
 const IDS_AT_ONCE: usize = 200;
@@ -28,11 +26,11 @@ pub(super) struct LeftoverArgs {
     /// Discard the plan's coming sales without orders that the sheet no longer describes
     #[arg(long)]
     pub(super) prune: bool,
-    /// Keep the plan's sales that the sheet no longer describes, and do not ask about them again
+    /// Keep the sales whose rows are removed or filtered out; a plan does not ask about them again
     ///
     /// With --prune, this keeps those that cannot be discarded.
     #[arg(long)]
-    keep: bool,
+    pub(super) keep: bool,
 }
 
 fn path_of(plan: &PlanName) -> String {
@@ -55,7 +53,7 @@ pub(super) async fn read(plan: &PlanName, client: &Client) -> Result<Planned, Fa
 }
 
 impl LeftoverArgs {
-    pub(super) fn is_chosen(self) -> bool {
+    fn is_chosen(self) -> bool {
         self.prune || self.keep
     }
 
@@ -68,29 +66,24 @@ impl LeftoverArgs {
         }
     }
 
-    /// The ids of the leftovers that get this action.
-    pub(super) fn ids(self, plan: Option<&SheetPlan>, action: PlanAction) -> Vec<&str> {
-        plan.into_iter()
-            .flat_map(|plan| &plan.leftovers)
+    /// The ids of the sales that get this action. One whose row is filtered out is never pruned,
+    /// because the filter may only select one store's rows.
+    pub(super) fn ids(self, plan: &SheetPlan, action: PlanAction) -> Vec<&str> {
+        let mut ids: Vec<&str> = plan
+            .leftovers
+            .iter()
             .filter(|leftover| self.action(leftover) == Some(action))
             .map(|leftover| leftover.promotion_id.as_str())
-            .collect()
-    }
+            .collect();
 
-    /// Takes back the warnings about overlaps with sales that are pruned.
-    pub(super) fn drop_pruned_overlaps(self, sheet: &mut Sheet) {
-        let pruned: HashSet<&str> =
-            self.ids(sheet.plan.as_ref(), PlanAction::Prune).into_iter().collect();
-        for row in &mut sheet.rows {
-            row.overlaps.retain(|id| !pruned.contains(id.as_str()));
-            if row.overlaps.is_empty() {
-                row.warnings.retain(|warning| *warning != Warning::Overlaps);
-            }
+        if self.keep && action == PlanAction::Keep {
+            ids.extend(plan.filtered_sales.iter().map(String::as_str));
         }
+        ids
     }
 
-    /// Lists the old rows, the filtered sales and the leftovers on stderr. Fails if the user has
-    /// yet to choose.
+    /// Lists the old rows, the kept sales and the leftovers on stderr. Fails if the user has yet to
+    /// choose.
     pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
         if !plan.old_rows.is_empty() {
             print_stderr(format_args!(
@@ -100,15 +93,12 @@ impl LeftoverArgs {
             ));
         }
 
-        if !plan.filtered_sales.is_empty() {
-            print_stderr(printable(&format!(
-                "warning: sales that stay on, although their rows are filtered out: {}. If one \
-                 must not sell, run qiang promo stop ID",
-                plan.filtered_sales.join(", ")
-            )));
+        if !plan.kept_sales.is_empty() {
+            let ids = listed(plan.kept_sales.clone());
+            print_stderr(printable(&format!("kept sales that stay on without a row: {ids}")));
         }
 
-        for leftover in &plan.leftovers {
+        for leftover in plan.leftovers.iter().take(LISTED_MAX) {
             let start = leftover
                 .starts_at
                 .map(|at| written(at.timestamp(), zone))
@@ -122,7 +112,13 @@ impl LeftoverArgs {
 
             let id = printable(&leftover.promotion_id);
             print_stderr(format_args!("no longer in the sheet: {id}{start}{fate}"));
-            warn_of_double_stock(leftover);
+        }
+        if plan.leftovers.len() > LISTED_MAX {
+            let more = plan.leftovers.len() - LISTED_MAX;
+            let pruned = self.ids(plan, PlanAction::Prune).len();
+            print_stderr(format_args!(
+                "and {more} more; of all these, {pruned} are to be discarded"
+            ));
         }
 
         if plan.leftovers.is_empty() || self.is_chosen() {
@@ -138,7 +134,7 @@ impl LeftoverArgs {
     /// Prunes and keeps the leftovers, stores the new year marks, and forgets what is obsolete.
     pub(super) async fn apply(self, plan: &SheetPlan, client: &Client) -> Result<(), Failure> {
         for (action, done) in [(PlanAction::Prune, "discarded"), (PlanAction::Keep, "kept")] {
-            let ids = self.ids(Some(plan), action);
+            let ids = self.ids(plan, action);
             let skipped = act(&plan.name, action, &ids, client).await?;
 
             for id in &skipped {
@@ -158,31 +154,6 @@ impl LeftoverArgs {
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Forget, &obsolete, client).await.map(drop)
     }
-}
-
-/// Warns if a new row may be this leftover with a corrected SKU.
-fn warn_of_double_stock(leftover: &Leftover) {
-    let (next_step, after_creation) = match leftover.sku_correction {
-        None => return,
-        Some(SkuCorrection::Update) => (
-            "then import the sheet",
-            ", and keep the old SKU in the sheet. If the row has other slots, stop their new sales too",
-        ),
-        Some(SkuCorrection::UpdateAndRestore) => {
-            ("keep the old SKU in the sheet", ". If the row has other slots, do the same for each")
-        }
-    };
-
-    let id = &leftover.promotion_id;
-    let new_id = leftover.corrected_id.as_deref();
-    let new_sale = new_id.map_or("a new sale".to_owned(), |id| format!("the new sale {id}"));
-    let new_id = new_id.unwrap_or("NEW_ID");
-    print_stderr(printable(&format!(
-        "warning: {new_sale} may be {id} with a corrected SKU. If so, the stock would double, also \
-         with --prune: run qiang promo update {id} --skus NEW_SKU, and {next_step}. If this import \
-         creates the new sale, first run qiang promo stop {new_id}{after_creation}. The next \
-         import then needs --keep"
-    )));
 }
 
 /// Returns the ids that the node has skipped.

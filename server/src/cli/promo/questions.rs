@@ -1,36 +1,25 @@
 //! What `qiang promo import` warns of, and asks about, before it changes anything.
 //!
-//! Invariant: nothing is changed while a row has an unanswered [`Question`]. A script answers
-//! with flags.
+//! Invariant: nothing is changed while a [`Question`] is unanswered. A script answers with flags.
+//! Each warning and each question is printed once, however many rows it applies to.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::BufRead;
+use std::collections::BTreeMap;
+use std::fmt::Display;
 
-use jiff::Timestamp;
-use qiang_api::reply::pool_warning::PoolWarning;
+use jiff::tz::TimeZone;
 use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, print_stderr, printable};
-use qiang_sheets::file::BYTE_ORDER_MARK;
-use qiang_sheets::questions::Question;
+use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::plan::SkuCorrection;
+use qiang_sheets::questions::{Question, Sale};
 use qiang_sheets::warnings::Warning;
-use qiang_sheets::{Outcome, Row};
+use qiang_sheets::{Row, Sheet};
 use serde_json::Value;
 
-use super::import_report::listed;
-use super::lines::{Mode, Tally};
-use super::shown::{print_added_units, print_warning};
+use super::import_report::{LISTED_MAX, MOVE_ADVICE, about, listed, subject};
+use super::lines::Tally;
+use super::shown::print_added_units;
 use crate::cli::values::Prompt;
-
-fn ids_of(rows: &[Row], is_meant: impl Fn(&Row) -> bool) -> Vec<String> {
-    rows.iter().filter(|row| is_meant(row)).map(|row| row.id().to_owned()).collect()
-}
-
-/// Whether the row creates a sale without an end, or removes the end of one.
-fn leaves_no_end(row: &Row) -> bool {
-    let is_set = row.outcome == Outcome::Valid
-        || row.changes.iter().any(|change| change["field"] == "ends_at");
-    is_set && row.resulting_terms()["ends_at"].is_null()
-}
 
 /// Whether the changes of an import raise a promotion's quantity.
 pub(super) fn adds_units(changes: &[Value]) -> bool {
@@ -39,111 +28,182 @@ pub(super) fn adds_units(changes: &[Value]) -> bool {
     })
 }
 
-/// The ids of the sales that other plans have on the days of the new ones, by plan.
-fn other_sales(rows: &[Row]) -> BTreeMap<&str, BTreeSet<String>> {
-    let mut by_plan: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for sale in rows.iter().flat_map(|row| &row.plan.other_sales) {
-        by_plan.entry(&sale.plan).or_default().insert(sale.promotion_id.clone());
-    }
-    by_plan
-}
-
-fn warn_of_no_end(ids: Vec<String>) {
-    if !ids.is_empty() {
-        print_stderr(printable(&format!("warning: sales without an end: {}", listed(ids))));
-    }
-}
-
-/// Prints one line for each pool and cause, because many time slots may share them.
-fn warn_of_pools(rows: &[Row]) {
-    let mut members: BTreeMap<&PoolWarning, Vec<String>> = BTreeMap::new();
+/// Prints one line for each warning that the rows have, on stderr.
+fn print_warnings<'a, W: Ord + Display + 'a, I: Iterator<Item = &'a W>>(
+    rows: &'a [Row],
+    warnings_of: impl Fn(&'a Row) -> I,
+) {
+    let mut ids: BTreeMap<&W, Vec<String>> = BTreeMap::new();
     for row in rows {
-        for warning in &row.pool_warnings {
-            members.entry(warning).or_default().push(row.id().to_owned());
+        for warning in warnings_of(row) {
+            ids.entry(warning).or_default().push(row.id().to_owned());
         }
     }
 
-    for (warning, ids) in members {
-        if let [id] = ids.as_slice() {
-            print_warning(id, warning);
-        } else {
-            let ids = listed(ids);
-            print_stderr(printable(&format!("warning: each of {ids} {warning}")));
-        }
+    for sentence in ids.into_iter().filter_map(|(warning, ids)| about(ids, warning)) {
+        print_stderr(format_args!("warning: {sentence}"));
     }
 }
 
-fn promotions(count: usize) -> String {
-    let ending = if count == 1 { "" } else { "s" };
-    format!("{count} promotion{ending}")
-}
-
-/// Prints the warnings that concern the whole sheet, on stderr.
+/// Prints the warnings that are not questions, on stderr.
 pub(super) fn warn(rows: &[Row]) {
-    warn_of_no_end(ids_of(rows, leaves_no_end));
-    warn_of_pools(rows);
-    for (plan, ids) in other_sales(rows) {
-        print_stderr(printable(&format!(
-            "warning: the plan {plan} sells the same SKUs on the same days: {}. If this sheet \
-             replaces it, import it with --plan {plan}",
-            listed(Vec::from_iter(ids))
-        )));
-    }
+    // Unread content is listed with its samples.
+    print_warnings(rows, |row| {
+        let is_unread = |warning: &Warning| row.unread.iter().any(|unread| unread.code == *warning);
+        row.warnings.iter().filter(move |code| !row.questions.contains(code) && !is_unread(code))
+    });
+    print_warnings(rows, |row| row.pool_warnings.iter());
 
-    let restocked = ids_of(rows, |row| adds_units(&row.changes));
+    let restocked: Vec<String> =
+        rows.iter().filter(|row| adds_units(&row.changes)).map(|row| row.id().to_owned()).collect();
     if !restocked.is_empty() {
         print_added_units(&listed(restocked));
     }
 }
 
-/// Lists the questions on stderr, each with the flags that answer it. If the user `has_confirmed`,
-/// it lists only those that a confirmation does not answer.
-pub(super) fn list(rows: &[Row], has_confirmed: bool) {
-    let mut ids_by_question: BTreeMap<Question, Vec<String>> = BTreeMap::new();
-    for row in rows {
-        for question in &row.questions {
-            ids_by_question.entry(*question).or_default().push(row.id().to_owned());
+/// The flags that the user has passed as answers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Answers {
+    pub(super) yes: bool,
+    pub(super) keep: bool,
+}
+
+impl Answers {
+    fn has_answer(self, code: Warning) -> bool {
+        match code {
+            Warning::UnreadTerm => false,
+            Warning::FilteredOut => self.keep,
+            _ => self.yes,
         }
     }
+}
 
-    for (question, ids) in ids_by_question {
-        let flags = match question {
-            Question::UnreadTerm => "--column or --ignore-column",
-            _ if has_confirmed => continue,
-            _ => "--yes",
-        };
-        let subject = if ids.len() == 1 { "promotion" } else { "each of" };
-        let ids = listed(ids);
-        print_stderr(printable(&format!(
-            "question: {subject} {ids} {question}; answer with {flags}"
+fn how_to_answer(code: Warning) -> &'static str {
+    match code {
+        Warning::UnreadTerm => "--column or --ignore-column",
+        Warning::FilteredOut => "--keep, or run qiang promo stop ID",
+        Warning::GuessedEncoding => "--yes or --encoding NAME",
+        _ => "--yes",
+    }
+}
+
+/// Lists the questions on stderr, each with its sales. One that is answered becomes a warning.
+pub(super) fn list(sheet: &Sheet, answers: Answers, zone: &TimeZone) {
+    let mut by_code: BTreeMap<Warning, Vec<&Question>> = BTreeMap::new();
+    for question in &sheet.questions {
+        by_code.entry(question.code).or_default().push(question);
+    }
+
+    for (code, questions) in by_code {
+        let subject = subject(&questions[0].sale.promotion_id, questions.len());
+        let mut lines = vec![if answers.has_answer(code) {
+            format!("warning: {subject} {code}")
+        } else {
+            format!("question: {subject} {code}; answer with {}", how_to_answer(code))
+        }];
+
+        let details = questions.iter().take(LISTED_MAX).map(|question| describe(question, zone));
+        lines.extend(details.map(|line| format!("  {line}")));
+        if questions.len() > LISTED_MAX {
+            lines.push(format!("  and {} more", questions.len() - LISTED_MAX));
+        }
+        if !answers.has_answer(code) {
+            lines.extend(alternative(questions[0], sheet).map(|line| format!("  {line}")));
+        }
+
+        for line in lines {
+            print_stderr(printable(&line));
+        }
+    }
+}
+
+fn dates(sale: &Sale, zone: &TimeZone) -> String {
+    let [start, end] = [&sale.starts_at, &sale.ends_at].map(|at| Some(written(time_of(at)?, zone)));
+    let start = start.map_or("at once".to_owned(), |at| format!("from {at}"));
+    let end = end.map_or("without an end".to_owned(), |at| format!("until {at}"));
+    format!("{start} {end}")
+}
+
+/// What would happen to the sale of a question.
+fn describe(question: &Question, zone: &TimeZone) -> String {
+    let sale = &question.sale;
+    let mut parts = vec![format!("{}: {}", sale.promotion_id, dates(sale, zone))];
+    parts.extend(question.before.iter().map(|old| format!("instead of {}", dates(old, zone))));
+
+    let beside = |other: &Sale| format!("beside {} ({})", other.promotion_id, dates(other, zone));
+    parts.extend(question.others.iter().map(beside));
+
+    parts.extend(question.sample.iter().map(|sample| {
+        if question.code == Warning::Overrides {
+            let fields = sample
+                .replace("price.promotion_cents", "sale price")
+                .replace("price.original_cents", "original price");
+            format!("overrides an edit by hand of {fields}")
+        } else {
+            format!("with the title {sample:?}")
+        }
+    }));
+    parts.join(", ")
+}
+
+/// What to do if the answer is no, with the sale of this question as the example.
+fn alternative(question: &Question, sheet: &Sheet) -> Option<String> {
+    let other = || Some(&question.others.first()?.promotion_id);
+    match question.code {
+        Warning::Moves => Some(MOVE_ADVICE.to_owned()),
+        Warning::ChangedSinceExport | Warning::GoneSinceExport => {
+            Some("to keep the later changes, edit a new export".to_owned())
+        }
+        Warning::NewOverlap => {
+            Some(format!("if it replaces the other sale, run qiang promo stop {}", other()?))
+        }
+        Warning::Unplanned => {
+            Some(format!("if it replaces the other sale, run qiang promo discard {}", other()?))
+        }
+        Warning::OtherSales => {
+            let plan = &sheet.rows.iter().find_map(|row| row.plan.other_sales.first())?.plan;
+            Some(format!("if this sheet replaces the plan {plan}, import it with --plan {plan}"))
+        }
+        Warning::CorrectedSku => {
+            let id = other()?;
+            let leftover =
+                sheet.plan.as_ref()?.leftovers.iter().find(|old| old.promotion_id == *id);
+            let next_step = match leftover.and_then(|leftover| leftover.sku_correction) {
+                Some(SkuCorrection::Update) => "then import the sheet",
+                _ => "keep the old SKU in the sheet. Do the same for each slot of the row",
+            };
+            Some(format!("if so, run qiang promo update {id} --skus NEW_SKU, and {next_step}"))
+        }
+        _ => None,
+    }
+}
+
+/// Fails if a question that a confirmation does not answer is open. Otherwise returns whether a
+/// question needs one.
+fn need_confirmation(sheet: &Sheet, answers: Answers) -> Result<bool, Failure> {
+    let confirmed = Answers { yes: true, ..answers };
+    let codes = || sheet.questions.iter().map(|question| question.code);
+    if let Some(code) = codes().find(|code| !confirmed.has_answer(*code)) {
+        return Err(Failure::Usage(format!(
+            "nothing is imported, because a promotion {code}: answer with {}",
+            how_to_answer(code)
         )));
     }
+    Ok(codes().any(|code| !answers.has_answer(code)))
 }
 
-fn has_questions(rows: &[Row]) -> bool {
-    rows.iter().any(|row| !row.questions.is_empty())
-}
-
-/// Asks before a sheet changes anything. A person is always asked, and a script only if a row has a
-/// question.
+/// Asks before a sheet changes anything. A person is asked about every change, and a script only if
+/// there is a question.
 pub(super) fn confirm(
-    rows: &[Row],
+    sheet: &Sheet,
     tally: &Tally,
     pruned: usize,
+    answers: Answers,
     prompt: Prompt,
 ) -> Result<(), Failure> {
-    if rows.iter().any(|row| row.questions.contains(&Question::UnreadTerm)) {
-        let reason = "nothing is imported, because a column that looks like a term is not read: \
-                      add --column FIELD=COLUMN or --ignore-column COLUMN";
-        return Err(Failure::Usage(reason.to_owned()));
-    }
-
-    if prompt.has_person() {
-        for plan in other_sales(rows).into_keys() {
-            let plan = printable(plan);
-            prompt.confirm(&format!("Sell these goods in addition to the plan {plan}?"))?;
-        }
-    } else if !has_questions(rows) {
+    let has_questions = need_confirmation(sheet, answers)?;
+    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
+    if !(has_changes && (has_questions || prompt.has_person())) {
         return Ok(());
     }
 
@@ -152,70 +212,13 @@ pub(super) fn confirm(
         (0, updated) => format!("Update {updated}"),
         (created, updated) => format!("Create {created} and update {updated}"),
     };
+    let count = sheet.rows.len();
+    let ending = if count == 1 { "" } else { "s" };
     let clauses = [
-        (true, format!("{action} of {}", promotions(rows.len()))),
+        (true, format!("{action} of {count} promotion{ending}")),
         (pruned > 0, format!("and discard {pruned} that the sheet no longer has")),
-        (has_questions(rows), "despite the questions above".to_owned()),
+        (has_questions, "despite the questions above".to_owned()),
     ];
     let clauses = clauses.into_iter().filter_map(|(applies, text)| applies.then_some(text));
     prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
-}
-
-/// The likely mistakes in JSON lines, which have no preview.
-#[derive(Default)]
-pub(super) struct LinesReview {
-    /// The lines that may raise a question, each with the questions of its own terms.
-    pub(super) rows: Vec<Row>,
-    counts: BTreeMap<Warning, usize>,
-    endless: Vec<String>,
-}
-
-impl LinesReview {
-    pub(super) fn read(text: impl BufRead, mode: Mode<'_>) -> Result<Self, Failure> {
-        let mut review = LinesReview::default();
-        for line in text.split(b'\n') {
-            let line = line?;
-            let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
-            if let Ok(promotion) = serde_json::from_slice(line) {
-                review.add(promotion, mode);
-            }
-        }
-        Ok(review)
-    }
-
-    fn add(&mut self, promotion: Value, mode: Mode<'_>) {
-        let id = cell(&promotion["promotion_id"]);
-
-        // In an update, an absent end stays as it is.
-        if promotion.get("ends_at").map_or(!mode.update, Value::is_null) {
-            self.endless.push(id.clone());
-        }
-        for warning in Warning::all_of(&promotion, Timestamp::now()) {
-            *self.counts.entry(warning).or_default() += 1;
-        }
-
-        // An update may keep an original price that the line does not show.
-        let may_change_price = mode.update && !promotion["price"].is_null();
-        let mut row = Row { promotion_id: Some(id), promotion: Some(promotion), ..Row::default() };
-        row.find_questions();
-        if may_change_price || !row.questions.is_empty() {
-            self.rows.push(row);
-        }
-    }
-
-    /// A person is asked if there are warnings. A script would get too many, because an update
-    /// keeps the terms that a line omits. It gets only those about prices.
-    pub(super) fn confirm(mut self, mode: Mode<'_>, prompt: Prompt) -> Result<(), Failure> {
-        warn_of_no_end(self.endless);
-
-        let asks_person = !mode.dry_run && prompt.has_person();
-        self.counts.retain(|warning, _| asks_person || Question::of_price(*warning).is_some());
-        for (warning, count) in &self.counts {
-            print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
-        }
-        list(&self.rows, prompt.yes && !mode.dry_run);
-
-        let must_ask = has_questions(&self.rows) || asks_person && !self.counts.is_empty();
-        if must_ask && !mode.dry_run { prompt.confirm("Go ahead?") } else { Ok(()) }
-    }
 }

@@ -15,7 +15,6 @@ use qiang_programs::client::Received;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
-use qiang_sheets::questions::Question;
 use qiang_sheets::warnings::Warning;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -262,10 +261,10 @@ pub(super) fn ask_about(
     }
 
     if !prompt.has_person() {
-        warnings.retain(|warning| Question::of_price(*warning).is_some());
+        warnings.retain(|warning| warning.is_about_price());
     }
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    doubts.extend(Question::of_durations(body, &[]).as_ref().map(Question::to_string));
+    doubts.extend(Warning::of_durations(body, &[]).as_ref().map(Warning::to_string));
     if is_dearer && prompt.has_person() {
         doubts.push("costs more than before".to_owned());
     }

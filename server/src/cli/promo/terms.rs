@@ -13,7 +13,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::time_of;
 use qiang_sheets::cell::{COMMAS, currency, ids, money};
-use qiang_sheets::questions::{DURATIONS, PLAUSIBLE_MS_MIN};
+use qiang_sheets::warnings::{DURATIONS, PLAUSIBLE_MS_MIN};
 use serde_json::{Value, json};
 
 use super::field_flags::FieldFlags;

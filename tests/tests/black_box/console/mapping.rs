@@ -27,11 +27,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .press("Confirm and preview")
         .sees("50 CN¥49.00 CN¥99.00")
         .sees("Columns not imported: Stock (B2)");
-    page.press("Create 1 promotion")
-        .press("Create")
-        .press("I have reviewed these warnings")
-        .press("Create")
-        .sees("1 created");
+    page.press("Create 1 promotion").press("Create").sees("1 created");
     let tea = node.promotion_by_id("tea").view();
     assert_eq!([&tea["quantity"], &tea["price"]["promotion_cents"]], [50, 4900]);
 

@@ -4,6 +4,8 @@
 use qiang_tests::{Browser, Node};
 use serde_json::json;
 
+const CONFIRMATION: &str = "I have reviewed these warnings";
+
 /// Opens the import, and states the time zone and the currency.
 fn open_import<'a>(page: &'a Browser, node: &Node) -> &'a Browser {
     page.open(node, "sheet").fill("Time zone of the file", "Asia/Shanghai").fill("Currency", "CNY")
@@ -72,7 +74,7 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
 
     upload("new.csv", "tea,5,1,8,2099-11-11 10:00\n");
     page.press("Use Asia/Shanghai")
-        .press("Use the plan “week”")
+        .sees_in("Plan", "week")
         .sees("no longer describes 1 sale")
         .does_not_see("Update 1 promotion");
     page.press("Discard 1 sale").press("Discard").sees("1 sale discarded");
@@ -84,10 +86,10 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     page.sees("Limit per customer: 2, but the sheet says 1 5 CN¥8.00 2 ");
 
     upload("new (2).csv", "tea,5,3,8,2099-11-11 10:00\n");
-    page.sees("Overrides an edit by hand").press("Update 1 promotion").press("Update");
+    page.sees("Overrides an edit by hand").press("Update 1 promotion");
     let limit = json!({"limits": {"per_pin": 4}});
     node.promotion_by_id("tea").patch(&limit).expect(200);
-    page.press("I have reviewed these warnings")
+    page.press(CONFIRMATION)
         .press("Update")
         .sees("tea has changed since the preview")
         .press("Close")
@@ -104,49 +106,106 @@ fn a_renamed_file_and_a_price_of_0_are_asked_about(page: &Browser, node: &Node) 
         .fill("Currency", "CNY")
         .sees("Another plan already sells these SKUs on the same days")
         .sees("Use the plan “week”")
-        .press("No, sell both")
-        .sees("The new sale price of 1 promotion is 0")
-        .does_not_see("Create 2");
-    page.press("Skip these rows").press("Create 1 promotion").press("Create").sees("1 created");
+        .sees("Sale price is zero");
+    page.press("Skip these rows").press("Create 1 promotion");
+    page.press(CONFIRMATION).press("Create").sees("1 created");
     let status = |id| node.promotion_by_id(id).response().status;
     assert_eq!(["tea-2", "mug-2"].map(status), [200, 404]);
 }
 
 #[test]
-fn a_sale_whose_row_is_filtered_out_is_named_and_can_be_stopped() {
+fn a_sale_whose_row_is_filtered_out_is_stopped_or_kept_before_the_import() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
-    let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,,12\n";
+    let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,,12\n8,T,1,5,9,12\n";
     let query = "/v1/promotions/import?plan=shop";
     node.post_text(query, r#"{"promotion_id":"7","quantity":5,"sku_ids":["M"]}"#);
 
     page.open(&node, "sheet").fill("Currency", "USD").fill("File format", "woocommerce");
-    page.upload("shop.csv", export.as_bytes())
-        .sees("7 stays on sale, although its row is filtered out");
-    page.press("Open 7").sees("On sale").press("Stop").sees("Stop 7?");
+    page.upload("shop.csv", export.as_bytes()).press("Its next version");
+    page.sees("although its row is filtered out: 1 promotion 7 Immediately");
+    page.sees("Keep 1 sale").does_not_see("Create 1").does_not_see("Discard");
+    page.press("Stop 1 sale").press("Stop").sees("Create 1 promotion");
+    assert_eq!(node.promotion_by_id("7").state(), "stopped");
 }
 
 #[test]
-fn a_corrected_sku_of_a_running_sale_is_warned_about_until_the_import() {
+fn a_corrected_sku_of_a_running_sale_is_asked_about_before_the_first_create() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
     let node = Node::start();
     let upload = |sku: &str| {
         let row = format!("{sku},5,1,9,2020-11-11 10:00,2099-11-11 10:00");
-        page.upload("week.csv", format!("SKU,Qty,Limit,Price,Start,End\n{row}\n").as_bytes());
+        page.upload("week.csv", format!("SKU,Qty,Limit,Price,Start,End\n{row}\n").as_bytes())
     };
     open_import(&page, &node);
-    upload("L1");
-    page.press("Create 1 promotion").press("Create");
-    page.press("I have reviewed these warnings").press("Create").sees("1 created");
+    upload("L1").press("Create 1 promotion").press("Create").sees("1 created");
 
-    upload("L01");
-    let warning = "the stock would double. Instead, edit the SKUs of each sale";
-    page.sees(warning).sees("Open L1").press("Keep 1 sale").press("Keep").sees("1 sale kept");
-    page.press("Create 1 promotion").press("Create").sees("I have reviewed").sees(warning);
+    upload("L01").press("Its next version").sees("beside L1 2020-11-11 10:00:00");
+    page.sees("keep the old SKU").press("Keep 1 sale").press("Keep").sees("1 sale kept");
+    page.press("Create 1 promotion").sees("whose stock would double").sees(CONFIRMATION);
+    page.until("return !front.querySelector('form').checkValidity()");
+}
+
+#[test]
+fn a_correction_moves_the_sale_that_its_row_last_described() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |name: &str, day: u8| {
+        let sheet = format!("SKU,Qty,Price,Start\nJAM,5,9,2099-01-{day} 10:00-12:00\n");
+        page.upload(name, sheet.as_bytes())
+    };
+    open_import(&page, &node);
+    upload("week.csv", 9).press("Create 1 promotion").press("Create").sees("1 created");
+
+    // Without a currency, the row cannot be a new sale yet. It is still not taken for a correction.
+    page.fill("Currency", "").sees("1 unchanged");
+    upload("week.csv", 16).sees("New sale or correction?").does_not_see("to update");
+    page.fill("Currency", "CNY").press("All are new sales");
+    page.press("Keep 1 sale").press("Keep").press("Create 1 promotion").press("Create");
+    page.sees("1 created");
+
+    upload("week.csv", 17).sees("JAM-20990116-1000 2 2099-01-16 10:00:00 2099-01-17 10:00:00");
+    page.press("All are corrections").press("Update 1 promotion").press("Update").sees("1 updated");
+    let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
+    assert_eq!(
+        ["JAM", "JAM-20990116-1000"].map(start),
+        ["2099-01-09T02:00:00.000Z", "2099-01-17T02:00:00.000Z"]
+    );
+
+    // Another time zone moves the sale too.
+    page.fill("Time zone of the file", "Europe/Berlin").sees("New sale or correction?");
+    page.until(
+        "return field('Time zone of the file').list.querySelector('[value$=Berlin]') !== null",
+    );
+}
+
+#[test]
+fn colleagues_with_one_file_name_get_their_own_plans_and_can_create_a_discarded_sale_again() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload =
+        |sku: &str| page.upload("Promotions.csv", format!("SKU,Qty\n{sku},5\n").as_bytes());
+    page.open(&node, "sheet");
+    upload("tea").press("Create 1 promotion").press("Create").sees("1 created");
+
+    page.reload().open(&node, "sheet");
+    upload("rice").sees("The plan “Promotions” already has other sales").does_not_see("Discard");
+    page.press("A new plan").press("Create 1 promotion").press("Create").sees("1 created");
+
+    node.cli(&["promo", "discard", "rice", "--yes"]).ok();
+    page.reload().open(&node, "sheet");
+    upload("rice").sees("1 removed by staff").does_not_see("no longer describes");
+    page.press("Create 1 sale again").press("Treat as new");
+    page.press("Create 1 promotion").press("Create").sees("1 created");
+    assert_eq!(["tea", "rice"].map(|id| node.promotion_by_id(id).state()), ["active"; 2]);
 }
 
 #[test]
@@ -159,7 +218,8 @@ fn a_running_sale_whose_row_was_removed_can_be_stopped() {
     node.post_text("/v1/promotions/import?plan=week", &sales.join("\n"));
     node.promotion("cup").with("pools", json!(["tea"])).create();
 
-    page.open(&node, "sheet").upload("week.csv", b"SKU,Qty\nrice,5\n").does_not_see("Create 1");
+    page.open(&node, "sheet").upload("week.csv", b"SKU,Qty\nrice,5\n").press("Its next version");
+    page.sees("no longer describes 2 sales").does_not_see("Create 1");
     page.press("Stop 2 sales").sees("1 more promotion that uses it: cup");
 
     node.promotion_by_id("jam").call_off(false).expect(200);
@@ -186,7 +246,10 @@ fn a_plan_has_the_whole_name_of_its_file_and_its_own_currency_and_time_zone() {
     page.fill("Currency", "EUR").sees("€9.00").does_not_see("no longer describes");
 
     page.reload().open(&node, "sheet");
-    upload("06 (2)", "rice").sees("CN¥9.00").sees("no longer describes 1 sale");
+    upload("06 (2)", "rice")
+        .press("Its next version")
+        .sees("CN¥9.00")
+        .sees("no longer describes 1 sale");
     upload(&"7".repeat(100), "rice").sees("The name of the plan is too long");
 }
 
@@ -275,6 +338,5 @@ fn a_correction_shows_the_old_price_in_its_currency_and_the_warnings_of_the_impo
         };
         return true"#,
     );
-    page.press("Update 1 promotion").press("Update");
-    page.press("I have reviewed these warnings").press("Update").sees("No IPv6 prefix");
+    page.press("Update 1 promotion").press(CONFIRMATION).press("Update").sees("No IPv6 prefix");
 }

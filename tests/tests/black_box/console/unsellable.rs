@@ -101,7 +101,7 @@ fn the_forms_and_the_preview_warn_of_a_pool_that_runs_at_another_time() {
     let sheet = "promotion_id,quantity,pools,starts_at\nchild,5,hall,2099-11-18 12:00\n";
     page.reload().open(&node, "sheet").fill("Time zone of the file", "Asia/Shanghai");
     page.upload("sale.csv", sheet.as_bytes()).sees(ENDED);
-    page.press("Create 1 promotion").press("Create").sees(CONFIRMATION).sees(ENDED);
+    page.press("Create 1 promotion").sees(CONFIRMATION).sees(ENDED);
 }
 
 #[test]

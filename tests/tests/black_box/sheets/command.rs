@@ -47,14 +47,10 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
     import("--skip-bad").fails_naming(2, &["C2", "--time-zone Asia/Shanghai"]);
     let held_back = import("--time-zone +08:00 --yes");
     held_back.fails_naming(1, &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"]);
-    let seen = [
-        "2127-11-11 00:00 (in ",
-        "times are in UTC+08",
-        "3999.00 CNY   4999.00 CNY",
-        "no limit per person",
-        "F3 (SKU)",
-    ];
+    let seen =
+        ["2127-11-11 00:00 (in ", "times are in UTC+08", "3999.00 CNY   4999.00 CNY", "F3 (SKU)"];
     shows(&held_back.stdout, &seen);
+    shows(&held_back.stderr, &["no limit per person"]);
     import("--time-zone +08:00 --skip-bad --dry-run").fails_naming(0, &["1 would be created"]);
     assert_eq!(node.promotion_by_id("phone").response().status, 404);
 
@@ -138,6 +134,14 @@ fn a_person_confirms_or_corrects_the_suggested_columns_first() {
         json!([sale["starts_at"], sale["price"]["promotion_cents"]]),
         json!([MIDNIGHT, 4900])
     );
+}
+
+#[test]
+fn a_person_can_name_a_required_column_that_is_missing() {
+    let node = Node::start();
+    let import = format!("promo import '{}'", saved(&node, "SKU,Kontingent\nA,5\n"));
+    let answered = typed(&node, &import, "'y\nquantity=B\ny\ny'");
+    shows(answered.ok(), &["no column has the quantity", "enter quantity=COLUMN", "1 created"]);
 }
 
 #[test]

@@ -91,16 +91,25 @@ fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
 }
 
 #[test]
-fn the_advice_to_update_from_an_export_says_that_this_undoes_later_edits() {
+fn an_export_corrects_its_sales_and_asks_before_it_undoes_a_later_change() {
     let node = Node::start();
     let sale = node.promotion("A").price(900, 500).create();
-    let export = node.cli(&["promo", "list", "-o", "csv"]);
-    let edited = saved(&node, export.ok().replace("5.00", "6.00"));
-    node.cli(&["promo", "update", "A", "--price", "4"]).ok();
+    node.promotion("B").with("starts_at", "2127-11-11T00:00:00Z").create();
+    let export = node.cli(&["promo", "list", "-o", "csv"]).ok().to_owned();
+    assert!(export.contains(",version\r\n"), "{export}");
+    let import =
+        |node: &Node, csv: &str| node.cli(&["promo", "import", &saved(node, csv), "--update"]);
+    import(&Node::start(), &export).fails_naming(0, &["2 created"]);
 
-    let refused = node.cli(&["promo", "import", &edited]);
-    refused.fails_naming(1, &["add --update", "an old export undoes later edits"]);
-    assert_eq!(sale.view()["price"]["promotion_cents"], 400);
+    let edited = export.replace("5.00", "6.00");
+    import(&node, &edited).fails_naming(0, &["1 updated"]);
+    import(&node, &edited).fails_naming(0, &["0 updated"]);
+
+    node.cli(&["promo", "discard", "B", "--yes"]).ok();
+    let questions =
+        ["A does not have the version in the export", "B is in the export but no longer"];
+    import(&node, &export).fails_naming(2, &questions);
+    assert_eq!(sale.view()["price"]["promotion_cents"], 600);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod plan_model;
 mod plans;
 mod previews;
 mod questions;
+mod unasked;
 mod weekly;
 mod workbooks;
 

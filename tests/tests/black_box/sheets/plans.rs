@@ -242,27 +242,47 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
 }
 
 #[test]
-fn a_sale_whose_row_is_filtered_out_is_named_until_it_is_stopped() {
-    let node = Node::start();
+fn a_sale_whose_row_is_filtered_out_stops_the_import_until_it_is_kept_or_stopped() {
     let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,9,12\n8,T,1,5,8,12\n";
+    let emptied = export.replace(",9,", ",,");
+    let question = ["promotion 7 stays on sale, although its row is filtered out", "--keep"];
+    let node = Node::start();
     let flags = "--plan shop --mapping woocommerce --currency USD --strict --prune";
     import(&node, export, flags).ok();
 
-    let emptied = export.replace(",9,", ",,");
-    let run = import(&node, &emptied, flags);
-    run.fails_naming(0, &["their rows are filtered out: 7. If", "qiang promo stop ID"]);
-    let both_emptied = format!("{}9,X,1,5,7,12\n", emptied.replace(",8,", ",,"));
-    import(&node, &both_emptied, &format!("{flags} --dry-run")).fails_naming(0, &["out: 7, 8. If"]);
-    assert_eq!(node.promotion_by_id("7").view()["state"], "active");
-
+    import(&node, &emptied, &format!("{flags} --yes")).fails_naming(2, &question);
+    assert_eq!(node.promotion_by_id("7").state(), "active");
     let path = "/v1/sheets/preview?plan=shop&mapping=woocommerce&currency=USD&strict=true";
-    let plan = node.post_text(path, &emptied).expect(200)["plan"].take();
+    let preview = node.post_text(path, &emptied).expect(200);
+    assert_eq!(preview["questions"][0]["code"], "filtered_out");
+    let plan = &preview["plan"];
     assert_eq!([&plan["filtered_sales"], &plan["leftovers"]], [&json!(["7"]), &json!([])]);
 
+    // A sale stays kept only until a sheet describes it again.
+    import(&node, &emptied, &format!("{flags} --keep")).ok();
+    import(&node, &emptied, flags).ok();
+    import(&node, export, flags).ok();
+    import(&node, &emptied, flags).fails_naming(2, &question);
+
+    let without_plan = "--mapping woocommerce --currency USD --update";
+    import(&node, &emptied, without_plan).fails_naming(2, &question);
+    import(&node, &emptied, &format!("{without_plan} --keep")).ok();
+
     node.cli(&["promo", "stop", "7", "--yes"]).ok();
-    let run = import(&node, &emptied, flags);
-    run.ok();
-    assert!(!run.stderr.contains("sales that stay on"), "{run}");
+    import(&node, &emptied, flags).ok();
+    import(&node, &emptied, without_plan).ok();
+}
+
+#[test]
+fn a_kept_sale_is_named_and_is_left_over_again_after_a_sheet_has_described_it() {
+    let node = Node::start();
+    let milk = SHEET.replace("T,5,9,2127/11/11 10:00\n", "");
+    import(&node, SHEET, PLAN).ok();
+    import(&node, &milk, &format!("{PLAN} --keep")).ok();
+    import(&node, &milk, PLAN).fails_naming(0, &[&format!("without a row: {TEA}")]);
+
+    import(&node, SHEET, PLAN).ok();
+    import(&node, &milk, PLAN).fails_naming(1, &["no longer describes 1 "]);
 }
 
 /// A sale that is running, and a sheet in which its SKU is corrected.
@@ -277,8 +297,9 @@ fn following_the_advice_corrects_the_sku_of_a_running_sale() {
 
     let advice = ["stock would double", &format!("promo update {id} --skus"), "then import"];
     import(&node, CORRECTED, PLAN).fails_naming(1, &advice);
-    import(&node, CORRECTED, &format!("{PLAN} --prune --strict --dry-run"))
-        .fails_naming(0, &advice);
+    for flag in ["--prune", "--keep"] {
+        import(&node, CORRECTED, &format!("{PLAN} {flag}")).fails_naming(2, &advice);
+    }
     let path = "/v1/sheets/preview?time_zone=%2B08:00&currency=CNY&plan=weekly&id_from=sku,start";
     let preview = node.post_text(path, CORRECTED).expect(200);
     assert_eq!(preview["plan"]["leftovers"][0]["sku_correction"], "update");
@@ -303,28 +324,15 @@ fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
     assert_eq!(node.promotion_by_id("L1").view()["sku_ids"], json!(["L01"]));
 
     // Other goods may really take the slot.
-    import(&node, CORRECTED, "--plan weekly --prune --strict").fails_naming(0, &["1 created"]);
+    import(&node, CORRECTED, "--plan weekly --prune --yes").fails_naming(0, &["1 created"]);
 }
 
 #[test]
-fn the_advice_also_helps_after_a_script_has_created_the_second_sale() {
+fn a_corrected_sku_is_asked_about_after_its_sale_was_kept() {
     let node = Node::start();
-    let (old, new) = ("L1-20201111-1000", "L01-20201111-1000");
-    let script = format!("{PLAN} --prune");
-    import(&node, RUNNING, &script).ok();
-
-    // Another new row has the same start, but another price.
-    let tea = "T,5,3,2020/11/11 10:00,2127/11/11 10:00\n";
-    let advice = format!("first run qiang promo stop {new}, and keep the old SKU");
-    import(&node, &format!("{CORRECTED}{tea}"), &script).fails_naming(0, &["2 created", &advice]);
-
-    node.cli(&["promo", "stop", new, "--yes"]).ok();
-    node.cli(&["promo", "update", old, "--skus", "L01"]).ok();
-    import(&node, &format!("{RUNNING}{tea}"), &script).fails_naming(0, &["0 created, 0 updated"]);
-
-    let [old, new] = [old, new].map(|id| node.promotion_by_id(id).view());
-    assert_eq!([&old["state"], &new["state"]], ["active", "stopped"]);
-    assert_eq!(old["sku_ids"], json!(["L01"]));
+    import(&node, RUNNING, PLAN).ok();
+    import(&node, "SKU,qty,price,start,end\n", &format!("{PLAN} --keep")).ok();
+    import(&node, CORRECTED, PLAN).fails_naming(2, &["stock would double", "beside L1-2020"]);
 }
 
 #[test]
@@ -335,12 +343,12 @@ fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
         let run =
             import(&node, &format!("SKU,qty,price\n{rows}"), "--plan weekly --prune --dry-run");
         run.ok();
-        let subjects = run.stderr.lines().filter_map(|line| line.split_once(" with a corrected"));
-        subjects.map(|(subject, _)| subject.to_owned()).collect()
+        let details = run.stderr.lines().filter(|line| line.contains(", beside "));
+        details.map(|line| line.replace("at once without an end", "…")).collect()
     };
 
     assert_eq!(warnings("X,5,8\n"), [""; 0]);
-    assert_eq!(warnings("X,6,9\n"), ["warning: the new sale X may be B"]);
+    assert_eq!(warnings("X,6,9\n"), ["  X: …, beside B (…)"]);
     assert_eq!(warnings("X,6,9\nY,6,9\n"), [""; 0]);
 }
 
@@ -368,18 +376,5 @@ fn with_a_start_several_alike_rows_still_suggest_a_corrected_sku() {
     import(&node, RUNNING, PLAN).ok();
 
     let sheet = format!("{CORRECTED}T,5,9,2020/11/11 10:00,2127/11/11 10:00\n");
-    import(&node, &sheet, PLAN).fails_naming(1, &["a new sale may be L1-20201111-1000"]);
-}
-
-#[test]
-fn the_advice_says_that_the_import_after_stopping_the_second_sale_needs_keep() {
-    let node = Node::start();
-    import(&node, RUNNING, "--plan weekly").ok();
-    let advice = ["first run qiang promo stop L01", "The next import then needs --keep"];
-    import(&node, CORRECTED, "--plan weekly --prune").fails_naming(0, &advice);
-
-    node.cli(&["promo", "stop", "L01", "--yes"]).ok();
-    node.cli(&["promo", "update", "L1", "--skus", "L01"]).ok();
-    import(&node, RUNNING, "--plan weekly").fails_naming(1, &["no longer in the sheet: L01"]);
-    import(&node, RUNNING, "--plan weekly --keep").fails_naming(0, &["0 created, 0 updated"]);
+    import(&node, &sheet, PLAN).fails_naming(1, &["each of 2 promotions may be an earlier sale"]);
 }

@@ -86,7 +86,7 @@ fn a_person_is_asked_about_a_new_price_of_0() {
         shows(typed(&node, &arguments(&node, file, ""), "n").exits(2), &[question]);
     }
     assert_eq!(ids(&node), json!([]));
-    import(&node, &SHEET.replace("9.90", "0.01"), "").fails_naming(0, &["without an end: M, T"]);
+    import(&node, &SHEET.replace("9.90", "0.01"), "").fails_naming(0, &["has no end: M, T"]);
     let update = arguments(&node, &free, "--update");
     shows(typed(&node, &update, "n").exits(2), &[question]);
     node.cli(&["promo", "update", "M", "--original-price", "9", "--yes"]).ok();
@@ -110,11 +110,10 @@ fn a_new_plan_asks_about_the_sales_of_other_plans_on_the_same_days() {
 
     let (moved, flags) = (sheet(week, "8:00-9:00"), "--plan final --slots each");
     let asked = typed(&node, &arguments(&node, &moved, flags), "n");
-    shows(asked.exits(2), &["in addition to the plan week2? [y/N]"]);
+    shows(asked.exits(2), &["--plan week2", "despite the questions above? [y/N]"]);
     assert_eq!(ids(&node), json!(["M-21271111-2000", "M-21271112-2000"]));
-    let warning =
-        "the plan week2 sells the same SKUs on the same days: M-21271111-2000, M-21271112-2000";
-    import(&node, &moved, flags).fails_naming(2, &[warning, "--yes"]);
+    let warning = "each of 2 promotions sells the SKUs of another plan on the same days";
+    import(&node, &moved, flags).fails_naming(2, &[warning, "beside M-21271112-2000", "--yes"]);
     import(&node, &moved, &format!("{flags} --yes")).fails_naming(0, &[warning, "2 created"]);
     let rows = previewed(&node, &sheet(week, "8:00-9:00;10:00-11:00"), "plan=final&slots=each");
     assert_eq!((&rows[1]["outcome"], rows[1].get("other_sales")), (&json!("valid"), None));

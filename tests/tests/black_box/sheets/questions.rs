@@ -31,6 +31,48 @@ fn a_script_must_confirm_each_question_that_the_preview_route_marks() {
 }
 
 #[test]
+fn a_question_names_its_sales_with_their_dates_and_is_printed_once() {
+    let node = Node::start();
+    let sheet = |day: u8| {
+        let rows: Vec<String> = (0..50).map(|id| format!("P{id},5,2127/11/{day}\n")).collect();
+        format!("id,qty,start\n{}", rows.concat())
+    };
+    let created = import(&node, &sheet(11), "--plan weekly");
+    created.fails_naming(0, &["each of 50 promotions has no limit per person"]);
+    assert!(created.to_string().lines().count() < 70, "{created}");
+
+    let asked = import(&node, &sheet(18), "--plan weekly");
+    let dates = "P0: from 2127-11-18T00:00:00+08:00 without an end, instead of from 2127-11-11T";
+    asked.fails_naming(2, &["question: each of 50 promotions moves", dates, "and 30 more"]);
+    assert_eq!(asked.stderr.matches("question:").count(), 1);
+
+    let line = r#"{"promotion_id":"P0","quantity":5,"starts_at":null}"#;
+    import(&node, line, "--update").fails_naming(2, &["promotion P0 moves", "P0: at once"]);
+}
+
+#[test]
+fn only_a_new_overlap_with_a_sale_outside_the_file_is_asked_about() {
+    let node = Node::start();
+    let row = |id: &str, units: u8, hours: &str| format!("{id},M,{units},2127/11/11 {hours}\n");
+    let sheet = |rows: &[String]| format!("id,SKU,qty,period\n{}", rows.concat());
+    import(&node, &sheet(&[row("A", 5, "10:00-12:00"), row("B", 5, "11:00-13:00")]), "").ok();
+    import(&node, &sheet(&[row("C", 5, "8:00-9:00")]), "").ok();
+
+    // The sale keeps its SKU and its start, for which this file has no columns.
+    let question = ["promotion C sells its SKU beside", "beside A (from 2127-11-11T10:00"];
+    let extended = "id,qty,end\nC,5,2127/11/11 10:30\n";
+    import(&node, extended, "--update").fails_naming(2, &question);
+    import(&node, extended, "--update --yes").ok();
+    import(&node, &sheet(&[row("C", 6, "8:00-10:45")]), "--update").ok();
+
+    let line =
+        r#"{"promotion_id":"D","quantity":5,"sku_ids":["M"],"starts_at":"2127-11-11T04:30:00Z"}"#;
+    import(&node, line, "").fails_naming(2, &["beside B"]);
+    node.cli(&["promo", "stop", "B", "--yes"]).ok();
+    import(&node, line, "").ok();
+}
+
+#[test]
 fn neither_yes_nor_a_saved_mapping_leaves_out_a_column_that_looks_like_a_term() {
     let node = Node::start();
     let sheet = "Week 4\nSKU,Stock,Flash sale stock\nDRILL,5000,50\n";

@@ -107,7 +107,7 @@ fn a_sale_that_started_by_mistake_is_moved_or_discarded_until_it_has_an_order() 
     let sold = node.post_text("/v1/promotions/C/discard", "");
     sold.refused(409, "promotion_in_use");
 
-    let corrected = import(&node, sheet, "--accept-suggestions --update --skip-bad");
+    let corrected = import(&node, sheet, "--accept-suggestions --update --skip-bad --yes");
     corrected.fails_naming(0, &["1 created, 1 updated", "1 refused"]);
     node.kill();
     node.restart();

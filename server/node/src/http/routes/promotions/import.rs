@@ -174,19 +174,9 @@ impl Batch {
         dry_run: bool,
     ) -> Result<Vec<Promotion>, Problem> {
         let must_match = self.rules.match_sku_and_start;
-        let mut skus = BTreeSet::new();
-        if dry_run || must_match {
-            skus.extend(
-                self.offers.iter().flat_map(|offer| &offer.terms.sku_ids).map(|sku| &**sku),
-            );
-        }
+        let skus = if dry_run || must_match { skus_of(&self.offers) } else { BTreeSet::new() };
 
-        let known = match context.service.promotions_of_skus(&skus).await {
-            Ok(known) => known,
-            Err(refusal) if must_match => return Err(refusal.into()),
-            // The dry run then reports the same failure for each line.
-            Err(_) => Vec::new(),
-        };
+        let known = context.service.promotions_of_skus(&skus).await?;
 
         let now = context.service.now();
         if must_match {
@@ -237,28 +227,51 @@ impl Batch {
             other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
 
-        // Where a plan changes nothing, the promotion counts as it is, and not as its line says.
-        let is_compared = |result: &LineResult| {
-            let changes = matches!(result, Ok(LineOutcome::Valid | LineOutcome::Changed(_)));
-            dry_run && (changes || rules.plan.is_none())
-        };
-        let compared: Vec<Offer> = self
-            .offers
-            .iter()
-            .zip(&results)
-            .filter(|(_, (result, _))| is_compared(result))
-            .map(|(offer, _)| offer.clone())
-            .collect();
-
-        let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
-        for (result, relations) in results.iter_mut().filter(|(result, _)| is_compared(result)) {
-            // `found` has an entry for every compared line, so advance it for a failed line too.
-            let overlaps = found.next().unwrap_or_default();
-            relations.overlaps = if result.is_ok() { overlaps } else { Vec::new() };
+        if dry_run {
+            self.note_overlaps(context, known, &mut results).await?;
         }
-
         Ok(results)
     }
+
+    /// Notes the sales that overlap each line's promotion, as both are after the import.
+    async fn note_overlaps(
+        &self,
+        context: &ServerContext,
+        mut known: Vec<Promotion>,
+        results: &mut [(LineResult, Relations)],
+    ) -> Result<(), Problem> {
+        let mut compared = Vec::new();
+        let mut lists = Vec::new();
+        for (offer, (result, relations)) in self.offers.iter().zip(results) {
+            let is_compared = match result {
+                Ok(LineOutcome::Valid | LineOutcome::Changed(_)) => true,
+                Ok(_) => self.rules.plan.is_none(),
+                Err(_) => false,
+            };
+            if is_compared {
+                let terms = relations.after.as_ref().map_or(&*offer.terms, |after| &*after.terms);
+                compared.push(Offer { terms: Box::new(terms.clone()), ..offer.clone() });
+                lists.push(&mut relations.overlaps);
+            }
+        }
+
+        // A promotion keeps the SKUs that its line does not state.
+        let kept_skus = &skus_of(&compared) - &skus_of(&self.offers);
+        if !kept_skus.is_empty() {
+            known.extend(context.service.promotions_of_skus(&kept_skus).await?);
+        }
+
+        let named = self.ids().collect();
+        let found = same_sku::overlaps_beside(&compared, &known, &named, context.service.now());
+        for (list, overlaps) in lists.into_iter().zip(found) {
+            *list = overlaps;
+        }
+        Ok(())
+    }
+}
+
+fn skus_of(offers: &[Offer]) -> BTreeSet<&str> {
+    offers.iter().flat_map(|offer| &offer.terms.sku_ids).map(String::as_str).collect()
 }
 
 /// Without `update`, a line exists if its promotion was created with it. The promotion may have

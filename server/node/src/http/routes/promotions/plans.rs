@@ -90,7 +90,7 @@ fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
         kept: statement.is_kept,
         planned_sku_ids: statement.terms.sku_ids.clone(),
         planned_starts_at: statement.terms.starts_at.map(Time),
-        planned_quantity: Some(statement.quantity),
+        planned_quantity: statement.quantity,
         planned_promotion_cents: statement.terms.price.as_ref().map(|price| price.promotion_cents),
     })
 }

@@ -69,6 +69,8 @@ struct Sale<'a> {
     end: UnixMs,
     /// The position of its offer, unless it only exists.
     line: Option<usize>,
+    /// An overlap with it raises no question, so it is listed only if there is room.
+    is_minor: bool,
 }
 
 impl Sale<'_> {
@@ -79,29 +81,39 @@ impl Sale<'_> {
 }
 
 /// For each offer, some of the promotions that sell one of its SKUs at the same time from separate
-/// stock. An offer for an existing promotion keeps the terms that it does not have.
+/// stock. An offer has all terms of its promotion.
 pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
+    overlaps_beside(offers, known, &HashSet::new(), now)
+}
+
+/// The same, for an import. It prefers the promotions that the import has not `named` and that are
+/// not stopped, and among them the earliest, because a running sale cannot be pruned.
+pub(super) fn overlaps_beside(
+    offers: &[Offer],
+    known: &[Promotion],
+    named: &HashSet<&PromotionId>,
+    now: UnixMs,
+) -> Vec<Vec<String>> {
     let is_open = |promotion: &&Promotion| promotion.closed.is_none();
     let mut open: HashMap<_, _> =
         known.iter().filter(is_open).map(|promotion| (&promotion.id, promotion)).collect();
 
     let mut candidates = Vec::new();
     for (line, offer) in offers.iter().enumerate() {
-        let old = open.remove(&offer.promotion_id).map(|promotion| &*promotion.terms);
-        candidates.push((&offer.promotion_id, &*offer.terms, old, Some(line)));
+        open.remove(&offer.promotion_id);
+        candidates.push((&offer.promotion_id, &*offer.terms, false, Some(line)));
     }
-    candidates
-        .extend(open.values().map(|promotion| (&promotion.id, &*promotion.terms, None, None)));
+    candidates.extend(open.values().map(|sale| (&sale.id, &*sale.terms, sale.stopped, None)));
 
     let mut by_sku: HashMap<&str, Vec<Sale<'_>>> = HashMap::new();
-    for (id, terms, old, line) in candidates {
-        let old = old.unwrap_or(terms);
+    for (id, terms, is_stopped, line) in candidates {
         let sale = Sale {
             id,
-            pools: if terms.pools.is_empty() { &old.pools } else { &terms.pools },
-            start: terms.starts_at.or(old.starts_at).unwrap_or(now).max(now),
-            end: terms.ends_at.or(old.ends_at).unwrap_or(UnixMs(u64::MAX)),
+            pools: &terms.pools,
+            start: terms.starts_at.unwrap_or(now).max(now),
+            end: terms.ends_at.unwrap_or(UnixMs(u64::MAX)),
             line,
+            is_minor: is_stopped || named.contains(id),
         };
 
         if sale.start >= sale.end {
@@ -116,7 +128,7 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
     for sales in by_sku.into_values() {
         for_each_overlap(sales, |sale, other| {
             if let Some(line) = sale.line {
-                found[line].insert(other.id);
+                found[line].insert((other.is_minor, other.start, other.id));
                 if found[line].len() > LISTED_MAX {
                     found[line].pop_last();
                 }
@@ -124,7 +136,9 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
         });
     }
 
-    let names = |ids: BTreeSet<&PromotionId>| ids.iter().map(ToString::to_string).collect();
+    let names = |sales: BTreeSet<(bool, UnixMs, &PromotionId)>| {
+        sales.iter().map(|(.., id)| id.to_string()).collect()
+    };
     found.into_iter().map(names).collect()
 }
 
@@ -176,5 +190,13 @@ mod tests {
         let found = overlaps(&offers, &[], UnixMs(5));
         let found: Vec<String> = found.iter().map(|ids| ids.join(" ")).collect();
         assert_eq!(found, ["c", "c", "a b", "", "", "", ""]);
+    }
+
+    #[test]
+    fn the_lines_of_an_import_do_not_hide_an_overlap_with_another_sale() {
+        let offers = ["a", "b", "c", "d"].map(|id| offer(id, "milk", 10..12, None));
+        let known = [super::super::live::created(&offer("z", "milk", 11..13, None), UnixMs(0))];
+        let named = offers.iter().map(|offer| &offer.promotion_id).collect();
+        assert_eq!(overlaps_beside(&offers, &known, &named, UnixMs(5))[0], ["z", "b", "c"]);
     }
 }

@@ -75,7 +75,8 @@ pub(crate) async fn preview(
     }
 
     sheet.find_leftovers(&options);
-    sheet.rows.iter_mut().for_each(Row::find_questions);
+    let related = existing(context, &sheet.related_ids(&options)).await?;
+    sheet.find_questions(&options, &related, false);
     Ok(Reply::json(200, &sheet))
 }
 
@@ -89,6 +90,7 @@ async fn dry_run(
     let results = batch.run(context, true, None).await?;
     let offered = sheet.rows.iter_mut().filter(|row| row.is_pending());
     for ((row, (result, relations)), id) in offered.zip(results).zip(batch.ids()) {
+        row.live = relations.live;
         match result {
             Ok(LineOutcome::Exists) => row.outcome = Outcome::Exists,
             Ok(LineOutcome::Past) => row.outcome = Outcome::Past,
@@ -107,7 +109,6 @@ async fn dry_run(
 
         row.relate(id.as_str(), relations.overlaps);
         row.plan = relations.plan;
-        row.live = relations.live;
         row.pool_warnings = relations.pool_warnings;
     }
     Ok(())
@@ -138,6 +139,7 @@ async fn existing(
         if let Some(known) = found? {
             let mut view = json!(TermsJson::from(&*known.terms));
             view["created_at"] = json!(Time(known.created_at));
+            view["version"] = known.version.into();
             view["state"] = known.state(context.service.now()).as_str().into();
             existing.insert(known.id.to_string(), view);
         }
