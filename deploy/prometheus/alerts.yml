@@ -27,7 +27,7 @@ groups:
         expr: max by (job) (qiang_not_selling{cause="awaits_take_over"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} was restored, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
+          summary: "{{ $labels.job }} may lack orders, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
 
       - alert: QiangSecondLife
         expr: >

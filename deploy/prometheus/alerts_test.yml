@@ -118,7 +118,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: qiang}
             exp_annotations:
-              summary: "qiang was restored, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
+              summary: "qiang may lack orders, and sells nothing yet: recover the paid orders first, and then run `qiang raft take-over`"
       - {eval_time: 5s, alertname: QiangAwaitsTakeOver}
 
   - name: replicas that differ raise one alert, however many nodes see them

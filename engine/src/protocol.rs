@@ -87,6 +87,9 @@ pub const REPLACEMENTS: u16 = 17;
 /// A replacement records a take-over before it has met the generations that it replaces.
 pub const EARLY_TAKE_OVER: u16 = 18;
 
+/// A recovery can start or inherit the wait for a take-over, and the sequencer enforces the wait.
+pub const RECOVERY_WAITS: u16 = 21;
+
 /// An imported quantity can be the shop's current stock, which caps the remaining units.
 pub const CURRENT_STOCK: u16 = 16;
 

@@ -397,6 +397,7 @@ fn generations_and_verdicts_keep_their_encoding() {
         verdicts: vec![verdict(1, &new, &old)],
         replaced: codec::Since(None),
         taken_over: codec::Since(None),
+        needs_take_over: codec::Since(None),
     };
     let command = MetaCommand::Lineage(change.clone());
     golden_value("lineage_command", &command);
@@ -475,6 +476,38 @@ fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
     knowledge.adopt(&new);
     knowledge.adopt_replaced(&state.lineage);
     golden_value("lineage_file_with_take_over", &knowledge);
+}
+
+#[test]
+fn the_wait_for_a_take_over_keeps_its_encoding() {
+    use crate::operation::messages::RecoverRequest;
+
+    let lost_orders_in = codec::Since(Some(2));
+    let fence = RecoverRequest::Fence { incarnation: 3, attempt: 7, history: None, lost_orders_in };
+    golden_value("fence_with_lost_orders", &fence);
+
+    let new = child("93f8", 1_000);
+    let command = MetaCommand::Lineage(LineageRecord {
+        replaced: codec::Since(Some(Replaced::default())),
+        needs_take_over: codec::Since(Some(())),
+        ..new.clone().into()
+    });
+    golden_value("lineage_command_wait", &command);
+
+    let mut state = MetaState::default();
+    state.execute(command);
+    assert_golden("state_with_wait", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+
+    let mut knowledge = Knowledge::default();
+    knowledge.adopt(&new);
+    knowledge.adopt_replaced(&state.lineage);
+    golden_value("lineage_file_with_wait", &knowledge);
+
+    let taken_over = codec::Since(Some(new.id));
+    state.execute(MetaCommand::Lineage(LineageRecord { taken_over, ..LineageRecord::default() }));
+    assert_golden("state_after_wait", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
 }
 
 #[test]

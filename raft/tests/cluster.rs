@@ -27,7 +27,8 @@ use qiang_raft::offline;
 use qiang_raft::peer::{Dial, PROTOCOLS};
 use qiang_raft::{
     ClusterChange, CommandResult, Environment, Flow, FlowError, FlowQuery, GroupStatus, ListKind,
-    Node, NodeInfo, NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC, only_result,
+    Node, NodeInfo, NodeOptions, Policy, StartError, StartMode, TakeOver, Timing, WITNESS_DC,
+    only_result,
 };
 use qiang_storage::{GroupId, GroupLog, node_number};
 use tempfile::TempDir;
@@ -660,6 +661,14 @@ async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation
     }
 }
 
+/// Ends the wait that follows a forced recovery.
+async fn take_over(cluster: &Cluster, id: u64) {
+    until("the node takes over", async || {
+        cluster.nodes[&id].admin().take_over().await.map_err(|why| format!("{why:?}"))
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_node_can_be_recovered_alone_with_force() {
     let mut cluster = Cluster::of(4).await;
@@ -689,6 +698,7 @@ async fn the_last_node_can_be_recovered_alone_with_force() {
     let removed = cluster.nodes[&3].cluster().removed;
     let numbers: Vec<u64> = removed.iter().copied().map(node_number).collect();
     assert!(numbers.starts_with(&[1, 2]), "{numbers:?}");
+    take_over(&cluster, 3).await;
     let replayed = cluster.grab(3, "o-19", "A").await.expect("a replay");
     assert!(replayed.replayed);
     cluster.grab(3, "o-20", "A").await.expect("a new grab");
@@ -851,6 +861,8 @@ async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
     assert_eq!(recovered.survivors, [3, 4]);
     assert_eq!(recovered.abandoned, [1, 2, WITNESS]);
     cluster.settle().await;
+    assert_eq!(cluster.nodes[&3].take_over(), TakeOver::Awaited);
+    take_over(&cluster, 4).await;
     let regrabbed = cluster.grab(3, "o-1", "A").await.expect("a grab");
     assert!(!regrabbed.replayed, "what was lost is lost");
     cluster.agree("A", 99).await;

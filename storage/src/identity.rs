@@ -58,6 +58,8 @@ pub struct Identity {
     /// Set if the node has learned that the cluster continued without it, in this later
     /// incarnation. Running `recover` on this node must then be forced.
     pub outlived_by: Option<u64>,
+    /// The latest incarnation whose recovery may have lost orders, if this node knows of one.
+    pub lost_orders_in: Option<u64>,
     /// The number of logs that the cluster's shards share.
     pub logs: u16,
     /// Where the former logs ended, if they were merged into one.
@@ -78,6 +80,7 @@ impl Identity {
             incarnation: FIRST_INCARNATION,
             history: None,
             outlived_by: None,
+            lost_orders_in: None,
             logs,
             old_logs: None,
             joined: false,
@@ -107,6 +110,9 @@ struct IdentityFile {
     /// Absent before version 4.
     #[serde(default)]
     outlived_by: Option<u64>,
+    /// Absent before version 21, and until a forced recovery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost_orders_in: Option<u64>,
     /// Absent before version 3.
     #[serde(default = "logs_without_sharing")]
     logs: u16,
@@ -150,6 +156,7 @@ fn write_file(path: &Path, identity: &Identity, format: u64, is_becoming: bool) 
         incarnation: identity.incarnation,
         history: identity.history.clone(),
         outlived_by: identity.outlived_by,
+        lost_orders_in: identity.lost_orders_in,
         logs: identity.logs,
         joined: identity.joined,
         has_history: Some(identity.has_history),
@@ -203,6 +210,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
         incarnation: file.incarnation,
         history: file.history,
         outlived_by: file.outlived_by,
+        lost_orders_in: file.lost_orders_in,
         logs: file.logs,
         old_logs: file.old_logs,
         joined: file.joined,

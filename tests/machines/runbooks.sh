@@ -644,12 +644,11 @@ primary() {
     page 'primary#The primary starts without the other data centre' 's/$/ --yes/'
     sell
     units stop 10.0.0.2
-    eventually page 'primary#A lone primary loses a node' 's/$/ --yes/'
+    eventually page 'primary#A lone primary loses a node' 's/$/ --yes/; /take-over/d'
+    page 'primary#A lone primary loses a node' 's/$/ --yes/; /recover/d'
     sell
     machines='10.0.0.2 10.1.0.1 10.1.0.2' page 'restore#Stop the old cluster'
     page 'restore#Start the nodes'
-    eventually prints 'can still win' qiang status
-    take_over
 }
 
 # Usage: uplink add|del. Data centre a drops its packets to b, and its responses to clients. SSH still works.
@@ -667,6 +666,7 @@ lost_uplink() {
     uplink add
     sleep 8 # The primary continues alone, which nobody outside can see.
     page 'primary#The primary fails' 's/$/ --yes/'
+    page 'disaster-recovery#Forced recovery' 's/$/ --yes/'
     (
         export QIANG_SERVER=https://10.1.0.1:7400,https://10.1.0.2:7400
         eventually cart early last:2
@@ -674,7 +674,6 @@ lost_uplink() {
         qiang order confirm early
         qiang order confirm later
     )
-    page 'disaster-recovery#Forced recovery' 's/$/ --yes/'
     uplink del
     eventually prints 'out of the cluster' qiang health --server https://10.0.0.1:7400
     prints sold.out cart surplus last:1

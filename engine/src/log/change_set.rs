@@ -55,6 +55,7 @@ impl ChangeSetId {
 
     /// How many changes from clients the log holds up to and including this change set. Cancels do
     /// not count, because a shop's own servers send them even when no buyer reaches the site.
+    /// Nothing counts while the cluster waits for its take-over.
     pub fn client_changes(self) -> u64 {
         self.seq >> POSITION_BITS
     }

@@ -272,6 +272,8 @@ pub enum RecoverRequest {
         /// The new history id (the id of the change feed). It is set if the recovery may give
         /// existing cursors to different flows.
         history: Option<String>,
+        /// The latest incarnation whose recovery may lose orders: this one, or an earlier attempt.
+        lost_orders_in: Since<{ protocol::RECOVERY_WAITS }, u64>,
     },
     /// Restart the groups with new voters. Accepted only if the same attempt's `Fence` stopped the
     /// groups, and the groups have not run since.
@@ -300,6 +302,8 @@ pub struct SurvivorState {
     pub exclusion: Option<Exclusion>,
     /// Describes a generation that may have replaced its own, if it knows one.
     pub successor: Since<{ protocol::GENERATIONS }, String>,
+    /// The latest incarnation whose recovery may have lost orders, if it knows of one.
+    pub lost_orders_in: Since<{ protocol::RECOVERY_WAITS }, u64>,
 }
 
 impl SurvivorState {

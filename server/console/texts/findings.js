@@ -15,7 +15,7 @@ const CHINESE = {
   "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
   "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`":
     "确认买家只访问本集群、已支付订单也已找回后，运行 `qiang raft take-over`",
-  "this cluster was restored, and sells nothing yet": "本集群由备份恢复而来，尚未开始售卖",
+  "this cluster may lack orders, and sells nothing yet": "本集群可能缺少订单，尚未开始售卖",
   "Recover the paid orders first, and then run `qiang raft take-over`":
     "先找回已支付的订单，再运行 `qiang raft take-over`",
   "Start it or repair its network, because the cluster has no quorum": "集群没有多数派，请启动该节点或修复它的网络",

@@ -112,7 +112,7 @@ struct GlobalArgs {
 // The flag of the commands that change orders. A doc comment would replace their help.
 #[derive(Debug, Clone, Copy, Args)]
 struct RecoveryArgs {
-    /// Repeat a lost change on a restored cluster, before its take-over. It needs the role admin
+    /// Repeat a lost change, also before the take-over. It needs the role admin
     #[arg(long, global = true)]
     recovery: bool,
 }

@@ -7,7 +7,7 @@ mod import;
 mod import_report;
 mod lines;
 mod lines_review;
-mod list;
+pub(super) mod list;
 mod mapping;
 mod mapping_step;
 mod parts;

@@ -12,12 +12,14 @@ use crate::identity::{self, FIRST_START_FORMAT, IDENTITY};
 use crate::{Identity, IdentityError, OldLogs};
 
 impl DataDirectory {
-    /// Durably stores `incarnation`, and `history` if it is given. Even an unchanged incarnation is
-    /// written, because an earlier attempt may have renamed the file and then failed to sync.
+    /// Durably stores `incarnation`, and those of the other fields that are given. Even an
+    /// unchanged incarnation is written, because an earlier attempt may have renamed the file and
+    /// then failed to sync.
     pub(crate) fn set_incarnation(
         &self,
         incarnation: u64,
         history: Option<String>,
+        lost_orders_in: Option<u64>,
     ) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation < identity.incarnation {
@@ -32,6 +34,7 @@ impl DataDirectory {
             incarnation,
             history: history.or_else(|| identity.history.clone()),
             outlived_by: identity.outlived_by.filter(|by| *by > incarnation),
+            lost_orders_in: lost_orders_in.or(identity.lost_orders_in),
             ..identity.clone()
         };
         self.replace(&mut identity, next)

@@ -12,8 +12,9 @@ impl Store {
         self.inner.core.directory.identity()
     }
 
-    /// Durably sets the directory's incarnation, and its change feed id if `history` is given. The
-    /// update is atomic. This blocks for a few syncs of small files.
+    /// Durably sets the directory's incarnation, and [`Identity::history`] and
+    /// [`Identity::lost_orders_in`] if they are given. The update is atomic. This blocks for a few
+    /// syncs of small files.
     ///
     /// # Errors
     /// `incarnation` is below the directory's, the store was opened offline, or the file cannot be
@@ -22,10 +23,11 @@ impl Store {
         &self,
         incarnation: u64,
         history: Option<String>,
+        lost_orders_in: Option<u64>,
     ) -> Result<(), IdentityError> {
         self.check_writable()?;
         let _claim = self.reserve().claim(IDENTITY_BYTES);
-        self.inner.core.directory.set_incarnation(incarnation, history)
+        self.inner.core.directory.set_incarnation(incarnation, history, lost_orders_in)
     }
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does

@@ -25,7 +25,7 @@ fn an_incarnation_survives_reopening_and_wins_over_the_one_given() {
     let store = open(dir.path());
     assert_eq!(store.identity().incarnation, 1, "a new cluster");
     append(&log(&store, 1), 0..5).unwrap();
-    store.set_incarnation(3, None).unwrap();
+    store.set_incarnation(3, None, None).unwrap();
     assert_eq!(store.identity(), of_incarnation(3));
     store.close();
     assert_eq!(Identity::read(dir.path()).unwrap(), Some(of_incarnation(3)));
@@ -43,10 +43,10 @@ fn an_incarnation_survives_reopening_and_wins_over_the_one_given() {
 fn an_incarnation_never_goes_down() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    store.set_incarnation(4, None).unwrap();
+    store.set_incarnation(4, None, None).unwrap();
     let before = on_disk(dir.path());
     for lower in [0, 1, 3] {
-        let error = store.set_incarnation(lower, None).unwrap_err();
+        let error = store.set_incarnation(lower, None, None).unwrap_err();
         assert!(
             matches!(&error, IdentityError::Backwards { found: 4, given, .. } if *given == lower),
             "{error}"
@@ -54,8 +54,8 @@ fn an_incarnation_never_goes_down() {
     }
     assert_eq!(store.identity().incarnation, 4);
     assert_eq!(on_disk(dir.path()), before);
-    store.set_incarnation(4, None).unwrap();
-    store.set_incarnation(5, None).unwrap();
+    store.set_incarnation(4, None, None).unwrap();
+    store.set_incarnation(5, None, None).unwrap();
     assert_eq!(on_disk(dir.path())["incarnation"], 5);
 }
 
@@ -63,7 +63,7 @@ fn an_incarnation_never_goes_down() {
 fn outlived_by_is_kept_until_the_node_reaches_that_incarnation() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    store.set_incarnation(2, None).unwrap();
+    store.set_incarnation(2, None, None).unwrap();
     for not_later in [0, 1, 2] {
         store.set_outlived_by(not_later).unwrap();
         assert_eq!(store.identity(), of_incarnation(2), "{not_later}");
@@ -75,9 +75,9 @@ fn outlived_by_is_kept_until_the_node_reaches_that_incarnation() {
     store.close();
     let store = open(dir.path());
     assert_eq!(store.identity(), outlived);
-    store.set_incarnation(4, None).unwrap();
+    store.set_incarnation(4, None, None).unwrap();
     assert_eq!(store.identity().outlived_by, Some(5), "4 is not yet 5");
-    store.set_incarnation(5, None).unwrap();
+    store.set_incarnation(5, None, None).unwrap();
     assert_eq!(store.identity(), of_incarnation(5));
 }
 
@@ -101,7 +101,7 @@ fn a_directory_of_the_first_format_opens_in_the_first_incarnation() {
     assert_eq!(store.identity(), first);
     check(&log(&store, 1), 0..5, 1000);
     assert_eq!(on_disk(dir.path())["format"], FIRST_START_FORMAT);
-    store.set_incarnation(2, None).unwrap();
+    store.set_incarnation(2, None, None).unwrap();
     assert_eq!(on_disk(dir.path())["incarnation"], 2);
     assert_eq!(on_disk(dir.path())["format"], FIRST_START_FORMAT);
 }
@@ -116,7 +116,7 @@ fn a_format_is_raised_only_when_asked_and_stays_whatever_else_is_written() {
     store.raise_format(FORMAT_VERSION).unwrap();
     assert_eq!(format(), FORMAT_VERSION);
     store.raise_format(FIRST_START_FORMAT).unwrap();
-    store.set_incarnation(2, None).unwrap();
+    store.set_incarnation(2, None, None).unwrap();
     assert_eq!(format(), FORMAT_VERSION);
     drop(store);
     let store = open(dir.path());
@@ -137,7 +137,7 @@ fn a_leftover_of_an_interrupted_update_is_not_used_as_the_identity() {
         assert_eq!(store.identity(), of_incarnation(1));
         check(&log(&store, 1), 0..5, 1000);
     }
-    open(dir.path()).set_incarnation(2, None).unwrap();
+    open(dir.path()).set_incarnation(2, None, None).unwrap();
     assert_eq!(open(dir.path()).identity(), of_incarnation(2));
 
     // If `identity.json` is lost, the leftover file must not look like an unfinished creation.
@@ -155,13 +155,13 @@ fn an_incarnation_that_cannot_be_written_is_an_error_and_changes_nothing() {
     let store = open(dir.path());
     // A directory at this path makes writing the new identity fail.
     fs::create_dir(dir.path().join("identity.json.next")).unwrap();
-    let error = store.set_incarnation(2, None).unwrap_err();
+    let error = store.set_incarnation(2, None, None).unwrap_err();
     assert!(matches!(error, IdentityError::Io { .. }), "{error}");
     assert_eq!(store.identity().incarnation, 1);
     fs::remove_dir(dir.path().join("identity.json.next")).unwrap();
     drop(store);
     let offline = Store::open_offline(dir.path()).unwrap();
-    assert!(matches!(offline.set_incarnation(2, None), Err(IdentityError::ReadOnly { .. })));
+    assert!(matches!(offline.set_incarnation(2, None, None), Err(IdentityError::ReadOnly { .. })));
     assert_eq!(on_disk(dir.path())["incarnation"], 1);
 }
 
@@ -171,10 +171,18 @@ fn the_history_defaults_to_the_cluster_id_and_persists_once_set() {
     let store = open(dir.path());
     let cluster = identity().cluster_id;
     assert_eq!(store.identity().history(), cluster);
-    store.set_incarnation(2, None).unwrap();
+    store.set_incarnation(2, None, None).unwrap();
     assert_eq!(store.identity().history(), cluster);
-    store.set_incarnation(3, Some("another".to_owned())).unwrap();
-    store.set_incarnation(4, None).unwrap();
+    store.set_incarnation(3, Some("another".to_owned()), None).unwrap();
+    store.set_incarnation(4, None, None).unwrap();
     store.close();
     assert_eq!(open(dir.path()).identity().history(), "another");
+}
+
+#[test]
+fn a_loss_of_orders_outlasts_a_restart_and_later_incarnations() {
+    let dir = tempfile::tempdir().unwrap();
+    open(dir.path()).set_incarnation(2, None, Some(2)).unwrap();
+    open(dir.path()).set_incarnation(3, None, None).unwrap();
+    assert_eq!(open(dir.path()).identity().lost_orders_in, Some(2));
 }

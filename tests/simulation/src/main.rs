@@ -18,7 +18,8 @@ struct Arguments {
     /// Simulate the automatic founding of a cluster instead of a sale
     #[arg(long)]
     founding: bool,
-    /// Simulate restores and recoveries, after which the old nodes return, instead of a sale
+    /// Simulate restores and recoveries, after which the old nodes return; 16 consecutive seeds
+    /// cover all scenarios
     #[arg(long, conflicts_with = "founding")]
     generations: bool,
     /// Simulate the outages of a cluster with a primary data centre

@@ -167,8 +167,11 @@ impl DecideJob {
     ) -> Result<CommandResult, ApplyError> {
         let command = self.command(task);
         let context = &self.context;
-        let shards = self.shard_set(actors, task);
+        if context.keeps_out(self.submitted(task)) {
+            return Ok(Err(Refusal::Unavailable));
+        }
 
+        let shards = self.shard_set(actors, task);
         let mut refused = RefusedLines::default();
         let decision = match command {
             Command::Settle(settle) => shards.decide_settle(settle, &mut refused, context),

@@ -110,7 +110,8 @@ impl<R> Sequencer<R> {
             .back()
             .map_or(self.replica.last_change_set, |pending| pending.change_set_id);
 
-        let client_changes = std::mem::take(&mut self.batch.client_changes);
+        let accepted = std::mem::take(&mut self.batch.client_changes);
+        let client_changes = if self.batch.context.awaits_take_over { 0 } else { accepted };
         let change_set_id = previous.next(write_session, client_changes);
 
         let actors = &mut self.replica.actors;

@@ -80,7 +80,7 @@ impl<R> Sequencer<R> {
 
         let now = self.batch.context.now;
         // Closing a promotion would dismiss its waiting orders.
-        let ends_max = if self.batch.context.are_lists_paused { 0 } else { PROMOTION_END_BUDGET };
+        let ends_max = if self.batch.context.awaits_take_over { 0 } else { PROMOTION_END_BUDGET };
         let mut orders = 0;
         let mut promotions = 0;
         for shard in self.shards_round_robin() {

@@ -143,7 +143,7 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
 
-        let are_paused = self.batch.context.are_lists_paused;
+        let are_paused = self.batch.context.awaits_take_over;
         if self.lists_to_visit.were_paused && !are_paused {
             self.visit_all_lists();
         }
@@ -167,7 +167,7 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
 
-        if self.batch.context.are_lists_paused {
+        if self.batch.context.awaits_take_over {
             return self.dismiss_orders(lists, WAITING_BUDGET);
         }
 

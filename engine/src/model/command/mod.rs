@@ -207,6 +207,21 @@ impl Command {
         }
     }
 
+    /// Whether a cluster that waits for its take-over refuses the command: it changes an order, and
+    /// is no step of a recovery or a call-off.
+    pub(crate) fn needs_take_over(&self) -> bool {
+        let is_call_off = matches!(self, Command::Audited(audited) if audited.called_off.is_some());
+        let changes_order = matches!(
+            self.inner(),
+            Command::Grab(_)
+                | Command::Confirm { .. }
+                | Command::Settle(_)
+                | Command::Cancel { .. }
+                | Command::ChangeOrder(_)
+        );
+        changes_order && !is_call_off && !self.is_recovery()
+    }
+
     /// The promotions that a cancel reports as [missing](CancelScope::Missing).
     pub(crate) fn missing(&self) -> Option<&[PromotionId]> {
         match self.inner() {

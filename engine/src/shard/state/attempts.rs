@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ids::{ShardIndex, UnixMs};
 use crate::log::record::FlowRecord;
+use crate::model::command::Command;
 use crate::model::promotion::{Rate, Terms};
 use crate::protocol;
 
@@ -28,9 +29,12 @@ pub struct DecisionContext {
     pub is_memory_full: bool,
     /// Whether too few nodes have disk space for more orders.
     pub is_disk_full: bool,
-    /// Whether waiting orders get no units, and no draw is performed. A promotion whose time has
-    /// run out is not closed either, so it keeps its list. Closed lists are still emptied.
-    pub are_lists_paused: bool,
+    /// Whether the cluster may lack orders, and waits for its take-over. Then only a recovery or a
+    /// call-off changes orders, and no change counts as a client change.
+    ///
+    /// Waiting orders get no units, and no draw is performed. A promotion whose time has run out is
+    /// not closed either, so it keeps its list. Closed lists are still emptied.
+    pub awaits_take_over: bool,
 }
 
 impl DecisionContext {
@@ -44,8 +48,17 @@ impl DecisionContext {
             log_index: 0,
             is_memory_full: false,
             is_disk_full: false,
-            are_lists_paused: false,
+            awaits_take_over: false,
         }
+    }
+
+    /// Whether `command`, as it was submitted, must wait for the take-over. Older protocols do not
+    /// mark the commands of a recovery, so there only the receiving node keeps buyers out.
+    #[inline]
+    pub(crate) fn keeps_out(&self, command: &Command) -> bool {
+        self.awaits_take_over
+            && self.protocol_version >= protocol::RECOVERY_WAITS
+            && command.needs_take_over()
     }
 
     /// Whether every node of the cluster can read these records.

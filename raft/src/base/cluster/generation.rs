@@ -9,6 +9,7 @@ use std::fmt;
 use qiang_engine::UnixMs;
 use qiang_engine::codec::Since;
 use qiang_engine::protocol;
+use qiang_storage::{FIRST_INCARNATION, Identity};
 use serde::{Deserialize, Serialize};
 
 /// A cluster id or a history id starts with this many characters that name its lineage. So every
@@ -21,9 +22,8 @@ const VERDICTS_MAX: usize = 16;
 /// How many ancestors a replacement names. The oldest is forgotten first.
 const REPLACED_MAX: usize = 32;
 
-/// A restore appends this to [`Replaced::nonces`], so that its generation waits for a take-over.
-/// It names no generation, because a nonce has 32 bits. A successor appends its parent's nonce, so
-/// the mark counts only in the last place.
+/// Release 0.9.0 stored the wait of a restore as this last element of [`Replaced::nonces`]. It
+/// names no generation, because a nonce has 32 bits.
 const RESTORE_MARK: u64 = u64::MAX;
 
 /// The lineage that a cluster id or a history id names.
@@ -60,8 +60,8 @@ pub struct Generation {
     pub id: GenerationId,
     /// When it first had a leader. It is later than its parent's time, whatever the clocks show.
     pub created_at: UnixMs,
-    /// When it accepted its first change from a client. Until then it has its parent's data, and so
-    /// its parent's time.
+    /// When it accepted its first change from a client, or when its wait for a take-over ended.
+    /// Until then it has sold nothing of its own, and so has its parent's time.
     pub began_at: UnixMs,
     pub has_begun: bool,
     /// The `began_at` that it has inherited.
@@ -97,7 +97,7 @@ impl Generation {
         }
     }
 
-    /// This generation after a change from a client at `now`.
+    /// This generation once it has begun at `now`.
     #[must_use]
     pub fn begun(&self, now: UnixMs) -> Self {
         if self.has_begun {
@@ -136,18 +136,6 @@ pub struct Replaced {
 }
 
 impl Replaced {
-    /// Marks the replacement as one that a restore creates.
-    #[must_use]
-    pub fn by_restore(mut self) -> Self {
-        self.nonces.push(RESTORE_MARK);
-        self
-    }
-
-    /// Whether the replacement sells nothing until an operator has taken over.
-    pub fn needs_take_over(&self) -> bool {
-        self.nonces.last() == Some(&RESTORE_MARK)
-    }
-
     /// Whether `other` is one of these generations, if it is older than the replacement.
     pub fn includes(&self, other: &Side) -> bool {
         let is_source = |end: &TablesEnd| end.history == other.history;
@@ -226,16 +214,55 @@ pub struct LineageRecord {
     /// The generation's own id, once an operator has decided that it beats those that it replaces.
     /// A successor does not inherit this: the decision may have been reversed since its backup.
     pub taken_over: Since<{ protocol::EARLY_TAKE_OVER }, GenerationId>,
+    /// Set if the replacement may lack orders, and so sells nothing until its take-over.
+    pub needs_take_over: Since<{ protocol::RECOVERY_WAITS }, ()>,
 }
 
 impl LineageRecord {
     /// The record that a restore of this one starts with. Its generation has no id, so no cluster
     /// takes it for its own.
     #[must_use]
-    pub fn restored(&self, replaced: Option<Replaced>) -> Self {
+    pub fn restored(&self, replaced: Replaced) -> Self {
         let parent = self.generation.clone().unwrap_or_else(|| Generation::implicit("", 0));
         let id = GenerationId::default();
-        LineageRecord { replaced: Since(replaced), ..Generation { id, ..parent }.into() }
+        LineageRecord {
+            replaced: Since(Some(replaced)),
+            needs_take_over: Since(Some(())),
+            ..Generation { id, ..parent }.into()
+        }
+    }
+
+    /// The record of `child`, which follows this generation on the node `identity`.
+    ///
+    /// The child waits if its recovery may have lost orders, or if this generation waits. An older
+    /// `protocol` cannot store that, so there a recovery ends the wait.
+    #[must_use]
+    pub fn of_child(&self, child: Generation, identity: &Identity, protocol: u16) -> Self {
+        let can_store = protocol >= protocol::RECOVERY_WAITS || self.needs_take_over.0.is_some();
+        let waits = self.predates_lost_orders(identity) || self.awaits_take_over() && can_store;
+        LineageRecord {
+            replaced: Since(self.replaced_by_child()),
+            needs_take_over: Since(waits.then_some(())),
+            ..child.into()
+        }
+    }
+
+    /// Whether the generation sells nothing, because it has yet to take over.
+    pub fn awaits_take_over(&self) -> bool {
+        let last_nonce = self.replaced.0.as_ref().and_then(|replaced| replaced.nonces.last());
+        let is_marked =
+            last_nonce == Some(&RESTORE_MARK) && self.incarnation() <= FIRST_INCARNATION;
+        (self.needs_take_over.0.is_some() || is_marked) && self.taken_over.0.is_none()
+    }
+
+    /// Whether the node `identity` has been fenced by a recovery that may lose orders, and whose
+    /// generation is not recorded yet.
+    pub fn predates_lost_orders(&self, identity: &Identity) -> bool {
+        identity.lost_orders_in > Some(self.incarnation())
+    }
+
+    fn incarnation(&self) -> u64 {
+        self.generation.as_ref().map_or(FIRST_INCARNATION, |generation| generation.id.incarnation)
     }
 
     /// What the next generation replaces. A restore has already decided that, and any other
@@ -265,6 +292,7 @@ impl LineageRecord {
                     self.generation = Some(next);
                     self.replaced = change.replaced;
                     self.taken_over = Since(None);
+                    self.needs_take_over = change.needs_take_over;
                 }
             }
         }
@@ -358,7 +386,7 @@ pub(crate) mod tests {
     #[test]
     fn a_generation_is_created_once_and_begins_once() {
         let created = child("a", 100);
-        let mut record = LineageRecord::default().restored(None);
+        let mut record = LineageRecord::default().restored(Replaced::default());
         record.apply(created.clone().into());
         record.apply(child("b", 101).into());
         assert_eq!(record.generation.as_ref(), Some(&created));
@@ -414,43 +442,84 @@ pub(crate) mod tests {
         record.apply(take_over.clone());
         record.apply(first.begun(UnixMs(150)).into());
         assert_eq!(record.taken_over.0, Some(first.id.clone()));
-        assert_eq!(record.restored(None).taken_over.0, None);
+        assert_eq!(record.restored(Replaced::default()).taken_over.0, None);
         record.apply(create(&recovered));
         record.apply(take_over);
         assert_eq!(record.taken_over.0, None);
     }
 
-    #[test]
-    fn only_the_generation_of_a_restore_needs_a_take_over() {
-        let first = LineageRecord::default();
-        let mut record = first.restored(first.replaced_by_child().map(Replaced::by_restore));
-        let mut restored = child("restored", 100);
-        restored.id.nonce = 7;
-        let replaced = Since(record.replaced_by_child());
-        record.apply(LineageRecord { replaced, ..restored.into() });
+    /// Applies the record of the next generation, which is in this incarnation.
+    fn advance(record: &mut LineageRecord, incarnation: u64, lost_in: Option<u64>, protocol: u16) {
+        let identity = Identity { lost_orders_in: lost_in, ..Identity::new("a", 1, 1) };
+        let mut next = child("a", 100);
+        next.id.incarnation = incarnation;
+        next.id.nonce = incarnation;
+        record.apply(record.of_child(next, &identity, protocol));
+    }
 
-        let replaced = record.replaced.0.clone().unwrap();
-        assert!(replaced.needs_take_over());
-        assert!(replaced.are_all_among(&[&side(&Generation::implicit("first", 1))]));
+    fn take_over(record: &mut LineageRecord) {
+        let id = record.generation.as_ref().map(|generation| generation.id.clone());
+        record.apply(LineageRecord { taken_over: Since(id), ..LineageRecord::default() });
+    }
 
-        let by_recovery = record.replaced_by_child().unwrap();
-        assert!(!by_recovery.needs_take_over());
-        assert_eq!(by_recovery.nonces, [0, 7]);
+    /// The record that a restore by release 0.9.0 starts with.
+    fn marked() -> LineageRecord {
+        let replaced = Replaced { nonces: vec![0, RESTORE_MARK], rebuilt_from: None };
+        LineageRecord {
+            needs_take_over: Since(None),
+            ..LineageRecord::default().restored(replaced)
+        }
     }
 
     #[test]
-    fn a_recovery_replaces_its_ancestors_back_to_the_last_restore_without_replace() {
-        let first = LineageRecord::default();
-        for (replaced, expected) in [(first.replaced_by_child(), vec![0, 7]), (None, vec![7])] {
-            let mut record = first.restored(replaced);
-            let mut restored = child("restored", 100);
-            restored.id.nonce = 7;
-            record.apply(LineageRecord {
-                replaced: Since(record.replaced_by_child()),
-                ..restored.clone().into()
-            });
-            record.apply(restored.begun(UnixMs(200)).into());
-            assert_eq!(record.replaced_by_child().unwrap().nonces, expected);
+    fn the_wait_of_a_restore_passes_through_recoveries_until_the_take_over() {
+        for mut record in [LineageRecord::default().restored(Replaced::default()), marked()] {
+            for incarnation in 1..=3 {
+                advance(&mut record, incarnation, None, protocol::RECOVERY_WAITS);
+                assert!(record.awaits_take_over(), "{record:?}");
+            }
+
+            take_over(&mut record);
+            assert!(!record.awaits_take_over());
+            advance(&mut record, 4, None, protocol::RECOVERY_WAITS);
+            assert!(!record.awaits_take_over());
         }
+    }
+
+    #[test]
+    fn a_loss_of_orders_starts_one_wait_even_if_its_own_recovery_was_interrupted() {
+        let mut record = LineageRecord::default();
+        advance(&mut record, 3, Some(2), protocol::RECOVERY_WAITS);
+        assert!(record.awaits_take_over());
+
+        take_over(&mut record);
+        advance(&mut record, 4, Some(2), protocol::RECOVERY_WAITS);
+        assert!(!record.awaits_take_over());
+    }
+
+    #[test]
+    fn a_recovery_in_the_older_protocol_ends_a_wait_for_good() {
+        let older = protocol::RECOVERY_WAITS - 1;
+        let mut with_generation = marked();
+        advance(&mut with_generation, 1, None, older);
+        assert!(with_generation.awaits_take_over());
+        assert_eq!(with_generation.needs_take_over.0, None, "older nodes cannot read it");
+
+        for mut record in [with_generation, marked()] {
+            advance(&mut record, 2, None, older);
+            assert!(!record.awaits_take_over());
+            advance(&mut record, 3, None, protocol::RECOVERY_WAITS);
+            assert!(!record.awaits_take_over());
+        }
+    }
+
+    #[test]
+    fn a_recovery_replaces_its_ancestors() {
+        let mut record = marked();
+        advance(&mut record, 1, None, protocol::NEWEST);
+        let replaced = record.replaced.0.clone().unwrap();
+        assert!(replaced.are_all_among(&[&side(&Generation::implicit("first", 1))]));
+
+        assert_eq!(record.replaced_by_child().unwrap().nonces, [0, 1]);
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::cluster::audit::{AuditedMetaCommand, MetaChange};
 use crate::base::cluster::desired_state::Cluster;
-use crate::base::cluster::generation::LineageRecord;
+use crate::base::cluster::generation::{GenerationId, LineageRecord};
 
 /// Versions of the configuration that are kept for `history` and `rollback`.
 const HISTORY_MAX: usize = 100;
@@ -140,7 +140,13 @@ impl MetaState {
         }
         if let Some(replaced) = &self.lineage.replaced.0 {
             codec::put(replaced, &mut bytes);
-            if let Some(taken_over) = &self.lineage.taken_over.0 {
+
+            // The default id stands for no take-over, if another field follows.
+            let taken_over = self.lineage.taken_over.0.clone();
+            if self.lineage.needs_take_over.0.is_some() {
+                codec::put(&taken_over.unwrap_or_default(), &mut bytes);
+                codec::put(&self.lineage.needs_take_over.0, &mut bytes);
+            } else if let Some(taken_over) = &taken_over {
                 codec::put(taken_over, &mut bytes);
             }
         }
@@ -162,7 +168,11 @@ impl MetaState {
             lineage.replaced.0 = Some(codec::take(&mut rest)?);
         }
         if !rest.is_empty() {
-            lineage.taken_over.0 = Some(codec::take(&mut rest)?);
+            let id: GenerationId = codec::take(&mut rest)?;
+            lineage.taken_over.0 = (id != GenerationId::default()).then_some(id);
+        }
+        if !rest.is_empty() {
+            lineage.needs_take_over.0 = codec::take(&mut rest)?;
         }
 
         let state = MetaState { versions, cluster, protocol, audit, lineage };

@@ -401,8 +401,7 @@ fn single_node_state(
         audit: state.audit.clone(),
         lineage: match options.purpose {
             RestorePurpose::Replacement => {
-                let replaced = replaced(state, source_id, cut).unwrap_or_default();
-                state.lineage.restored(Some(replaced.by_restore()))
+                state.lineage.restored(replaced(state, source_id, cut).unwrap_or_default())
             }
             RestorePurpose::Copy => LineageRecord::default(),
         },

@@ -191,6 +191,7 @@ impl RollForward {
     pub fn apply(&mut self, segment: &Segment) -> Result<(), BackupError> {
         segment.check_chain(self.cut.index, Some(self.replica.last_change_set))?;
 
+        let changes_before = self.replica.last_change_set.client_changes();
         let change_sets = self.take_change_sets(segment)?;
         self.replica
             .apply_entries(&change_sets, &SingleThread)
@@ -200,8 +201,12 @@ impl RollForward {
         if let Some(at) = last_event_at(&change_sets)? {
             self.at = at;
         }
-        if let Some(at) = last_use_at(&change_sets)? {
-            // The base backup may be older than its generation's first change.
+
+        // The base backup may be older than its generation's beginning. A generation that waits
+        // counts no client changes until its take-over.
+        let has_only_waited = self.meta.lineage.awaits_take_over()
+            && self.replica.last_change_set.client_changes() == changes_before;
+        if !has_only_waited && let Some(at) = last_use_at(&change_sets)? {
             let generation = &mut self.meta.lineage.generation;
             *generation = generation.as_ref().map(|generation| generation.begun(at));
         }

@@ -106,10 +106,26 @@ impl Admin {
     /// replacement, it also makes the replaced generations lose when they are met. Returns once
     /// this node has told the others that it can reach.
     ///
+    /// It also ends the generation's wait, unless the generation has lost. That one could not
+    /// recover its orders, so it only wins, and waits for a second take-over.
+    ///
     /// # Errors
     /// If there is nothing to decide, or if this generation has no quorum.
     pub async fn take_over(&self) -> Result<(), MetaResponse> {
-        let change = self.take_over_record().map_err(MetaResponse::Refused)?;
+        self.commit_take_over(false).await
+    }
+
+    /// Like [`Admin::take_over`] on a generation that waits, but never ends the wait. So it is safe
+    /// to repeat.
+    ///
+    /// # Errors
+    /// If this generation does not wait, or has no quorum.
+    pub async fn take_over_and_keep_waiting(&self) -> Result<(), MetaResponse> {
+        self.commit_take_over(true).await
+    }
+
+    async fn commit_take_over(&self, keeps_waiting: bool) -> Result<(), MetaResponse> {
+        let change = self.take_over_record(keeps_waiting).map_err(MetaResponse::Refused)?;
         let covers_replaced = change.taken_over.0.is_some();
         let response = self.meta.call(MetaRequest::Lineage(change)).await;
         if !matches!(response, MetaResponse::Done(_)) {
@@ -131,25 +147,33 @@ impl Admin {
     }
 
     /// What a take-over commits, or why it is refused.
-    fn take_over_record(&self) -> Result<LineageRecord, String> {
+    fn take_over_record(&self, keeps_waiting: bool) -> Result<LineageRecord, String> {
         let Some(status) = self.lineage.status() else {
             let why = "this node does not know its generation yet: try again, and see `qiang status` if that persists";
             return Err(why.to_owned());
         };
 
-        let mut verdicts = self.lineage.read(LineageState::reversals);
-        if !self.groups.shards.permit.is_refused() {
-            verdicts.clear();
-        }
+        let is_stopped = self.groups.shards.permit.is_refused();
+        let verdicts =
+            if is_stopped { self.lineage.read(LineageState::reversals) } else { Vec::new() };
 
-        let replacement = status.replacement.is_some().then_some(status);
-        if verdicts.is_empty() && replacement.is_none() {
+        let waits = status.replacement.is_some_and(|replacement| replacement.awaits_take_over);
+        if waits && (is_stopped || keeps_waiting) {
+            return Ok(verdicts.into());
+        }
+        if keeps_waiting {
+            let why = "this cluster does not wait for a take-over, so it cannot keep buyers out";
+            return Err(why.to_owned());
+        }
+        if verdicts.is_empty() && status.replacement.is_none() {
             let why = "no other generation keeps this one from selling, and it replaces none, so nothing is reversed";
             return Err(why.to_owned());
         }
 
+        let generation = status.own.generation;
         Ok(LineageRecord {
-            taken_over: Since(replacement.map(|status| status.own.generation.id)),
+            generation: waits.then(|| generation.begun(self.clock.now())),
+            taken_over: Since(status.replacement.map(|_| generation.id)),
             ..verdicts.into()
         })
     }
@@ -159,7 +183,7 @@ impl Admin {
     ///
     /// With `force`, the recovery proceeds even if acknowledged writes may be lost. Writes may be
     /// lost in two cases: the lost nodes were a majority, or a newer incarnation existed and is
-    /// lost too.
+    /// lost too. The cluster then waits for its take-over.
     pub async fn recover(
         &self,
         dc: &str,

@@ -150,8 +150,7 @@ impl Generations {
             let due = tokio::select! {
                 biased;
                 () = self.groups.shards.permit.beginning_wanted.notified() => {
-                    let own_generation = lineage.read(|state| state.generation().cloned());
-                    own_generation.map(|generation| generation.begun(self.clock.now()).into())
+                    lineage.read(|state| state.beginning(self.clock.now()))
                 }
                 () = sleep_to_tick(OBSERVE_INTERVAL) => lineage.read(LineageState::due_record),
             };

@@ -236,6 +236,14 @@ impl MetaLeader {
                 return redirect;
             }
 
+            // A new node would not know that the next generation must wait, and might create it.
+            let identity = self.groups.store.identity();
+            if matches!(change, ClusterChange::Add { .. })
+                && self.groups.meta_state.borrow().lineage.predates_lost_orders(&identity)
+            {
+                return MetaResponse::NotLeader { leader: None };
+            }
+
             let cluster = self.groups.cluster();
             let next = match cluster.decide(&change, &alive) {
                 Ok(next) => next,

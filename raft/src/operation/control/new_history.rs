@@ -113,7 +113,7 @@ impl HistoryKeeper {
         let history = change.id.clone();
         // This write fails if a recovery has started a later incarnation meanwhile. So it cannot
         // overwrite that incarnation's history id.
-        let write = move || store.set_incarnation(identity.incarnation, Some(history));
+        let write = move || store.set_incarnation(identity.incarnation, Some(history), None);
         if let Ok(Err(error)) = blocking(write).await {
             tracing::warn!(%error, "cannot record the change feed's new history; it will be retried");
         }

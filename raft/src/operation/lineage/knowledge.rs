@@ -122,6 +122,10 @@ impl Knowledge {
         self.record.generation.as_ref()
     }
 
+    pub fn record(&self) -> &LineageRecord {
+        &self.record
+    }
+
     pub fn verdicts(&self) -> &[Verdict] {
         &self.record.verdicts
     }
@@ -140,10 +144,12 @@ impl Knowledge {
         }
     }
 
-    /// Takes what this generation replaces from the meta group's record, if that describes it.
+    /// Takes what this generation replaces, and its wait, from the meta group's record, if that
+    /// describes it.
     pub fn adopt_replaced(&mut self, recorded: &LineageRecord) {
         if recorded.generation == self.record.generation {
             self.record.replaced.clone_from(&recorded.replaced);
+            self.record.needs_take_over.clone_from(&recorded.needs_take_over);
             // While the meta log is replayed, its record may not have reached the take-over yet.
             if recorded.taken_over.0.is_some() {
                 self.record.taken_over.clone_from(&recorded.taken_over);

@@ -7,7 +7,10 @@
 //!
 //! An operator overrides the rule with a *take-over*. A replacement can commit one before any
 //! contact. Each of its nodes then issues the verdict when it meets a generation that was replaced.
-//! A restored replacement needs one before it serves buyers.
+//!
+//! A replacement that may lack orders *waits* for its take-over, and serves no buyer until then.
+//! What it does meanwhile counts for nothing: it does not begin, and records neither client changes
+//! nor quorum times.
 //!
 //! | module | purpose |
 //! |---|---|

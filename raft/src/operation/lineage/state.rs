@@ -17,9 +17,7 @@ use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
 use super::stake::Stake;
 use super::status::Replacement;
-use crate::base::cluster::generation::{
-    Generation, GenerationId, LineageRecord, Replaced, Side, Verdict,
-};
+use crate::base::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
 use crate::base::cluster::member::NodeInfo;
 use crate::base::options::Timing;
 use crate::base::runtime::random_u64;
@@ -107,6 +105,11 @@ impl LineageState {
         self.learn(&verdicts, was_stopped);
 
         if let Some(generation) = self.generation().cloned() {
+            // A wait adds no quorum times, so the parent's last period would seem to go on.
+            if self.take_over() == TakeOver::Awaited {
+                self.quorum_times.add(generation.created_at, generation.created_at);
+            }
+
             let has_quorum = self.has_quorum() && !self.seen.is_excluded;
             self.knowledge.forget_departed(Contender {
                 generation: &generation,
@@ -135,7 +138,10 @@ impl LineageState {
             _ => self.ask_again(),
         }
 
-        self.quorum_times.add(from, time);
+        // A cluster that waits has sold nothing, so it does not count as running.
+        if self.take_over() == TakeOver::NotAwaited {
+            self.quorum_times.add(from, time);
+        }
         self.last_quorum = Some((at, time));
     }
 
@@ -335,19 +341,25 @@ impl LineageState {
 
     pub fn take_over(&self) -> TakeOver {
         // Until the first leader has created the generation, only the restored record describes it.
-        let recorded = &self.seen.meta.lineage;
-        let (replaced, has_taken_over) = match self.knowledge.generation() {
+        let record = match self.knowledge.generation() {
             None if self.seen.meta.cluster.revision == 0 => return TakeOver::Unknown,
-            None => (recorded.replaced.0.as_ref(), recorded.taken_over.0.is_some()),
-            Some(_) => (self.knowledge.replaced(), self.knowledge.has_taken_over()),
+            None => &self.seen.meta.lineage,
+            Some(_) => self.knowledge.record(),
         };
 
-        let is_recovered = self.seen.identity.incarnation > FIRST_INCARNATION;
-        if replaced.is_some_and(Replaced::needs_take_over) && !has_taken_over && !is_recovered {
+        if record.awaits_take_over() || record.predates_lost_orders(&self.seen.identity) {
             TakeOver::Awaited
         } else {
             TakeOver::NotAwaited
         }
+    }
+
+    /// The record of this generation's first change. One that waits begins only at its take-over.
+    pub fn beginning(&self, now: UnixMs) -> Option<LineageRecord> {
+        if self.take_over() == TakeOver::Awaited {
+            return None;
+        }
+        Some(self.generation()?.begun(now).into())
     }
 
     /// What this node must commit next, if it leads the meta group.
@@ -378,8 +390,8 @@ impl LineageState {
     }
 
     fn next_record(&self) -> LineageRecord {
-        let replaced = self.seen.meta.lineage.replaced_by_child();
-        LineageRecord { replaced: Since(replaced), ..self.next_generation().into() }
+        let Observation { meta, identity, .. } = &self.seen;
+        meta.lineage.of_child(self.next_generation(), identity, meta.protocol)
     }
 
     fn next_generation(&self) -> Generation {

@@ -7,9 +7,9 @@ use qiang_storage::node_number;
 use super::knowledge::{OtherGeneration, Standing};
 use crate::base::cluster::generation::Side;
 
-/// Why a restored cluster does not sell, and what an operator must do.
-pub const AWAITS_TAKE_OVER: &str = "this cluster was restored, and may lack paid orders. Recover \
-    them first, and then run `qiang raft take-over`";
+/// Why a cluster that waits does not sell, and what an operator must do.
+pub const AWAITS_TAKE_OVER: &str = "this cluster may lack paid orders after a restore or a forced \
+    recovery. Recover them first, and then run `qiang raft take-over`";
 
 /// A node's generation, and the others of its lineage that it knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct LineageStatus {
 pub struct Replacement {
     /// Whether an operator has decided that they lose.
     pub has_taken_over: bool,
-    /// Whether it sells nothing until then, because a restore has created it.
+    /// Whether it sells nothing until then, because it may lack orders.
     pub awaits_take_over: bool,
     /// Whether one of them may still have a quorum, and would then be judged by the rule.
     pub old_side_can_win: bool,

@@ -197,15 +197,15 @@ impl Node {
         self.inner.clock.offsets_ms().into_iter().map(|(id, ms)| (node_number(id), ms)).collect()
     }
 
-    /// The hold of expiry that is in effect, as far as this node knows. The hold that follows a
-    /// restore has no end until the take-over, so it is reported only from then on.
+    /// The hold of expiry that is in effect, as far as this node knows. While the cluster waits
+    /// for its take-over, the hold has no end, so it is reported only from then on.
     pub fn expiry_hold(&self) -> Option<ExpiryHold> {
         let policy = self.inner.policy.get().expiry?;
         let hold = self.inner.uptime.hold(policy, self.now())?;
         (hold.is_manual || self.take_over() != TakeOver::Awaited).then_some(hold)
     }
 
-    /// Whether a restore keeps buyers out, as far as this node knows.
+    /// Whether the cluster waits for its take-over, as far as this node knows.
     #[inline]
     pub fn take_over(&self) -> TakeOver {
         self.inner.groups.shards.permit.take_over.load()

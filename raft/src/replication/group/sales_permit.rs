@@ -36,8 +36,8 @@ pub enum Permission {
     Refuse,
 }
 
-/// Whether a restore keeps buyers out. The sequencer cannot tell their commands from those that
-/// recover paid orders, so the node that receives a request must check this.
+/// Whether buyers are kept out, because the cluster may lack orders. The node that receives a
+/// request checks this, and so does the sequencer, for commands that were already on their way.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TakeOver {
     /// The generation needs none, or has had it.
@@ -82,7 +82,8 @@ impl SalesPermit {
     }
 
     /// Whether a change from a client may be proposed. The first change of a generation waits here
-    /// until the meta group has recorded that the generation has begun.
+    /// until the meta group has recorded that the generation has begun. A change before the
+    /// take-over begins nothing.
     pub async fn admits_change(&self) -> bool {
         let mut deadline = None;
         loop {
@@ -92,6 +93,9 @@ impl SalesPermit {
                 Permission::Sell { has_begun, .. } if has_begun => return true,
                 Permission::Sell { .. } => {}
                 Permission::Wait | Permission::Refuse => return false,
+            }
+            if self.take_over.load() == TakeOver::Awaited {
+                return true;
             }
 
             let deadline = *deadline.get_or_insert_with(|| {

@@ -282,8 +282,8 @@ async fn recover(node: &Node, payload: &[u8]) -> Bytes {
     let survivor = &node.inner.control.survivor;
     match request {
         RecoverRequest::State => reply(&survivor.state().await),
-        RecoverRequest::Fence { incarnation, attempt, history } => {
-            reply(&survivor.fence(incarnation, attempt, history).await)
+        RecoverRequest::Fence { incarnation, attempt, history, lost_orders_in } => {
+            reply(&survivor.fence(incarnation, attempt, history, lost_orders_in.0).await)
         }
         RecoverRequest::Resume { attempt, groups } => {
             reply(&survivor.resume(attempt, groups).await)

@@ -82,6 +82,7 @@ pub(super) async fn join(
         incarnation: peer.incarnation,
         history: introduction.history,
         outlived_by: None,
+        lost_orders_in: None,
         logs: 1,
         old_logs: introduction.old_logs,
         joined: true,

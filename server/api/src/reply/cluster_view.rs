@@ -98,7 +98,7 @@ pub struct NotSellingView {
 }
 
 impl NotSellingView {
-    /// The cause while a restored cluster waits for its operator.
+    /// The cause while a cluster that may lack orders waits for its operator.
     pub const AWAITS_TAKE_OVER: &str = "awaits_take_over";
 
     /// Whether the cluster can commit, and refuses grabs on purpose: it lacks room for them, or it
@@ -309,7 +309,7 @@ impl ClusterView {
         self.replacement.is_some_and(|replacement| replacement.old_side_can_win)
     }
 
-    /// Whether the cluster was restored, and sells nothing until its operator has taken over.
+    /// Whether the cluster may lack orders, and sells nothing until its operator has taken over.
     pub fn awaits_take_over(&self) -> bool {
         self.replacement.is_some_and(|replacement| replacement.awaits_take_over)
     }

@@ -10,9 +10,10 @@ pub struct GenerationView {
     pub id: String,
     /// The id of its change feed. Empty for a generation that runs a version before 0.3.0.
     pub history: String,
-    /// False from a restore or a recovery until the first change from a client.
+    /// False from a restore or a recovery until the first change from a client. A generation that
+    /// waits for its take-over begins with that instead.
     pub has_changes: bool,
-    /// The time of that change. `None` for a cluster's first generation.
+    /// When it began. `None` for a cluster's first generation.
     pub began_at: Option<Time>,
     /// The orders that it stores. An order with items on several shards counts on each.
     pub orders: u64,
@@ -23,7 +24,7 @@ pub struct GenerationView {
 pub struct ReplacementView {
     /// Whether an operator has run `qiang raft take-over` on it.
     pub taken_over: bool,
-    /// Whether it sells nothing until then, because a restore has created it.
+    /// Whether it sells nothing until then, because it may lack orders.
     #[serde(default)]
     pub awaits_take_over: bool,
     /// Whether one of them could still win a verdict, and discard this generation's changes.

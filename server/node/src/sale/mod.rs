@@ -1,7 +1,7 @@
 //! The one path of sale requests. A protocol only parses requests and encodes results. In between,
 //! every request takes three steps:
 //!
-//! 1. `prepare` checks the permission, the peer protocol and the take-over after a restore, and
+//! 1. `prepare` checks the permission, the peer protocol and the wait for a take-over, and
 //!    marks the request for the audit trail.
 //! 2. [`Sale::admit`] takes the permit for the grabs of its list. The node then executes the list:
 //!    [`Sale::execute`] awaits the results, and a [`Pipeline`] gets them without a task.

@@ -1,5 +1,6 @@
-//! Keeps buyers out of a restored cluster until its operator has taken over. The cluster lacks the
-//! orders that were paid after its backup, and would sell their units again.
+//! Keeps buyers out until the operator has taken over. After a restore or a forced recovery, the
+//! cluster may lack paid orders, and would sell their units again. The sequencer refuses buyers
+//! too, but cannot tell them why.
 //!
 //! Invariant: a node that does not know yet whether its cluster waits changes no order.
 

@@ -124,7 +124,7 @@ impl Client {
         Ok(Self { nodes, is_recovery: false })
     }
 
-    /// A client whose changes of orders a restored cluster admits before its take-over.
+    /// A client whose changes of orders a cluster admits while it waits for its take-over.
     #[must_use]
     pub fn for_recovery(self) -> Self {
         Self { is_recovery: true, ..self }

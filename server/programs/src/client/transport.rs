@@ -40,7 +40,7 @@ pub(super) struct ClientRequest<'a> {
     pub(super) wait: Duration,
     /// Whether the body of a successful response is left unread, in [`NodeReply::stream`].
     pub(super) is_streamed: bool,
-    /// Whether it has the header with which a restored cluster admits it before its take-over.
+    /// Whether it has the header with which a cluster admits it before its take-over.
     pub(super) is_recovery: bool,
 }
 

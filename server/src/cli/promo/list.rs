@@ -21,7 +21,7 @@ use crate::cli::cells::{money_cell, shown};
 
 const PAGE_MAX: usize = 1000;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct ListArgs {
     /// Only promotions in this state
     #[arg(long, value_parser = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"])]
@@ -101,6 +101,16 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
     ];
     let rows: Vec<_> = views.iter().map(row).collect();
     out.table(&columns, &rows)
+}
+
+/// All promotions in this state.
+pub(in crate::cli) async fn in_state(
+    state: &str,
+    client: &Client,
+) -> Result<Vec<PromotionJson<'static>>, Failure> {
+    let args = ListArgs { state: Some(state.to_owned()), ..ListArgs::default() };
+    let (promotions, _) = fetch(&args, usize::MAX, client).await?;
+    Ok(promotions.into_iter().map(|promotion| promotion.view).collect())
 }
 
 /// Fetches pages up to `limit`. Returns the promotions and the cursor of the next page.

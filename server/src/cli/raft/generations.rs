@@ -1,57 +1,15 @@
-//! `qiang raft take-over`, and what `qiang status` says about other generations.
+//! What `qiang status` says about other generations.
 
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_api::reply::generation_view::{OtherGenerationView, StandingView};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 use qiang_raft::AWAITS_TAKE_OVER;
-
-use crate::cli::Session;
-use crate::cli::cells::local_time;
-
-/// The prompt on a replacement, which cannot know what the other side has sold.
-const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when the two meet, however many orders it has. \
-    If it is still selling, every change that it has accepted since the backup or the recovery is discarded, \
-    including paid orders, and those units are sold again. So first make sure that buyers reach only this cluster, \
-    and recover the paid orders that it lacks. If the old cluster was itself recovered or restored after the two \
-    parted, it can still win when they first meet. In that case, run this command again afterwards.";
 
 /// The warning on a replacement that has not taken over yet.
 const OLD_SIDE_CAN_WIN: &str = "warning: the cluster that this one replaces can still win if it returns, and would \
     discard the orders of this one: once buyers reach only this cluster and its paid orders are recovered, \
     run `qiang raft take-over`";
-
-pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
-    let Session { client, prompt, out } = session;
-    client.require_one_node("qiang raft take-over")?;
-
-    let view = client.cluster(true).await?;
-    if awaits_generation(&view) {
-        return Err(Failure::Refused(format!(
-            "node {} does not know its generation yet: try again, and see `qiang status` if that persists",
-            view.told_by
-        )));
-    }
-
-    let Some(question) = confirmation_text(&view) else {
-        return Err(Failure::Refused(format!(
-            "no other generation keeps node {} from selling, and its cluster replaces none, so nothing is reversed",
-            view.told_by
-        )));
-    };
-    prompt.confirm(&question)?;
-
-    let response = client.post("/v1/cluster/take-over", None).await?;
-    if out.is_json() {
-        return out.json(response.text()?);
-    }
-
-    let generation: GenerationView = response.read()?;
-    out.text(&format!(
-        "generation {} sells. The nodes of the other side stop as soon as they reach one of its nodes",
-        printable(&generation.id)
-    ))
-}
 
 /// Whether the responding node has yet to learn its generation. The first leader after a restore or
 /// a recovery commits it. Until then, the node cannot tell whether it replaces another cluster.
@@ -59,57 +17,7 @@ pub(super) fn awaits_generation(view: &ClusterView) -> bool {
     view.generation.is_none()
 }
 
-/// What a take-over discards. `None` if there is nothing to take over from.
-fn confirmation_text(view: &ClusterView) -> Option<String> {
-    let generation = view.generation.as_ref()?;
-    let others = &view.other_generations;
-    let is_stopped = view.node(view.told_by)?.fenced.is_some() && !others.is_empty();
-    if !is_stopped && view.replacement.is_none() {
-        return None;
-    }
-
-    let mut lines: Vec<String> = others
-        .iter()
-        .filter(|other| is_stopped && other.standing != StandingView::Lost)
-        .map(loss_of)
-        .collect();
-    if view.replacement.is_some() {
-        lines.push(REPLACED_LOSE.to_owned());
-    }
-
-    let question = if is_stopped {
-        "Sell here instead?"
-    } else if view.awaits_take_over() {
-        "Let buyers in?"
-    } else {
-        "Keep selling here?"
-    };
-    Some(format!(
-        "{}\nThis generation stores {} orders. {question}",
-        lines.join("\n"),
-        generation.orders
-    ))
-}
-
-fn loss_of(other: &OtherGenerationView) -> String {
-    let generation = &other.generation;
-    let changes = match generation.began_at {
-        _ if !generation.has_changes => "It had accepted no change of its own".to_owned(),
-        Some(at) => format!("It has accepted changes since {}", local_time(at)),
-        None => "It is the original cluster".to_owned(),
-    };
-
-    format!(
-        "This stops {}. {changes}, and stored {} orders at the last contact. Every change that it \
-         has accepted since the two parted is discarded, and those units are sold again. Save the \
-         changes first, with `qiang flows export --server {}`.",
-        name_of(other),
-        generation.orders,
-        printable(&other.http_address)
-    )
-}
-
-fn name_of(other: &OtherGenerationView) -> String {
+pub(super) fn name_of(other: &OtherGenerationView) -> String {
     format!(
         "generation {} (node {} at {})",
         printable(&other.generation.id),

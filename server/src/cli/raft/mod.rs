@@ -16,6 +16,7 @@ mod redundancy;
 mod sales;
 mod snapshot;
 mod status;
+mod take_over;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -88,14 +89,16 @@ pub(crate) enum RaftCommand {
         - no lost node is a voter in any group.\n\
         Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a \
         majority of a group (as a primary is, or with a witness), or if a survivor knows that the cluster continued \
-        elsewhere and that side is lost too.")]
+        elsewhere and that side is lost too. With --force the cluster then sells nothing until `qiang raft take-over`.")]
     Recover(recovery::RecoverArgs),
     /// After a restore, a recovery or a split brain: decide that this side sells, and stop the
     /// other
     #[command(after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
         Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a \
         node of the generation that should sell, while that generation has a quorum. It reverses a lost verdict. After a \
-        recovery or a restore with --replace, it also works before the two sides meet. The command first shows what is \
+        recovery or a restore with --replace, it also works before the two sides meet. After a restore or a forced \
+        recovery, it lets buyers in. If such a cluster has lost, the first take-over only makes it the winner, so that \
+        you can recover its paid orders before the second. The command first shows what is \
         discarded, and asks for confirmation. Both sides keep their data directories.")]
     TakeOver,
     /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a
@@ -127,7 +130,7 @@ pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(
         RaftCommand::Primary(args) => primary::run(&args, session).await,
         RaftCommand::Rebalance(args) => leaders::rebalance(args, session).await,
         RaftCommand::Recover(args) => recovery::run(&args, session).await,
-        RaftCommand::TakeOver => generations::take_over(session).await,
+        RaftCommand::TakeOver => take_over::run(session).await,
         RaftCommand::FinalizeUpgrade => upgrade::finalize(session).await,
         RaftCommand::Snapshot(SnapshotCommand::Status(args)) => {
             snapshot::status(&args.file, &mut session.out)

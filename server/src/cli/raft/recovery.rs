@@ -6,13 +6,15 @@ use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_engine::protocol;
 use qiang_programs::client::Client;
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
-use qiang_raft::Recovered;
+use qiang_programs::program::terminal::print_stderr;
+use qiang_raft::{AWAITS_TAKE_OVER, Recovered};
 use serde_json::json;
 
-use super::generations::awaits_generation;
+use super::generations::{awaits_generation, with_server};
 use super::listed;
 use super::primary::recovery_note;
 use super::wait::wait;
@@ -21,6 +23,10 @@ use crate::cli::progress::{Progress, Stage};
 
 /// Time allowed in addition to the usual request timeout, for all recovery steps on all survivors.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// What a recovery that may lack orders does in the middle of an upgrade.
+const SELLS_AT_ONCE: &str = "The upgrade is not finalized, so the cluster sells at once, even the units of orders \
+    that it lacks. Keep buyers out until you have recovered the paid orders and run `qiang raft take-over`.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -31,7 +37,8 @@ pub(crate) struct RecoverArgs {
     #[arg(long = "lost-node", value_name = "ID")]
     pub(super) lost_nodes: Vec<u64>,
     /// Recover even if acknowledged grabs are lost: those held by a lost majority, or by a later
-    /// incarnation (epoch) of the cluster that is also lost
+    /// incarnation (epoch) of the cluster that is also lost. Sales then wait for `qiang raft
+    /// take-over`
     #[arg(long)]
     pub(super) force: bool,
 }
@@ -53,7 +60,14 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
     let recovered = response.read()?;
 
     let progress = Progress::new("groups elect their leaders".to_owned(), "groups");
-    wait(client, before.revision, progress, |view| Ok(recovered_groups(view))).await?;
+    let after = wait(client, before.revision, progress, |view| Ok(recovered_groups(view))).await?;
+
+    if after.awaits_take_over() {
+        let warning = format!("warning: sales have not resumed: {AWAITS_TAKE_OVER}");
+        print_stderr(with_server(&warning, client.server()));
+    } else if sells_at_once(&before, args) {
+        print_stderr(format_args!("warning: {}", with_server(SELLS_AT_ONCE, client.server())));
+    }
 
     if out.is_json() {
         return out.json(response.text()?);
@@ -69,11 +83,17 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
 
     // Only a forced recovery can abandon nodes that have a quorum of their own.
     let risk = if *force {
-        "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, both \
-         sides can sell until they meet. Then the side that has accepted more changes keeps selling, and the \
-         other side's new orders are lost. They also win if they return before this side's first change."
+        "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, they \
+         keep selling, and can win when the two sides meet, until you run `qiang raft take-over` here."
     } else {
         "If one of them returns, it is fenced."
+    };
+    let sales = if sells_at_once(view, args) {
+        format!(" {SELLS_AT_ONCE}")
+    } else if *force {
+        " If grabs may be lost, this side sells nothing until then.".to_owned()
+    } else {
+        String::new()
     };
 
     let outside =
@@ -81,9 +101,15 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let primary = recovery_note(view, dc).unwrap_or_default();
     format!(
         "{outside}{primary}Continue with data centre {dc} alone? The lost nodes ({}) are removed permanently, and \
-         must be wiped before they can be added again. {risk}",
+         must be wiped before they can be added again. {risk}{sales}",
         listed(&lost)
     )
+}
+
+/// Whether the recovered cluster may lack orders, but its protocol cannot make it wait.
+fn sells_at_once(view: &ClusterView, args: &RecoverArgs) -> bool {
+    let may_lack_orders = args.force || view.awaits_take_over();
+    may_lack_orders && view.protocol < Some(protocol::RECOVERY_WAITS)
 }
 
 /// The only given node, or the first to respond as a member in the surviving data centre. A node

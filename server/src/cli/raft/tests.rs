@@ -684,6 +684,17 @@ fn progress_names_the_stalled_disk_of_a_planned_leader() {
 }
 
 #[test]
+fn a_forced_recovery_says_whether_it_waits_or_sells_at_once() {
+    let args = recovery::RecoverArgs { dc: "b".to_owned(), lost_nodes: Vec::new(), force: true };
+    for (protocol, expected) in [(20, "sells at once"), (21, "sells nothing until then")] {
+        let mut cluster = cluster();
+        cluster["protocol"] = json!(protocol);
+        let question = recovery::confirmation_text(&view(&cluster), &args);
+        assert!(question.contains(expected), "{question}");
+    }
+}
+
+#[test]
 fn recovery_lists_excluded_nodes_before_and_after() {
     let question = |force| {
         let args = recovery::RecoverArgs { dc: "b".to_owned(), lost_nodes: Vec::new(), force };

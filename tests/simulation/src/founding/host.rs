@@ -86,6 +86,7 @@ pub struct Host {
     disk: SimulatedDisk,
     life: Option<SimProcess>,
     stage: Arc<Mutex<HostStage>>,
+    is_destroyed: bool,
 }
 
 /// How far a host's process has come.
@@ -111,6 +112,7 @@ impl Host {
             disk: SimulatedDisk::new(),
             life: None,
             stage: Arc::default(),
+            is_destroyed: false,
         }
     }
 
@@ -156,9 +158,9 @@ impl Host {
         }
     }
 
-    /// Starts a process, unless one is running.
+    /// Starts a process, unless one is running or the host is destroyed.
     pub fn start(&mut self) {
-        if self.life.is_some() {
+        if self.life.is_some() || self.is_destroyed {
             return;
         }
         self.site.trace.note(format_args!("{} starts", self.number));
@@ -189,6 +191,12 @@ impl Host {
         life.kill();
         self.stage = Arc::default();
         self.disk.crash(|unsynced| Random.random_range(0..=unsynced));
+    }
+
+    /// Crashes the host for good.
+    pub fn destroy(&mut self) {
+        self.crash();
+        self.is_destroyed = true;
     }
 
     /// Crashes the host and gives it an empty volume.

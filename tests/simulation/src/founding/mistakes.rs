@@ -8,7 +8,7 @@ use std::time::Duration;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
-use qiang_engine::{Pin, PromotionId, Refusal};
+use qiang_engine::{Command, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
 use qiang_storage::node_number;
 use rand::RngExt;
@@ -24,7 +24,7 @@ use crate::workloads::buyers::order_id;
 /// How long a stray node tries to join. A member can be replaced after 10 s without contact.
 const STRAY_RUNS_FOR: Duration = Duration::from_secs(13);
 
-/// How long buyers try a restored node after each start. It outlasts the node's wait for calls.
+/// How long an operator tries a restored node after each start. It outlasts the node's wait for calls.
 const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
 
 /// The pause before a grab is sent again, after it has met a full queue.
@@ -46,7 +46,7 @@ enum Contact {
     ListsMembers,
     /// It has the address of a member that is down, so the other members call it.
     IsCalled,
-    /// It is a staging copy.
+    /// It is cut off from them.
     None,
 }
 
@@ -87,7 +87,8 @@ impl Deployment {
     }
 
     /// Restores a backup while the cluster runs, and sells the promotion's only unit in the
-    /// cluster. The restored node must sell that unit too if, and only if, it has no contact.
+    /// cluster. The restored node must let an operator recover an order for that unit if, and only
+    /// if, it has no contact.
     pub(super) async fn restore_beside(&mut self, promotion: &PromotionId) -> Result<(), String> {
         let place = Random.random_range(0..self.hosts.len());
         let source = self.hosts[place].process().ok_or("a member does not run")?;
@@ -95,7 +96,7 @@ impl Deployment {
         let file = backups::take(&source).await?;
         std::fs::write(&backup, file).map_err(|error| error.to_string())?;
 
-        if !grab(source, promotion, "in the cluster").await {
+        if !grab(source, promotion, "in the cluster", Sender::Buyer).await {
             return Err("the cluster does not sell".to_owned());
         }
 
@@ -123,10 +124,12 @@ impl Deployment {
         let mut has_sold = sells_within(&mut restored, promotion, until_crash).await;
         has_sold |= sells_within(&mut restored, promotion, RESTORED_RUNS_FOR).await;
         match (contact, has_sold) {
-            (Contact::None, false) => Err("a staging copy does not sell".to_owned()),
+            (Contact::None, false) => {
+                Err("a restored node without contact recovers nothing".to_owned())
+            }
             (Contact::None, true) | (_, false) => self.settle().await,
             (_, true) => Err(format!(
-                "oversold: a restored node ({contact:?}) sold a unit that its cluster had sold"
+                "a restored node ({contact:?}) recovered an order beside its running cluster"
             )),
         }
     }
@@ -137,17 +140,26 @@ impl Deployment {
     }
 }
 
-/// Runs a host for `duration`, while a buyer keeps sending a grab. Returns whether it was granted.
+/// Runs a host for `duration`, while an operator keeps sending a grab. Returns whether it was
+/// granted.
 async fn sells_within(host: &mut Host, promotion: &PromotionId, duration: Duration) -> bool {
     let (until, mut grabs) = (Instant::now() + duration, Vec::new());
     host.start();
     while Instant::now() < until {
         sleep(POLL_INTERVAL).await;
-        grabs.extend(host.process().map(|it| grab(it, promotion, "beside it")));
+        grabs.extend(host.process().map(|it| grab(it, promotion, "beside it", Sender::Operator)));
     }
     host.crash();
     sleep(POLL_INTERVAL).await;
     futures::future::join_all(grabs).await.contains(&true)
+}
+
+/// Who sends a grab.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Buyer,
+    /// It recovers a lost order, which is allowed before the take-over.
+    Operator,
 }
 
 /// Sends a grab at once. The future says whether it was granted.
@@ -158,6 +170,7 @@ pub(super) fn grab(
     process: Process,
     promotion: &PromotionId,
     order: &str,
+    sender: Sender,
 ) -> impl Future<Output = bool> + use<> {
     let grab = Grab {
         order_id: order_id(order),
@@ -169,13 +182,18 @@ pub(super) fn grab(
         options: Since(None),
         flags: Since(None),
     };
+    let command = match sender {
+        Sender::Buyer => Command::Grab(grab),
+        Sender::Operator => Command::Grab(grab).as_recovery(None),
+    };
+
     let response = process.life.clone().spawn(async move {
-        let result = process.clone().grab(grab.clone()).await;
+        let result = process.clone().send(command.clone()).await;
         if !matches!(result, Err(Refusal::Overloaded)) {
             return result;
         }
         sleep(RETRY_AFTER).await;
-        process.grab(grab).await
+        process.send(command).await
     });
     async { matches!(response.await, Ok(Ok(_))) }
 }

@@ -1,6 +1,7 @@
 //! A random run of a cluster with a primary data centre (site). Two `outages` follow each other
 //! while `buyers` send grabs. In the end, half of the runs lose the primary and force a recovery in
-//! the other site. In some of those, the primary has started again behind a cut link.
+//! the other site, which then takes over. In some of those, the primary has started again behind a
+//! cut link.
 //!
 //! Invariants:
 //! - Every grab that is acknowledged while both sites are required is on a disk in each (`disks`).
@@ -242,6 +243,7 @@ impl Run {
             sleep_ms(0..3_000).await;
         }
         self.recover_other_site().await?;
+        self.take_over_in_other_site().await?;
         if returns {
             self.expect_sale_within(self.other, DONE_WITHIN).await?;
             self.expect_primary_sells_nothing().await?;
@@ -264,6 +266,19 @@ impl Run {
         self.sim.trace.note("the other site is recovered");
         let why = "the other site was recovered without force";
         needed_force.then_some(()).ok_or(why.to_owned())
+    }
+
+    async fn take_over_in_other_site(&self) -> Result<(), String> {
+        let process = self.sim.process(machines_in(self.other)[0]);
+        let process = process.ok_or("the other site does not run")?;
+        if grab(&process, &self.sim.offers[1].id, "early").await.is_ok() {
+            return Err("the recovered site sells before its take-over".to_owned());
+        }
+
+        let take_over = |node: Node| async move {
+            node.admin().take_over().await.map_err(|why| format!("no take-over: {why:?}"))
+        };
+        self.on_node_in(self.other, take_over).await
     }
 
     /// The request waits for its own timeout, which is longer than the primary's.

@@ -303,7 +303,8 @@ impl Run {
         self.sim.start(id, false).await;
     }
 
-    /// Recovers in site b. If the buyers are elsewhere, only the operator's test order arrives.
+    /// Recovers in site b. If the buyers are elsewhere, only the operator's test order arrives. A
+    /// forced recovery sells nothing until its take-over, which follows only if it has the buyers.
     async fn recover(&self) -> Result<(), String> {
         sleep_ms(2_000..4_000).await;
         let force = self.case.layout == Layout::Primary;
@@ -314,7 +315,33 @@ impl Run {
         if recovered.is_ok() != self.case.recovers() {
             return Err(format!("the recovery ended with {recovered:?}"));
         }
-        Shop::new(&self.sim, "operator", SITE_B).order().await.map(drop)
+
+        let operator = Shop::new(&self.sim, "operator", SITE_B);
+        if force {
+            if operator.try_order(&operator.promotion).await {
+                return Err("a forced recovery sells before its take-over".to_owned());
+            }
+            if self.case.buyers != SITE_B {
+                return Ok(());
+            }
+            self.take_over().await?;
+        }
+        operator.order().await.map(drop)
+    }
+
+    async fn take_over(&self) -> Result<(), String> {
+        let until = Instant::now() + DONE_WITHIN;
+        loop {
+            let Process { life, node, .. } = self.process(SITE_B[0])?;
+            let done = life.spawn(async move { node.admin().take_over().await }).await;
+            match done.expect("it is not killed") {
+                Ok(()) => return Ok(()),
+                Err(why) if Instant::now() >= until => {
+                    return Err(format!("no take-over: {why:?}"));
+                }
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// A few grabs reach the losing side as the link returns. They must not make it win.

@@ -267,6 +267,39 @@ fn a_restore_includes_an_erasure_unless_it_ends_before_it() {
 }
 
 #[test]
+fn the_archive_of_a_restored_cluster_beats_the_original_only_with_sales_after_its_wait() {
+    let original = Node::start();
+    original.promotion("A").quantity(10).create();
+    let first_archive = Archive::of(&original, &[]);
+    let waiting = first_archive.restored("waiting", &[]);
+    sell(&waiting, "before-the-base");
+    let archive = Archive::of(&waiting, &[]);
+
+    let meet_original = |name: &str| {
+        archive.wait_for(&waiting);
+        archive.restore(name, &[]).ok();
+        let mut node = Node::builder().data_dir(&archive.home.path().join(name)).prepare();
+        node.set_flags(&["--peers", &original.peer_address()]);
+        node.launch(false);
+        node
+    };
+    let loses = |node: &Node| {
+        wait_until(WITHIN, "the node has lost", || {
+            let reason = node.try_get("/readyz").map_err(|error| error.to_string())?.text;
+            reason.contains("has lost").then_some(()).ok_or(reason)
+        });
+    };
+
+    sell(&waiting, "recovered");
+    loses(&meet_original("early"));
+
+    waiting.cli(&["raft", "take-over", "--yes"]).ok();
+    sell(&waiting, "sold");
+    let _late = meet_original("late");
+    loses(&original);
+}
+
+#[test]
 fn a_copy_does_not_ask_to_stop_the_original() {
     let node = Node::start();
     let archive = Archive::of(&node, &[]);

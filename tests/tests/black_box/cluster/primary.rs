@@ -125,6 +125,7 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     let unforced = recover(&["--yes"]);
     assert!(unforced.stderr.contains("use --force"), "{}", unforced.stderr);
     recover(&["--yes", "--force"]).ok();
+    qiang(&cluster, 3, &["raft", "take-over", "--yes"]).ok();
     buyers.wait_for_sales(50);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
@@ -148,11 +149,11 @@ fn right_after_a_forced_recovery_no_node_advises_starting_the_abandoned_primary(
         let status = qiang(&cluster, id, &["status"]);
         status.ok();
         assert!(!status.stderr.contains("other data centre"), "{status}");
-        assert!(status.stderr.contains("can still win"), "{status}");
+        assert!(status.stderr.contains("Recover them first"), "{status}");
 
         let check = qiang(&cluster, id, &["check"]);
         assert!(!check.stdout.contains("other data centre"), "{check}");
-        assert!(check.stdout.contains("can still win"), "{check}");
+        assert!(check.stdout.contains("Recover the paid orders"), "{check}");
     }
 }
 

@@ -8,10 +8,6 @@ use qiang_tests::{Cluster, Node, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// How far the times in the file `quorum-times` may be behind the time of writing.
-const QUORUM_TIMES_LAG: Duration = Duration::from_secs(1);
 
 /// Creates a promotion, and saves a backup.
 fn back_up(source: &Node) -> PathBuf {
@@ -39,7 +35,11 @@ fn list_as_peer(node: &mut Node, peer: &Node) {
     node.set_flags(&["--peers", &peer.peer_address()]);
 }
 
-/// Sells as an operator can before a take-over, which would decide the verdict.
+fn take_over(node: &Node) {
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+}
+
+/// Sells as an operator can, even before a take-over.
 #[track_caller]
 fn sell(node: &Node, order: &str) {
     node.recovering().grab(order, order).of("A", 1).granted();
@@ -72,6 +72,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     source.kill();
     let mut new = restored(&backup, &["--replace"]);
     new.restart();
+    take_over(&new);
     sell(&new, "new");
     list_as_peer(&mut source, &new);
     source.launch(false);
@@ -100,8 +101,6 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     sell(&new, "newer");
     let status = new.cli(&["status"]);
     status.fails_naming(6, &["split brain", &source.peer_address()]);
-    // Winning a verdict lets no buyer in.
-    new.grab("buyer", "buyer").of("A", 1).refused(503, "unavailable");
 
     // The winner may only be rebooting.
     new.kill();
@@ -158,45 +157,32 @@ fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_
 }
 
 #[test]
-fn a_busier_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_restart() {
-    let mut source = Node::start();
-    let mut staging = restored(&back_up(&source), &["--replace"]);
-    staging.restart();
-    staging.recovering().grab("refused", "alice").of("A", 11).response();
-    assert_eq!(local_view(&staging)["generation"]["has_changes"], false);
-    sell(&staging, "staging");
-    assert_eq!(local_view(&staging)["generation"]["has_changes"], true);
-    sell(&source, "first");
-    sell(&source, "second");
-    // The file system has its own clock, which libfaketime does not shift.
-    let now = fs::File::create(source.scratch("now")).and_then(|file| file.metadata()?.modified());
-    let after_sale = now.expect("a file in the test's directory") + QUORUM_TIMES_LAG;
-    wait_until(FAILS_OVER_WITHIN, "the source has saved its times", || {
-        let file = fs::metadata(source.data_dir().join("quorum-times"));
-        let written = file.and_then(|file| file.modified()).ok();
-        let is_later = written > Some(after_sale);
-        is_later.then_some(()).ok_or_else(|| format!("{written:?}"))
-    });
-    source.kill();
-    list_as_peer(&mut source, &staging);
-    source.restart();
-    sell(&source, "real");
-    loses_without_selling(&staging);
-}
-
-#[test]
-fn a_replacement_beats_a_running_source_that_has_accepted_fewer_changes() {
+fn a_busy_restore_that_waits_loses_to_an_idle_source_and_needs_two_take_overs() {
     let source = Node::start();
     let mut new = restored(&back_up(&source), &["--replace"]);
     new.restart();
-    sell(&source, "stray");
-    sell(&new, "first");
-    sell(&new, "second");
+    new.promotion_by_id("A").merge(&json!({"add_quantity": 1})).expect(200);
+    sell(&new, "recovered");
+    assert_eq!(local_view(&new)["generation"]["has_changes"], false);
+
     new.kill();
     list_as_peer(&mut new, &source);
-    new.restart();
-    sell(&new, "third");
+    new.launch(false);
+    loses_without_selling(&new);
+    source.grab("real", "real").of("A", 1).granted();
+
+    new.cli(&["raft", "take-over"]).fails_naming(2, &["buyers stay out", "is discarded"]);
+    let first = new.cli(&["raft", "take-over", "--yes"]);
+    assert!(first.ok().contains("still keeps buyers out"), "{first}");
     loses_without_selling(&source);
+    new.post_text("/v1/cluster/take-over?keep_waiting=true", "").expect(200);
+    new.grab("buyer", "buyer").of("A", 1).refused(503, "unavailable");
+    sell(&new, "real");
+
+    take_over(&new);
+    new.grab("buyer", "buyer").of("A", 1).granted();
+    assert_eq!(local_view(&new)["generation"]["has_changes"], true);
+    new.post_text("/v1/cluster/take-over?keep_waiting=true", "").refused(409, "cluster_refused");
 }
 
 /// Whether `qiang status` and `qiang check` warn that the old side can win. They must agree.
@@ -262,6 +248,22 @@ fn a_recovery_that_has_abandoned_no_majority_needs_no_take_over() {
     let expected =
         json!({"taken_over": false, "awaits_take_over": false, "old_side_can_win": false});
     assert_eq!(local_view(node)["replacement"], expected);
+}
+
+#[test]
+fn a_recovery_after_a_take_over_sells_at_once_and_warns_that_the_original_can_win() {
+    let mut new = restored(&back_up(&Node::start()), &["--replace"]);
+    new.restart();
+    take_over(&new);
+    let mut cluster = Cluster::from_node(new);
+    cluster.add(2, "b");
+    cluster.settle();
+
+    cluster.node_mut(1).kill();
+    let node = cluster.node(2);
+    node.cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
+    node.grab("buyer", "buyer").of("A", 1).granted_within(FAILS_OVER_WITHIN);
+    assert!(warns_of_old_side(node));
 }
 
 #[test]
@@ -364,7 +366,7 @@ fn a_majority_that_a_forced_recovery_has_abandoned_sells_nothing_when_it_returns
     let view = cluster.node(3).get("/v1/cluster?local=true").expect(200);
     assert_eq!(view["replacement"]["old_side_can_win"], true, "{view}");
     sell(cluster.node(3), "new");
-    assert!(warns_of_old_side(cluster.node(3)));
+    take_over(cluster.node(3));
     for id in [1, 2] {
         cluster.node_mut(id).launch(false);
     }

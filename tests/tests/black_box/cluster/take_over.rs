@@ -1,4 +1,5 @@
-//! A cluster of `qiang restore --replace`, before and after `qiang raft take-over`.
+//! A cluster of `qiang restore --replace` or `qiang raft recover --force`, before and after
+//! `qiang raft take-over`.
 //!
 //! Invariant: until the take-over, only an operator's recovery changes who has the units.
 
@@ -173,6 +174,84 @@ fn nothing_expires_and_no_list_is_served_until_the_take_over() {
     take_over(&node);
     node.order("dan").wait_for_expiry();
     assert_eq!(states(), ["held", "held", "returned"]);
+}
+
+#[test]
+fn the_take_over_names_the_ended_sales_that_it_leaves_unfinished() {
+    let mut source = source();
+    source.promotion("list").quantity(0).waiting_list(9).create();
+    source.grab("bob", "bob").of("list", 1).waits();
+    source.promotion("lottery").waiting_list(9).draw_in_ms(3_600_000).create();
+    source.grab("cai", "cai").of("lottery", 1).waits();
+    let node = restored(&mut source, "--replace", Node::builder());
+
+    let due = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
+    node.promotion_by_id("lottery").merge(&due).expect(200);
+    for id in ["A", "list", "lottery"] {
+        node.promotion_by_id(id).merge(&json!({"ends_at": rfc3339(300)})).expect(200);
+    }
+    wait_until(FAILS_OVER_WITHIN, "the last sale has ended", || {
+        let state = node.promotion_by_id("lottery").state();
+        (state == "ended").then_some(()).ok_or(state)
+    });
+
+    let asked = node.cli(&["raft", "take-over"]);
+    let list = "list has ended, so the take-over dismisses its waiting list (orders: 1)";
+    let draw = "lottery has ended, so the take-over cancels its draw (entrants: 1)";
+    asked.fails_naming(2, &[list, draw, "Let buyers in?"]);
+    assert!(!asked.stderr.contains("A has ended"), "{asked}");
+
+    node.cli(&["promo", "update", "lottery", "--ends-at", "+1h"]).ok();
+    let done = node.cli(&["raft", "take-over", "--yes"]);
+    assert!(done.stderr.contains(list) && !done.stderr.contains("lottery"), "{done}");
+    wait_until(FAILS_OVER_WITHIN, "the draw is held", || {
+        let state = node.order("cai").state();
+        (state == "held").then_some(()).ok_or(state)
+    });
+}
+
+#[test]
+fn a_forced_recovery_grants_nothing_until_the_take_over_not_even_an_earlier_grab() {
+    let mut cluster = Cluster::of_one(Node::builder().patient());
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    cluster.node(1).promotion("A").quantity(10).create();
+    cluster.node(1).grab("ann", "ann").of("A", 1).granted();
+    cluster.settle();
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+
+    let node = cluster.node(3);
+    std::thread::scope(|scope| {
+        let earlier = scope.spawn(|| node.grab("early", "early").of("A", 1).response());
+        let recovered = node.cli(&["raft", "recover", "--dc", "b", "--force", "--yes"]);
+        assert!(recovered.code == Some(0) && recovered.stderr.contains(ADVICE), "{recovered}");
+
+        assert_changes_no_order(node);
+        node.recovering().order("ann").confirm().expect(200);
+        assert_eq!(node.promotion_by_id("A").remaining(), 9);
+
+        take_over(node);
+        earlier.join().expect("the grab gets a response");
+    });
+    node.grab("bob", "bob").of("A", 1).granted();
+}
+
+#[test]
+fn an_ordinary_recovery_inherits_the_wait() {
+    let mut cluster = Cluster::from_node(restored(&mut source(), "--replace", Node::builder()));
+    cluster.add(2, "b");
+    cluster.settle();
+    cluster.node_mut(1).kill();
+
+    let node = cluster.node(2);
+    let recovered = node.cli(&["raft", "recover", "--dc", "b", "--yes"]);
+    assert!(recovered.code == Some(0) && recovered.stderr.contains(ADVICE), "{recovered}");
+    assert_changes_no_order(node);
+
+    take_over(node);
+    node.grab("bob", "bob").of("A", 1).granted();
 }
 
 #[test]

@@ -380,7 +380,7 @@ fn paused_lists_are_neither_drawn_nor_served_until_the_pause_ends() {
     grab(sequencer, "drawn", "ann", true);
     grab(sequencer, "seat", "bob", true);
 
-    let paused = DecisionContext { are_lists_paused: true, ..DecisionContext::at(UnixMs(3_000)) };
+    let paused = DecisionContext { awaits_take_over: true, ..DecisionContext::at(UnixMs(3_000)) };
     sequencer.begin_batch(paused);
     add_units(sequencer, "seat", 1);
     assert!(!is_served(sequencer, "ann") && !is_served(sequencer, "bob"));

@@ -47,6 +47,12 @@ impl Discovery {
         histories.len() <= 1
     }
 
+    /// The latest incarnation in which one of these nodes may have lost orders. An interrupted
+    /// attempt may have stored it on only some of them.
+    pub(super) fn lost_orders_in(&self, nodes: &BTreeSet<u64>) -> Option<u64> {
+        nodes.iter().filter_map(|id| self.answers[id].as_ref().ok()?.lost_orders_in.0).max()
+    }
+
     /// Whether no active node responds outside data centre `dc`.
     pub(super) fn only_dc_responds(&self, dc: &str) -> bool {
         self.nodes

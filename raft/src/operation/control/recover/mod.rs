@@ -24,7 +24,8 @@
 //! - A group's log does not change between the plan and the restart. A survivor restarts its groups
 //!   only for the attempt that fenced it, and only if it has stayed fenced since then.
 //! - If acknowledged writes may be lost, a new history starts before anything is written, because
-//!   cursors will be reused.
+//!   cursors will be reused. Every survivor stores the loss too, so the next generation waits for
+//!   its take-over even if a later attempt needs no force.
 //! - After any crash, running the same command again completes the recovery.
 
 pub mod abandoned;
@@ -36,7 +37,8 @@ pub mod survivor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use qiang_engine::codec;
+use qiang_engine::codec::{self, Since};
+use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupId, node_number};
 use serde::de::DeserializeOwned;
@@ -123,10 +125,14 @@ impl Coordinator<'_> {
         let attempt = random_u64();
         let loses_commits = force && self.check_recovery(&discovery, dc, lost, false).is_err();
         let begins_history = loses_commits || !discovery.share_history(&survivors);
+        let starts_wait = loses_commits && self.can_start_wait();
+        let lost_orders_in =
+            if starts_wait { Some(incarnation) } else { discovery.lost_orders_in(&survivors) };
         let fence = RecoverRequest::Fence {
             incarnation,
             attempt,
             history: begins_history.then(|| new_history_id(self.groups)),
+            lost_orders_in: Since(lost_orders_in),
         };
 
         let mut ends = BTreeMap::new();
@@ -167,6 +173,17 @@ impl Coordinator<'_> {
                 .collect(),
             groups: stored_groups.into_iter().map(shards).sum(),
         })
+    }
+
+    /// Whether the cluster's protocol can store a wait. Logs a warning if not.
+    fn can_start_wait(&self) -> bool {
+        let can_store = self.groups.protocol_version() >= protocol::RECOVERY_WAITS;
+        if !can_store {
+            tracing::warn!(
+                "recovery: the upgrade is not finalized, so the cluster sells at once although it may lack orders"
+            );
+        }
+        can_store
     }
 
     /// Restarts the groups of each survivor, according to `plan`.

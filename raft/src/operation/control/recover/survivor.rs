@@ -73,6 +73,7 @@ impl Survivor {
             is_fenced: recovery_fence.is_some(),
             exclusion: outlived.max(self.groups.peers.credentials().exclusion()),
             successor: Since(successor_of(&self.lineage)),
+            lost_orders_in: Since(identity.lost_orders_in),
         })
     }
 
@@ -90,16 +91,23 @@ impl Survivor {
         incarnation: u64,
         attempt: u64,
         history: Option<String>,
+        lost_orders_in: Option<u64>,
     ) -> Result<Fenced, String> {
         let groups = &self.groups;
         let mut recovery_fence = groups.recovery_fence.write().await;
         // Another recovery has started since the coordinator collected the nodes' states.
-        let own = groups.store.identity().incarnation;
-        if incarnation <= own {
-            return Err(format!("incarnation {own} has started in the meantime"));
+        let identity = groups.store.identity();
+        if incarnation <= identity.incarnation || lost_orders_in < identity.lost_orders_in {
+            return Err(format!(
+                "incarnation {} has started in the meantime",
+                identity.incarnation
+            ));
         }
 
-        groups.store.set_incarnation(incarnation, history).map_err(|error| error.to_string())?;
+        groups
+            .store
+            .set_incarnation(incarnation, history, lost_orders_in)
+            .map_err(|error| error.to_string())?;
         groups.peers.begin_incarnation(incarnation);
         // The permit of the old generation must not outlast it.
         self.generations.observe();
@@ -249,6 +257,7 @@ mod tests {
     use qiang_engine::protocol;
 
     use crate::operation::messages::MetaResponse;
+    use crate::replication::group::sales_permit::TakeOver;
     use crate::testing::start_node;
 
     #[tokio::test(flavor = "multi_thread")]
@@ -263,7 +272,7 @@ mod tests {
         assert!(is_refused(7).await, "a restarted node has no fence");
         let incarnation = node.groups().store.identity().incarnation;
         for (incarnation, attempt) in [(incarnation + 1, 7), (incarnation + 2, 8)] {
-            let fenced = survivor.fence(incarnation, attempt, None).await;
+            let fenced = survivor.fence(incarnation, attempt, None, None).await;
             fenced.expect("the incarnation is new");
         }
         assert!(is_refused(7).await, "attempt 8 has replaced the fence");
@@ -277,7 +286,7 @@ mod tests {
         let node = start_node(&dir, protocol::NEWEST).await;
         let (survivor, status) = (&node.inner.control.survivor, node.status());
         let incarnation = node.groups().store.identity().incarnation;
-        let fenced = survivor.fence(incarnation + 1, 7, None).await;
+        let fenced = survivor.fence(incarnation + 1, 7, None, None).await;
         fenced.expect("the incarnation is new");
         for reason in [
             status.why_not_ready().map(|it| it.detail),
@@ -300,11 +309,26 @@ mod tests {
         assert_eq!(node.status().replacement(), None);
 
         let incarnation = node.groups().store.identity().incarnation;
-        let fenced = survivor.fence(incarnation + 1, 7, Some("forced".to_owned())).await;
+        let fenced = survivor.fence(incarnation + 1, 7, Some("forced".to_owned()), None).await;
         fenced.expect("the incarnation is new");
 
         assert_eq!(node.status().generations(), None);
         assert!(node.status().replacement().is_some_and(|it| it.old_side_can_win));
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_loss_of_orders_keeps_buyers_out_from_the_fence_on() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = start_node(&dir, protocol::NEWEST).await;
+        let survivor = &node.inner.control.survivor;
+
+        survivor.fence(2, 7, None, Some(2)).await.expect("the incarnation is new");
+        assert_eq!(node.take_over(), TakeOver::Awaited);
+        assert_eq!(survivor.state().await.expect("its state").lost_orders_in.0, Some(2));
+
+        let unaware = survivor.fence(3, 8, None, None).await;
+        assert!(unaware.is_err(), "the other survivors of attempt 8 would not wait");
         node.stop().await;
     }
 
@@ -314,7 +338,7 @@ mod tests {
         let node = start_node(&dir, protocol::NEWEST).await;
         let survivor = &node.inner.control.survivor;
         let incarnation = node.groups().store.identity().incarnation;
-        let fenced = survivor.fence(incarnation + 1, 7, None).await;
+        let fenced = survivor.fence(incarnation + 1, 7, None, None).await;
         fenced.expect("the incarnation is new");
         let response = node.admin().take_over().await;
         assert!(

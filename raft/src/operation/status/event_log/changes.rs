@@ -268,6 +268,7 @@ impl Changes {
     }
 
     fn on_selling(&mut self) {
+        self.has_logged_take_over = false;
         let stop = self.stop.take().filter(|stop| !stop.logged.is_empty());
         let has_sold = std::mem::replace(&mut self.has_sold, true);
         let verb = if has_sold { "resumed" } else { "started" };

@@ -63,7 +63,7 @@ impl EventLog {
         // A replica that is catching up passes through states that are long over.
         let is_current = groups.has_caught_up(SALES_GROUP) && groups.has_caught_up(META_GROUP);
         let awaits_take_over = groups.shards.permit.take_over.load() == TakeOver::Awaited;
-        // The hold that follows a restore has no end until the take-over.
+        // Until the take-over, the hold has no end.
         let expiry = if awaits_take_over { None } else { self.policy.get().expiry };
 
         Observation {

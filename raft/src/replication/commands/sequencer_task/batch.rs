@@ -97,7 +97,7 @@ impl SequencerTask {
             protocol_version: self.group.protocol_version(),
             is_memory_full: self.group.memory.is_any_node_full(),
             is_disk_full: self.group.disk.refuses_grabs(),
-            are_lists_paused: self.awaits_take_over(),
+            awaits_take_over: self.awaits_take_over(),
             ..DecisionContext::at(now)
         });
 

@@ -277,10 +277,17 @@ async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
 }
 
 async fn take_over(node: &Node, admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
-    Query::parse(query)?.finish()?;
+    let mut query = Query::parse(query)?;
+    let keeps_waiting = query.take_flag("keep_waiting")?;
+    query.finish()?;
     check_no_body(body)?;
 
-    if let Err(response) = admin.take_over().await {
+    let result = if keeps_waiting {
+        admin.take_over_and_keep_waiting().await
+    } else {
+        admin.take_over().await
+    };
+    if let Err(response) = result {
         return changed(Err(response));
     }
     let status = node.status().generations().ok_or_else(Problem::outcome_unknown)?;

@@ -79,7 +79,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
 
     if view.awaits_take_over() {
         found.fail(
-            "this cluster was restored, and sells nothing yet",
+            "this cluster may lack orders, and sells nothing yet",
             "Recover the paid orders first, and then run `qiang raft take-over`",
         );
     } else if let Some(stop) = &view.not_selling {

@@ -1,0 +1,169 @@
+//! `qiang raft take-over`: decides that this generation sells, and ends its wait.
+//!
+//! Invariant: buyers get in only after a prompt that has said so.
+
+use jiff::Timestamp;
+use qiang_api::reply::cluster_view::ClusterView;
+use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_api::reply::promotion_view::PromotionJson;
+use qiang_programs::client::Client;
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::{print_stderr, printable};
+
+use super::generations::{awaits_generation, name_of};
+use crate::cli::Session;
+use crate::cli::cells::local_time;
+use crate::cli::promo::list::in_state;
+
+/// The prompt on a replacement, which cannot know what the other side has sold.
+const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when the two meet, however many orders it has. \
+    If it is still selling, every change that it has accepted since the backup or the recovery is discarded, \
+    including paid orders, and those units are sold again. So first make sure that buyers reach only this cluster, \
+    and recover the paid orders that it lacks. If the old cluster was itself recovered or restored after the two \
+    parted, it can still win when they first meet. In that case, run this command again afterwards.";
+
+/// What a take-over does on the responding node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// It waits and has lost. It wins, so that it can recover its orders, and keeps waiting.
+    Win,
+    /// It waits, and begins its sales.
+    LetBuyersIn,
+    /// It has lost, and resumes its sales.
+    SellInstead,
+    /// It sells, and makes sure that the cluster that it replaces will lose.
+    KeepSelling,
+}
+
+impl Step {
+    /// `None` if there is nothing to take over from.
+    fn of(view: &ClusterView) -> Option<Self> {
+        let is_fenced = view.node(view.told_by)?.fenced.is_some();
+        let has_lost = is_fenced && !view.other_generations.is_empty();
+        match (view.awaits_take_over(), has_lost) {
+            (true, true) => Some(Self::Win),
+            (true, false) => Some(Self::LetBuyersIn),
+            (false, true) => Some(Self::SellInstead),
+            (false, false) => view.replacement.map(|_| Self::KeepSelling),
+        }
+    }
+
+    fn question(self) -> &'static str {
+        match self {
+            Self::Win => "It may lack paid ones, so buyers stay out for now. Make it the winner?",
+            Self::LetBuyersIn => "Let buyers in?",
+            Self::SellInstead => "Sell here instead?",
+            Self::KeepSelling => "Keep selling here?",
+        }
+    }
+}
+
+pub(super) async fn run(session: &mut Session) -> Result<(), Failure> {
+    let Session { client, prompt, out } = session;
+    client.require_one_node("qiang raft take-over")?;
+
+    let view = client.cluster(true).await?;
+    if awaits_generation(&view) {
+        return Err(Failure::Refused(format!(
+            "node {} does not know its generation yet: try again, and see `qiang status` if that persists",
+            view.told_by
+        )));
+    }
+    let Some(step) = Step::of(&view) else {
+        return Err(Failure::Refused(format!(
+            "no other generation keeps node {} from selling, and its cluster replaces none, so nothing is reversed",
+            view.told_by
+        )));
+    };
+
+    if step == Step::LetBuyersIn {
+        warn_of_ended_sales(client).await?;
+    }
+    prompt.confirm(&confirmation_text(&view, step))?;
+
+    let path = match step {
+        Step::Win => "/v1/cluster/take-over?keep_waiting=true",
+        _ => "/v1/cluster/take-over",
+    };
+    let response = client.post(path, None).await?;
+    if out.is_json() {
+        return out.json(response.text()?);
+    }
+
+    // The generation may have lost during the prompt, so the step does not tell the result.
+    let generation: GenerationView = response.read()?;
+    let result = if client.cluster(true).await?.awaits_take_over() {
+        "has won, and still keeps buyers out: recover its paid orders, and then run this command again"
+    } else {
+        "sells"
+    };
+    out.text(&format!(
+        "generation {} {result}. The nodes of the other side stop as soon as they reach one of its nodes",
+        printable(&generation.id)
+    ))
+}
+
+/// Names the sales that the take-over closes unfinished. A script with `--yes` sees them too.
+async fn warn_of_ended_sales(client: &Client) -> Result<(), Failure> {
+    let now = Timestamp::now();
+    let ended = in_state("ended", client).await?;
+    for warning in ended.iter().filter_map(|sale| unfinished(sale, now)) {
+        print_stderr(warning);
+    }
+    Ok(())
+}
+
+/// What is lost if this ended sale is closed. `None` if nothing is.
+fn unfinished(sale: &PromotionJson<'_>, now: Timestamp) -> Option<String> {
+    let waiting = sale.waiting.unwrap_or(0);
+    let has_run_out = sale.terms.ends_at.is_some_and(|end| end.timestamp() <= now);
+    let has_pending_draw = sale.terms.draw.as_ref().is_some_and(|draw| draw.seed.is_none());
+
+    let loss = if has_pending_draw && (waiting > 0 || has_run_out) {
+        format!("cancels its draw (entrants: {waiting})")
+    } else if waiting > 0 {
+        format!("dismisses its waiting list (orders: {waiting})")
+    } else {
+        return None;
+    };
+
+    let id = printable(&sale.promotion_id);
+    Some(format!(
+        "warning: {id} has ended, so the take-over {loss}. To prevent that, first move its end with `qiang promo update {id} --ends-at TIME`"
+    ))
+}
+
+/// What a take-over discards.
+fn confirmation_text(view: &ClusterView, step: Step) -> String {
+    let has_lost = matches!(step, Step::Win | Step::SellInstead);
+    let mut lines: Vec<String> = view
+        .other_generations
+        .iter()
+        .filter(|other| has_lost && other.standing != StandingView::Lost)
+        .map(loss_of)
+        .collect();
+    if view.replacement.is_some() && step != Step::Win {
+        lines.push(REPLACED_LOSE.to_owned());
+    }
+
+    let orders = view.generation.as_ref().map_or(0, |generation| generation.orders);
+    format!("{}\nThis generation stores {orders} orders. {}", lines.join("\n"), step.question())
+}
+
+fn loss_of(other: &OtherGenerationView) -> String {
+    let generation = &other.generation;
+    let sales = match generation.began_at {
+        _ if !generation.has_changes => "It had not begun to sell".to_owned(),
+        Some(at) => format!("It has been selling since {}", local_time(at)),
+        None => "It is the original cluster".to_owned(),
+    };
+
+    format!(
+        "This stops {}. {sales}, and stored {} orders at the last contact. Every change that it \
+         has accepted since the two parted is discarded, and those units are sold again. Save the \
+         changes first, with `qiang flows export --server {}`.",
+        name_of(other),
+        generation.orders,
+        printable(&other.http_address)
+    )
+}
