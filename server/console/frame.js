@@ -5,7 +5,7 @@ import { currentToken, may } from "./base/access.js";
 import { element, redraw } from "./base/dom.js";
 import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
-import { adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
+import { adviceIfReplaced, adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
 import { badge, button, heading, link, paragraph } from "./parts/parts.js";
 import { explain } from "./parts/refusal.js";
 import { askForToken, signOut } from "./parts/token.js";
@@ -72,19 +72,23 @@ function nodeName({ cluster, problem }) {
 const isCutOff = ({ cluster, problem }) => cluster && !problem?.isSilence && lacksQuorum(cluster);
 
 /** @param {Known} known */
+const replaced = ({ cluster, problem }) => cluster && !problem?.isSilence && adviceIfReplaced(cluster);
+
+/** @param {Known} known */
 const whyNothing = (known) =>
   // Of what is not there the notice has said all.
   known.problem?.status !== 404 &&
   known.problem?.code !== "forbidden" &&
+  !replaced(known) &&
   paragraph("empty", t(isCutOff(known) ? "frame.needs_quorum" : known.problem ? "frame.unread" : "frame.loading"));
 
 /** @type {(known: Known, place: Place) => Child} */
 function notices(known, { view }) {
   const { config, loaded, done } = known;
   const hold = currentToken()?.expiry_hold;
-  // The cluster's page says more about a stop and about a quorum.
+  // The cluster's page says more about a stop and about a quorum, and says itself that the node was replaced.
   const isStopped = currentToken()?.default_rate_is_zero && view !== "cluster";
-  const wrong = isCutOff(known) && view !== "cluster" ? noQuorum(known) : trouble(known);
+  const wrong = (view !== "cluster" && (replaced(known) || (isCutOff(known) && noQuorum(known)))) || trouble(known);
   const toConfig = may("read_cluster") && [" ", link(t("config.title"), "config")];
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [

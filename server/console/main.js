@@ -6,7 +6,7 @@
 import { knowsPermissions, may, readPermissions } from "./base/access.js";
 import { api, Problem } from "./base/api.js";
 import { element, resetSearch, show } from "./base/dom.js";
-import { placeOf, withoutPaging } from "./base/place.js";
+import { hideAccountInAddress, placeOf, withoutPaging } from "./base/place.js";
 import { now } from "./base/time.js";
 import * as config from "./cluster/config.js";
 import { lacksQuorum } from "./cluster/health.js";
@@ -33,6 +33,7 @@ const PAUSE_RATIO = 2;
 /** How long the page says that something was done, in milliseconds. */
 const DONE_SHOWN_MS = 6000;
 
+document.getElementById("not-started")?.remove();
 const root = document.body.appendChild(element("div", { class: "page" }));
 
 /** @type {import("./frame.js").Known} */
@@ -77,12 +78,19 @@ async function refresh() {
   // A view may have nothing to ask for: then the others tell whether the node answers.
   const failed = [view, ...frame].find((asked) => asked.status === "rejected");
   known.problem = failed && Problem.of(failed.reason);
-  if (known.problem?.status === 401) askForToken();
+  if (known.problem?.status === 401) lock();
 
   // A round that failed has waited, not worked, and the end of an outage is to be seen soon.
   const workedMs = failed ? 0 : performance.now() - began;
   nextRound = setTimeout(refresh, Math.max(PAUSE_MS, workedMs * PAUSE_RATIO));
   draw();
+}
+
+/** Without a valid token, nothing that an earlier one has read stays on the screen. */
+function lock() {
+  known.done = undefined;
+  closeDialogs();
+  askForToken();
 }
 
 function draw() {
@@ -95,6 +103,7 @@ function draw() {
 /** Another view begins anew; another page or filter of the same one replaces what is there. */
 function move() {
   const before = place;
+  hideAccountInAddress();
   place = placeOf(location.hash);
   if (!Object.hasOwn(VIEWS, place.view)) place.view = "promotions";
 

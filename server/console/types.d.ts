@@ -96,11 +96,13 @@ interface Subject<State> {
   shown?: State;
   /** Throws if the action no longer applies. It gets the state that the dialog shows, if there is one yet. */
   read(shown?: State): Promise<State>;
+  /** Identifies it, above the dialog's text. */
+  name?(state: State): Child;
   /** What must be as it was shown, or else the dialog asks again. It is compared as JSON. */
   essence(state: State, values: Values): unknown;
 }
 
-/** A part of a dialog's text that takes long to read. The action does not wait for it. */
+/** A part of a dialog's text that takes long to read. The action does not wait for it, and its button does not move. */
 interface Remark {
   /** The text while it is read. */
   pending: string;

@@ -99,6 +99,22 @@ export function span(ms) {
 }
 
 /**
+ * `2 days 3 hours`, for a length whose unit must not be misread.
+ * @param {number} ms
+ */
+export function spanInWords(ms) {
+  const parts = [];
+  let rest = ms;
+
+  for (const [unit, unitMs] of Object.entries({ day: DAY_MS, hour: HOUR_MS, minute: MINUTE_MS, second: 1000 })) {
+    const whole = Math.floor(rest / unitMs);
+    if (whole > 0) parts.push(whole.toLocaleString(t("language.tag"), { style: "unit", unit, unitDisplay: "long" }));
+    rest %= unitMs;
+  }
+  return parts.join(" ") || span(ms);
+}
+
+/**
  * `in 2 days 3 h`, or `5 min ago`.
  * @param {Moment} at
  */

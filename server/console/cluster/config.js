@@ -1,18 +1,19 @@
 // The cluster's configuration: one document, changed by compare-and-set, with its history.
 
-import { may } from "../base/access.js";
+import { currentToken, may } from "../base/access.js";
 import { api } from "../base/api.js";
-import { element } from "../base/dom.js";
+import { element, valuesOf } from "../base/dom.js";
 import { count, namesIn } from "../base/format.js";
-import { DAY_MS, fromField, HOUR_MS, now, span, time } from "../base/time.js";
+import { DAY_MS, fromField, HOUR_MS, now, span, spanInWords, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
-import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
+import { button, facts, heading, moment, numbers, paragraph, strong, subheading, table } from "../parts/parts.js";
 import { rateFields, rateOf, rateText, stopsSales } from "../parts/rate.js";
+import { objection } from "../parts/refusal.js";
 import { loadAudit } from "../promotions/audit.js";
 import { t, textIfKnown } from "../texts/language.js";
 
-/** @typedef {Pick<Config, "rate" | "channels" | "order_retention_ms" | "flow_retention_ms">} Settings */
+/** @typedef {Omit<Config, "version">} Settings */
 
 export const needs = "read_cluster";
 
@@ -103,12 +104,17 @@ function questions(before, after) {
   const paceOf = ({ rate }) => (rate ? rate.attempts / rate.window_ms : Infinity);
   /** @type {(name: "order_retention_ms" | "flow_retention_ms") => string | false} */
   const shortened = (name) =>
-    after[name] < before[name] && t(`question.${name}`, { from: span(before[name]), to: span(after[name]) });
+    after[name] < before[name] &&
+    t(`question.${name}`, { from: spanInWords(before[name]), to: spanInWords(after[name]) });
 
   const lowerRate = after.rate && paceOf(after) < paceOf(before) && rateText(after.rate);
+  const [from, to] = [before.grab_concurrency, after.grab_concurrency];
+  const shedsMore = after.degraded && (!before.degraded || after.degraded_percent < before.degraded_percent);
   const removed = before.channels?.filter((name) => !after.channels?.includes(name)) ?? [];
 
   return [
+    to < from && t("question.concurrency", { from, to }),
+    shedsMore && t("lower.about", after),
     lowerRate &&
       (stopsSales(after) ? t("question.default_rate_zero") : t("question.default_rate", { rate: lowerRate })),
     removed.length > 0 && t("question.channels_removed", { names: removed.join(", ") }),
@@ -150,20 +156,30 @@ const hold = (config) =>
       ),
     ],
     action: t("hold.button"),
+    doubts: (values) => {
+      if (fromField(values.expiry_held_until) === config.expiry_held_until) throw objection(t("change.nothing"));
+      return [];
+    },
     send: (values) => api.putConfig({ ...config, expiry_held_until: fromField(values.expiry_held_until) }),
     done: inForce,
   });
 
-/** @param {Config} config */
-const release = (config) =>
+/**
+ * The automatic hold after an outage continues.
+ * @param {Config} config
+ */
+function release(config) {
+  const until = currentToken()?.expiry_hold?.outage_until;
+
   openDialog({
     title: t("release.title"),
-    about: [t("release.about")],
+    about: [until ? t("release.outage", { time: time(until) }) : t("release.about")],
     action: t("release.button"),
     danger: true,
     send: () => api.putConfig({ ...config, expiry_held_until: null }),
     done: inForce,
   });
+}
 
 /** A node omits `outage_hold_ms_max` while it has this value. */
 const OUTAGE_HOLD_MS_DEFAULT = 120_000;
@@ -172,8 +188,8 @@ const WHOLE = /** @type {const} */ ({ number: "whole", min: 1, required: true })
 const DECIMAL = /** @type {const} */ ({ number: "decimal", required: true });
 
 /** @param {Config} config */
-const change = (config) =>
-  openDialog({
+function change(config) {
+  const dialog = openDialog({
     title: t("config.change"),
     about: [t("config.replaces", config)],
     fields: [
@@ -207,10 +223,16 @@ const change = (config) =>
       { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DECIMAL },
     ],
     action: t("config.action"),
-    doubts: (values) => questions(config, settingsOf(values)),
+    doubts: (values) => {
+      const settings = settingsOf(values);
+      if (JSON.stringify(settings) === before) throw objection(t("change.nothing"));
+      return questions(config, { ...config, ...settings });
+    },
     send: (values) => api.putConfig({ ...config, ...settingsOf(values) }),
     done: inForce,
   });
+  const before = JSON.stringify(settingsOf(valuesOf(dialog.querySelector("form"))));
+}
 
 /**
  * The node keeps a setting that is omitted, so an empty field is sent as its default.
@@ -229,15 +251,27 @@ const settingsOf = (values) => ({
 /** @type {(config: Config) => Config} */
 const withoutHold = ({ expiry_held_until, ...others }) => others;
 
-/** @type {(present: Config, past: Config) => Node} */
-const rollback = (present, past) =>
+/**
+ * What a rollback restores. It keeps the hold.
+ * @param {Config} config
+ */
+const restoredOf = ({ version, at, expiry_held_until, ...others }) => JSON.stringify(others);
+
+/** @type {(present: Config, past: Config) => void} */
+function rollback(present, past) {
+  const differs = restoredOf(present) !== restoredOf(past);
+
   openDialog({
     title: t("rollback.title", past),
-    // A rollback keeps the hold.
-    about: [t("rollback.about", present), changes(withoutHold(present), withoutHold(past))],
-    action: t("rollback.button"),
+    about: [
+      differs ? t("rollback.about", present) : t("rollback.nothing"),
+      changes(withoutHold(present), withoutHold(past)),
+      isHeld(present) && strong(t("rollback.keeps_hold", { time: time(present.expiry_held_until) })),
+    ],
+    action: differs && t("rollback.button"),
     danger: true,
     doubts: () => questions(present, past),
     send: () => api.rollbackConfig({ version: past.version, expected_version: present.version }),
     done: inForce,
   });
+}

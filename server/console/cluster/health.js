@@ -4,7 +4,7 @@
 // plans for a node that is dead.
 
 import { element } from "../base/dom.js";
-import { list, stateName, subheading } from "../parts/parts.js";
+import { list, paragraph, small, stateName, strong, subheading } from "../parts/parts.js";
 import { stopsSales } from "../parts/rate.js";
 import { t } from "../texts/language.js";
 import { checkSummary } from "./checks.js";
@@ -46,7 +46,8 @@ export function adviceToKeepVoters(cluster) {
 
   // While the election waits for a voter, the other nodes must not simply be started.
   if (awaited_voter) return [t("health.awaited_voter", { id: awaited_voter }), ...advice];
-  return advice.length > 0 && cluster.nodes.length > 1 ? [...advice, t("health.ask_voters")] : advice;
+  if (advice.length === 0 || cluster.nodes.length === 1) return advice;
+  return [...advice, t("health.ask_voters", { server: cluster.url?.replace(/[^/]+$/, "ADDRESS") })];
 }
 
 /**
@@ -55,6 +56,16 @@ export function adviceToKeepVoters(cluster) {
  * @param {Cluster} cluster
  */
 export const awaitsRecovery = ({ replacement, generation }) => Boolean(replacement) && !generation;
+
+/**
+ * What to do on a node that its cluster has left behind. Such a node has no quorum, although the cluster may sell.
+ * @type {(cluster: Cluster) => Child}
+ */
+export function adviceIfReplaced(cluster) {
+  const reason = cluster.nodes.find(({ id }) => id === cluster.told_by)?.fenced;
+  if (!reason || awaitsRecovery(cluster)) return null;
+  return [strong(t("health.replaced")), paragraph(null, t("health.replaced_remedy")), small(reason)];
+}
 
 /** @param {Cluster} cluster */
 export const groupsOf = ({ shards, meta }) => [...shards, meta];
@@ -74,6 +85,9 @@ export function groupNames(groups) {
 
 /** @type {(cluster: Cluster, config: Config, unready: string | null) => Child} */
 export function health(cluster, config, unready) {
+  const replaced = adviceIfReplaced(cluster);
+  if (replaced) return element("div", { class: "notice trouble" }, replaced);
+
   const { nodes, second_life, disk_full, not_selling, differing_replicas, awaited_voter } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
@@ -162,7 +176,7 @@ function wayBack(cluster) {
     own.dc !== WITNESS_DC && others.length === away.length && others.every(({ state }) => state === "unreachable");
   const needsForce = Boolean(primary?.dc) && primary?.dc !== own.dc;
   const force = needsForce ? " --force" : "";
-  const command = element("pre", {}, `qiang raft recover --dc ${own.dc}${force} --server ${own.http_address}`);
+  const command = element("pre", {}, `qiang raft recover --dc ${own.dc}${force} --server ${cluster.url}`);
   const steps = [
     t("quorum.bring_back", { nodes: ids(missing) }),
     isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), command] : t("quorum.recover_with_care"),

@@ -1,76 +1,89 @@
 // What can be done with an order, and with its buyer.
 
-import { may } from "../base/access.js";
+import { currentToken, may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { sum } from "../base/format.js";
-import { linkTo } from "../base/place.js";
+import { forgetAccount, linkTo } from "../base/place.js";
 import { openDialog } from "../parts/dialog.js";
-import { button, strong } from "../parts/parts.js";
+import { button, small, strong } from "../parts/parts.js";
 import { objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
-import { amountOf, refundedSince, statusText } from "./cells.js";
+import { amountOf, buyerAndItems, loadTitles, promotionsOf, refundedSince, statusText } from "./cells.js";
 import { editOrder } from "./edit.js";
 
-/** @type {(order: Order, among: Query, titles: Map<string, string>) => Child} */
+/** @typedef {{ order: Order, among: Query, titles: Map<string, string> }} Shown An order, as its page has it. */
+
+/**
+ * A cluster that waits for its take-over changes no order.
+ * @type {(order: Order, among: Query, titles: Map<string, string>) => Child}
+ */
 export function actions(order, among, titles) {
+  if (currentToken()?.awaits_take_over) return small(t("refusal.awaits_take_over"));
+
+  const shown = { order, among, titles };
   if (order.state === "returned") {
     const mayCancel = order.reusable && may("cancel_orders");
-    return mayCancel && button(t("cancel.button"), () => makeFinal(order, among), "danger");
+    return mayCancel && button(t("cancel.button"), () => makeFinal(shown), "danger");
   }
+
   const deed = order.state === "confirmed" ? "refund" : "cancel";
   return [
-    may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
+    may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(shown), "main"),
     may("change_orders") &&
       (order.state === "waiting"
-        ? entryActions(order, among)
+        ? entryActions(shown)
         : button(t("word.change"), () => editOrder(order, among, titles))),
-    may(`${deed}_orders`) && button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
+    may(`${deed}_orders`) && button(t(`${deed}.button`), () => giveBack(shown, deed), "danger"),
   ];
 }
 
 /**
  * An entry has no position before its draw.
- * @type {(order: Order, among: Query) => Child}
+ * @type {(shown: Shown) => Child}
  */
-const entryActions = (order, among) => [
-  (order.position ?? 0) > 1 && button(t("move_up.button"), () => moveToFront(order, among)),
-  order.items[0].quantity > 1 && button(t("shrink.button"), () => shrink(order, among)),
+const entryActions = (shown) => [
+  (shown.order.position ?? 0) > 1 && button(t("move_up.button"), () => moveToFront(shown)),
+  shown.order.items[0].quantity > 1 && button(t("shrink.button"), () => shrink(shown)),
 ];
 
 /**
  * An action applies only in the state in which it was offered, and to the buyer and the units that were shown.
- * @type {(order: Order, among: Query) => Subject<Order>}
+ * @type {(order: Order, among: Query, titles: Map<string, string>) => Subject<Order>}
  */
-const subjectOf = (order, among) => ({
+const subjectOf = (order, among, titles) => ({
   shown: order,
   read: async () => {
     const current = await api.order(order.order_id, among);
     if (current.state !== order.state) throw objection(sentences(statusText(current), t("dialog.not_done")));
+
+    // A cart may have gained items.
+    for (const [id, title] of await loadTitles(promotionsOf(current))) titles.set(id, title);
     return current;
   },
+  name: (state) => buyerAndItems(state, titles),
   essence: ({ pin, items }) => [pin, items],
 });
 
-/** @type {(order: Order, among: Query) => Node} */
-const moveToFront = (order, among) =>
+/** @type {(shown: Shown) => Node} */
+const moveToFront = ({ order, among, titles }) =>
   openDialog({
     title: t("move_up.title", { id: order.order_id }),
-    subject: subjectOf(order, among),
+    subject: subjectOf(order, among, titles),
     about: ({ position }) => [t("move_up.about", { count: (position ?? 1) - 1 })],
     action: t("move_up.button"),
     send: () => api.changeOrder(order.order_id, among, { position: 1 }),
     done: (saved) => (saved.state === "waiting" ? t("move_up.done", { id: saved.order_id }) : statusText(saved)),
   });
 
-/** @type {(order: Order, among: Query) => void} */
-function shrink(order, among) {
+/** @type {(shown: Shown) => void} */
+function shrink({ order, among, titles }) {
   const { order_id: id, items } = order;
   const [{ promotion_id, quantity }] = items;
   const fewer = { value: quantity - 1, min: 1, max: quantity - 1 };
 
   openDialog({
     title: t("change.title", { id }),
-    subject: subjectOf(order, among),
+    subject: subjectOf(order, among, titles),
     about: ({ items }) => [t("shrink.about", { quantity: items[0].quantity })],
     fields: [{ name: "items", label: t("field.quantity"), number: "whole", required: true, ...fewer }],
     action: t("word.save"),
@@ -79,11 +92,11 @@ function shrink(order, among) {
   });
 }
 
-/** @type {(order: Order, among: Query) => Node} */
-const makeFinal = (order, among) =>
+/** @type {(shown: Shown) => Node} */
+const makeFinal = ({ order, among, titles }) =>
   openDialog({
     title: t("cancel.title", { id: order.order_id }),
-    subject: subjectOf(order, among),
+    subject: subjectOf(order, among, titles),
     about: [t("cancel.final")],
     action: t("cancel.action"),
     danger: true,
@@ -91,11 +104,11 @@ const makeFinal = (order, among) =>
     done: ({ order_id: id }) => t("cancel.done", { id }),
   });
 
-/** @type {(order: Order, among: Query) => Node} */
-const confirm = (order, among) =>
+/** @type {(shown: Shown) => Node} */
+const confirm = ({ order, among, titles }) =>
   openDialog({
     title: t("confirm.title", { id: order.order_id }),
-    subject: subjectOf(order, among),
+    subject: subjectOf(order, among, titles),
     about: (shown) => [
       amountOf(shown) && strong(t("confirm.amount", { amount: amountOf(shown) })),
       t("confirm.about_shop"),
@@ -106,8 +119,17 @@ const confirm = (order, among) =>
     done: ({ order_id: id }) => t("confirm.done", { id }),
   });
 
-/** @type {(order: Order, among: Query, deed: "cancel" | "refund") => void} */
-function giveBack(order, among, deed) {
+/**
+ * A missing unit is not the buyer's fault, so the form stops suggesting a cancel that counts as the buyer's.
+ * @param {{ target: HTMLInputElement }} event
+ */
+function blameStock({ target }) {
+  const reason = target.form?.querySelector("select");
+  if (target.checked && reason?.value === "user") reason.value = "stock";
+}
+
+/** @type {(shown: Shown, deed: "cancel" | "refund") => void} */
+function giveBack({ order, among, titles }, deed) {
   const { order_id: id, state } = order;
   const options = { user: t("reason.user"), stock: t("reason.stock"), downstream: t("reason.downstream") };
 
@@ -127,19 +149,20 @@ function giveBack(order, among, deed) {
 
   openDialog({
     title: t(`${deed}.title`, { id }),
-    subject: subjectOf(order, among),
+    subject: subjectOf(order, among, titles),
     about,
     fields: [
       { name: "reason", label: t("order.reason"), options, value: "user" },
-      ...(state === "waiting" ? [] : [{ name: "missing", label: t("order.missing"), type: "checkbox" }]),
+      ...(state === "waiting"
+        ? []
+        : [{ name: "missing", label: t("order.missing"), type: "checkbox", onchange: blameStock }]),
     ],
     action: ({ missing }) => t(missing ? `${deed}.without_restock` : `${deed}.action`),
     danger: true,
     send: async (values, _, { current }) => {
       const reason = /** @type {keyof typeof options} */ (values.reason);
-      // A missing unit is not the buyer's fault, so it must not count as the buyer's cancel.
-      const outcome = values.missing ? { reason: /** @type {const} */ ("stock"), restock: false } : { reason };
-      const closed = await api.cancelOrder(id, among, { ...outcome, refund: deed === "refund" });
+      const restock = values.missing ? false : undefined;
+      const closed = await api.cancelOrder(id, among, { reason, restock, refund: deed === "refund" });
 
       const amount = refundedSince(current, closed);
       const wasServed = state === "waiting" && closed.served;
@@ -177,7 +200,7 @@ function erase(pin) {
     done: (isDone) => {
       if (!isDone) return t("erase.again", { count });
 
-      // The address has the account too, and the browser's history would keep it.
+      forgetAccount(pin);
       location.replace(linkTo("orders"));
       return t("erase.done", { count });
     },

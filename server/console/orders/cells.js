@@ -2,9 +2,10 @@
 //
 // Invariant: amounts in different currencies are never added.
 
-import { money, sum } from "../base/format.js";
+import { count, money, sum } from "../base/format.js";
 import { MINUTE_MS } from "../base/time.js";
-import { stateName } from "../parts/parts.js";
+import { facts, stateName } from "../parts/parts.js";
+import { titleAndId } from "../promotions/cells.js";
 import { readPromotions } from "../promotions/find.js";
 import { t } from "../texts/language.js";
 
@@ -23,7 +24,7 @@ export const promotionsOf = ({ items, refunds = [], missing = [] }) => [
 
 /**
  * The titles of promotions, by ID. A promotion that was purged has none.
- * @type {(ids: string[], signal: AbortSignal) => Promise<Map<string, string>>}
+ * @type {(ids: string[], signal?: AbortSignal) => Promise<Map<string, string>>}
  */
 export async function loadTitles(ids, signal) {
   const found = new Map(titles);
@@ -100,15 +101,37 @@ export const amountsText = (amounts) => amounts.map(([currency, cents]) => money
 /** @param {Order} order */
 export const amountOf = (order) => amountsText(totalsOf(order));
 
+/** @type {(order: Order) => Amounts} */
+const refundsOf = ({ refunds = [] }) => refunds.map(({ currency, refunded_cents }) => [currency, refunded_cents]);
+
+/**
+ * What an order came to before any refund. It lists only the units that it keeps, or that it had last.
+ * @type {(order: Order) => Amounts}
+ */
+export function totalsBeforeRefunds(order) {
+  if (!order.refunds) return totalsOf(order);
+  return summed([...(order.state === "returned" ? [] : totalsOf(order)), ...refundsOf(order)]);
+}
+
 /**
  * What the node has refunded between two readings of an order.
  * @type {(before: Order, after: Order) => string}
  */
-export function refundedSince(before, after) {
-  /** @type {(order: Order) => Amounts} */
-  const refundsOf = ({ refunds = [] }) => refunds.map(({ currency, refunded_cents }) => [currency, refunded_cents]);
-  return amountsText(excess(refundsOf(after), refundsOf(before)));
-}
+export const refundedSince = (before, after) => amountsText(excess(refundsOf(after), refundsOf(before)));
+
+/** @type {(order: Order, titles?: Map<string, string>) => string} */
+export const itemsText = ({ items }, titles) =>
+  items.map(({ promotion_id: id, quantity }) => `${titleAndId(id, titles)} × ${count(quantity)}`).join(", ");
+
+/**
+ * Identifies an order in a dialog.
+ * @type {(order: Order, titles: Map<string, string>) => Node}
+ */
+export const buyerAndItems = (order, titles) =>
+  facts([
+    [t("order.pin"), order.pin],
+    [t("order.items"), itemsText(order, titles)],
+  ]);
 
 /**
  * `Order o-1 is now: Paid.`

@@ -1,24 +1,31 @@
 // The form that changes an order: its quantities, an exchange, its buyer and its deadline.
 //
-// Invariant: before units change, the form shows what that refunds or charges.
+// Invariant: before units change, the form shows what that refunds or charges. It asks staff to collect
+// money only after the node has granted the new units.
 
 import { api } from "../base/api.js";
-import { element, show } from "../base/dom.js";
 import { sum } from "../base/format.js";
 import { fromField, now, toField } from "../base/time.js";
-import { openDialog } from "../parts/dialog.js";
+import { openDialog, openReminder } from "../parts/dialog.js";
 import { pairsIn, timeField } from "../parts/fields.js";
 import { strong } from "../parts/parts.js";
 import { mistake, objection } from "../parts/refusal.js";
 import { titleAndId } from "../promotions/cells.js";
-import { findPromotions, isOpen } from "../promotions/find.js";
 import { sentences, t } from "../texts/language.js";
-import { amountsText, byPrice, costOf, excess, loadTitles, refundedSince, statusText, totalsOf } from "./cells.js";
+import {
+  amountsText,
+  buyerAndItems,
+  byPrice,
+  costOf,
+  excess,
+  itemsText,
+  refundedSince,
+  statusText,
+  totalsOf,
+} from "./cells.js";
+import { checkOnSale, idOfSale, suggestSales } from "./new_item.js";
 
 const UNITS_MAX = 2 ** 31;
-
-/** The most promotions that are suggested for an exchange. */
-const SUGGESTIONS = 20;
 
 /** @type {(order: Order, among: Query, titles: Map<string, string>) => void} */
 export function editOrder(order, among, titles) {
@@ -31,16 +38,22 @@ export function editOrder(order, among, titles) {
   const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
 
   let current = order;
+  /** @type {Schemas["OrderChange"]} What the questions were about. */
+  let changes = {};
+
   const dialog = openDialog({
     title: t("change.title", { id }),
-    about: state === "confirmed" ? [t("refund.about"), t("order.new_units_paid")] : [],
+    about: [
+      buyerAndItems(order, titles),
+      ...(state === "confirmed" ? [t("refund.about"), t("order.new_units_paid")] : []),
+    ],
     fields: [
       { legend: t("order.keeps"), fields: [...kept, restock] },
       {
         legend: t("order.exchange"),
         folded: true,
         fields: [
-          { name: "take", label: t("order.new_promotion"), maxlength: 128, hint: t("order.exchange_about") },
+          { name: "take", label: t("order.new_promotion"), hint: t("order.exchange_about") },
           {
             name: "take.quantity",
             label: t("order.new_units"),
@@ -59,54 +72,27 @@ export function editOrder(order, among, titles) {
     ],
     action: t("word.save"),
     doubts: async (values) => {
-      const changes = changesOf(order, values);
+      const take = values.take && (await idOfSale(values.take, Boolean(values.keep_price)));
+      changes = changesOf(order, { ...values, take });
       if (Object.keys(changes).length === 0) throw objection(t("change.nothing"));
 
       current = await api.order(id, among);
       checkConflicts(changes, order, current);
-      return questions(current, changes);
+      return [...aboutTransfer(current, changes), ...(await aboutUnits(current, changes))];
     },
-    send: (values) => api.changeOrder(id, among, changesOf(order, values)),
-    done: (saved) => outcomeText(current, saved),
+    send: () => api.changeOrder(id, among, changes),
+    done: (saved) => {
+      remindToCollect(current, saved, titles);
+      return outcomeText(current, saved);
+    },
   });
 
-  suggestPromotions(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0]);
+  suggestSales(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0], state === "confirmed");
 }
 
 /**
- * Suggests the promotions whose title, ID or SKU has the typed text, and shows the title of the one
- * whose ID it is.
- * @param {HTMLInputElement} input
- */
-function suggestPromotions(input) {
-  const [options, title] = [element("datalist", { id: "promotions-to-take" }), element("strong")];
-  input.setAttribute("list", options.id);
-  input.after(options, title);
-
-  let reading = new AbortController();
-  input.addEventListener("input", async () => {
-    reading.abort();
-    reading = new AbortController();
-    const [search, { signal }] = [input.value.trim(), reading];
-    show(title);
-    if (!search) return;
-
-    // The form works without the titles, so a failure is not reported.
-    const [titles, found] = await Promise.all([
-      loadTitles([search], signal).catch(() => null),
-      findPromotions({ search, from: new Date(now()).toJSON(), enough: SUGGESTIONS }, isOpen, signal).catch(() => []),
-    ]);
-    if (signal.aborted) return;
-
-    show(title, titles?.get(search));
-    const option = (/** @type {Promotion} */ one) => element("option", { value: one.promotion_id, label: one.title });
-    show(options, found.slice(0, SUGGESTIONS).map(option));
-  });
-}
-
-/**
- * Throws if somebody else has changed the same part of the order since the form was `opened`. The items
- * are one part, because two exchanges of the same unit would give the buyer both new items.
+ * Throws if somebody else has changed the order's buyer or items since the form was `opened`, or the deadline that the
+ * form changes. Two exchanges of the same unit would give the buyer both new items.
  * @type {(changes: Schemas["OrderChange"], opened: Order, current: Order) => void}
  */
 function checkConflicts(changes, opened, current) {
@@ -115,24 +101,25 @@ function checkConflicts(changes, opened, current) {
   if (needsState && opened.state !== current.state)
     throw objection(sentences(statusText(current), t("dialog.not_done")));
 
-  /** @param {Order} order */
-  const itemsOf = ({ items }) => items.map(({ promotion_id, quantity }) => `${promotion_id} × ${quantity}`).join(", ");
-  const [before, after] = [opened, current].map(itemsOf);
+  const [before, after] = [itemsText(opened), itemsText(current)];
+  const buyers = `${opened.pin ?? "–"} → ${current.pin ?? "–"}`;
   const found = [
-    (changes.items || changes.take) && before !== after && `${before} → ${after}`,
-    changes.pin && opened.pin !== current.pin && t("order.pin"),
+    before !== after && `${before} → ${after}`,
+    opened.pin !== current.pin && t("word.named", { name: t("order.pin"), text: buyers }),
     changes.pay_by && opened.pay_by !== current.pay_by && t("order.pay_by"),
   ].filter(Boolean);
   if (found.length > 0) throw objection(t("change.conflict", { changes: found.join("; ") }));
 }
 
+/** @type {(order: Order, changes: Schemas["OrderChange"]) => Question[]} */
+const aboutTransfer = (order, { pin }) => (pin ? [strong(t("edit.transfer", { from: order.pin, to: pin }))] : []);
+
 /**
- * The units of the order after a change, by price. The newest units are released first, and new ones
- * have today's sale price.
- * @type {(order: Order, changes: Schemas["OrderChange"]) => Promise<Parameters<typeof costOf>[0]>}
+ * The units that the order keeps, by price. The newest units are released first.
+ * @type {(order: Order, changes: Schemas["OrderChange"]) => Parameters<typeof costOf>[0]}
  */
-async function unitsAfter({ items }, { items: fewer = [], take = [] }) {
-  const kept = items.flatMap((item) => {
+const keptUnits = ({ items }, { items: fewer = [] }) =>
+  items.flatMap((item) => {
     let left = fewer.find(({ promotion_id }) => promotion_id === item.promotion_id)?.quantity ?? item.quantity;
     return byPrice(item).map((units) => {
       const quantity = Math.min(units.quantity, left);
@@ -141,24 +128,40 @@ async function unitsAfter({ items }, { items: fewer = [], take = [] }) {
     });
   });
 
-  const taken = take.map(async ({ promotion_id: id, quantity }) => {
-    const { price } = await api.promotion(id);
-    const had = items.find(({ promotion_id }) => promotion_id === id)?.quantity ?? 0;
-    return { quantity: quantity - had, price_cents: price?.promotion_cents, currency: price?.currency };
-  });
+/**
+ * The units that the order gains, at today's sale prices. Throws if the node already reports that it would refuse them.
+ * @type {(order: Order, changes: Schemas["OrderChange"]) => Promise<Parameters<typeof costOf>[0]>}
+ */
+function takenUnits(order, changes) {
+  const taken = (changes.take ?? []).map(async ({ promotion_id: id, quantity }) => {
+    const sale = await api.promotion(id);
+    checkOnSale(sale, order, changes);
 
-  return [...kept, ...(await Promise.all(taken))];
+    const had = order.items.find(({ promotion_id }) => promotion_id === id)?.quantity ?? 0;
+    return { quantity: quantity - had, price_cents: sale.price?.promotion_cents, currency: sale.price?.currency };
+  });
+  return Promise.all(taken);
 }
 
 /**
- * What a change refunds, charges or closes. A swap at the price paid does none of that.
+ * What a change refunds, charges or closes, or what a swap at the price paid gives away.
  * @type {(order: Order, changes: Schemas["OrderChange"]) => Promise<Question[]>}
  */
-async function questions(order, changes) {
-  if (changes.keep_price || !(changes.items || changes.take)) return [];
+async function aboutUnits(order, changes) {
+  if (!changes.items && !changes.take) return [];
 
-  const units = await unitsAfter(order, changes);
-  const [before, after] = [totalsOf(order), costOf(units)];
+  const kept = keptUnits(order, changes);
+  const taken = await takenUnits(order, changes);
+  const before = totalsOf(order);
+
+  if (changes.keep_price) {
+    const [paid, cost] = [excess(before, costOf(kept)), excess(costOf(taken), [])].map(amountsText);
+    const none = t("question.no_price");
+    return paid === cost ? [] : [strong(t("edit.swap", { paid: paid || none, cost: cost || none }))];
+  }
+
+  const units = [...kept, ...taken];
+  const after = costOf(units);
   const [refund, charge] = [excess(before, after), excess(after, before)].map(amountsText);
   const gained = totalOf(units) - totalOf(order.items);
 
@@ -174,15 +177,23 @@ async function questions(order, changes) {
   return [...texts, totalOf(units) === 0 && t("edit.closes")].flatMap((text) => (text ? strong(text) : []));
 }
 
+/** @type {(before: Order, saved: Order, titles: Map<string, string>) => void} */
+function remindToCollect(before, saved, titles) {
+  const amount = before.state === "confirmed" && amountsText(excess(totalsOf(saved), totalsOf(before)));
+  if (!amount) return;
+
+  const about = t("edit.collect_about", { id: saved.order_id, amount });
+  openReminder(t("edit.collect", { amount }), buyerAndItems(saved, titles), about);
+}
+
 /** @type {(before: Order, saved: Order) => string} */
 function outcomeText(before, saved) {
   const refund = refundedSince(before, saved);
-  const charge = before.state === "confirmed" && amountsText(excess(totalsOf(saved), totalsOf(before)));
 
   return sentences(
     t("change.done", { id: saved.order_id }),
+    saved.pin !== before.pin && t("edit.transferred", { from: before.pin, to: saved.pin }),
     refund && t("refund.refunded", { amount: refund }),
-    charge && t("edit.charged", { amount: charge }),
     saved.state !== before.state && statusText(saved),
   );
 }

@@ -31,7 +31,7 @@ import { auditTrail, itemsIn, loadAudit } from "../promotions/audit.js";
 import { named } from "../promotions/cells.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
-import { amountOf, byPrice, loadTitles, promotionsOf, statusOf, totalsOf } from "./cells.js";
+import { amountOf, amountsText, byPrice, loadTitles, promotionsOf, statusOf, totalsBeforeRefunds } from "./cells.js";
 
 /** Orders that are loaded at once to sort or filter them, where the node does not do that. */
 const ROWS_REFINED = 1000;
@@ -48,7 +48,7 @@ const STATES = ["waiting", "held", "confirmed", "returned", ...CLOSED];
 const timeOf = ({ granted_at, joined_at, closed_at }) => granted_at ?? joined_at ?? closed_at ?? "";
 
 /** @param {Order} order */
-const centsOf = (order) => totalsOf(order)[0]?.[1] ?? 0;
+const centsOf = (order) => totalsBeforeRefunds(order)[0]?.[1] ?? 0;
 
 /** @type {Partial<Record<string, (one: Order, other: Order) => number>>} */
 const SORTS = {
@@ -96,24 +96,14 @@ const filterOf = ({ promotion, pin, state = "" }) => ({
 
 /** @typedef {{ orders: Order[], next: Maybe<string>, isSortedHere: boolean }} Page */
 
-/** @type {(place: Place, signal: AbortSignal) => Promise<Page>} */
-async function loadPage(place, signal) {
-  try {
-    return await followPages(place, isNewestOfAll(place) ? "newest" : "pay_by", signal);
-  } catch (thrown) {
-    // During a rolling upgrade, a node of 0.8.3 knows no `pay_by`, but has that order by default.
-    if (Problem.of(thrown).told.field !== "sort") throw thrown;
-    return followPages(place, undefined, signal);
-  }
-}
-
 /**
  * Follows `next` until the page is full. A response may be short, and few of its orders may match.
- * @type {(place: Place, nodeSort: "newest" | "pay_by" | undefined, signal: AbortSignal) => Promise<Page>}
+ * @type {(place: Place, signal: AbortSignal) => Promise<Page>}
  */
-async function followPages(place, nodeSort, signal) {
+async function loadPage(place, signal) {
   const { from, to, state = "", sort = "newest" } = place;
-  const isSortedByNode = nodeSort === "newest";
+  const isSortedByNode = isNewestOfAll(place);
+  const nodeSort = isSortedByNode ? "newest" : "pay_by";
   const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: nodeSort };
   const compare = isSortedByNode || isWaitingList(place) ? undefined : SORTS[sort];
   const isRefined = compare || from || to || CLOSED.includes(state);
@@ -175,7 +165,7 @@ const results = ({ list, order, audit, titles = new Map(), problem }, place) => 
   search(place, problem?.code === "ambiguous_order"),
   list && notices(list, place),
   list && listed(list, titles, place),
-  order && found(order, titles, place, audit ? audit.entries : []),
+  order && found(order, titles, place, audit && !audit.stale && !place.after ? audit.entries : undefined),
   audit && audit.entries.length > 0 && auditTrail(audit, place, { titles }),
   problem && explain(problem),
   list && endOfShown(place) < list.orders.length
@@ -208,7 +198,7 @@ function listed({ orders: loaded, next }, titles, place) {
       link(order.order_id, "orders", { order: order.order_id }),
       [
         badge(statusOf(order)),
-        order.reason && order.reason !== "expired" && small(reasonText(order)),
+        order.reason && order.reason !== "expired" && !mayBeCalledOff(order) && small(reasonText(order)),
         order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order, titles) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
@@ -217,7 +207,7 @@ function listed({ orders: loaded, next }, titles, place) {
         element("span", {}, `${titles.get(id) || id} × ${count(quantity)}`),
         small(titles.get(id) && id),
       ]),
-      amountOf(order) || "–",
+      amountsText(totalsBeforeRefunds(order)) || "–",
       moment(order.granted_at),
       order.state === "held" && moment(order.pay_by),
     ],
@@ -273,12 +263,19 @@ const refunded = ({ refunds = [] }, titles) =>
 
 /**
  * A call-off has the same reason as missing stock. Only the order's history tells them apart.
- * @type {(order: Order, history?: Schemas["AuditEntry"][]) => Maybe<string>}
+ * @param {Order} order
  */
-function reasonText({ reason, missing }, history = []) {
-  if (reason !== "stock" || missing) return reason && t(`reason.${reason}`);
-  if (history.some(({ action }) => action === "promotion.called_off")) return t("reason.called_off");
-  return t(history.some((entry) => entry.reason === "stock") ? "reason.stock" : "reason.called_off_or_stock");
+const mayBeCalledOff = ({ reason, missing }) => reason === "stock" && !missing;
+
+/** @type {(order: Order, history?: Schemas["AuditEntry"][]) => Maybe<string>} */
+function reasonText(order, history) {
+  if (!mayBeCalledOff(order)) return order.reason && t(`reason.${order.reason}`);
+  if (!history) return t("reason.called_off_or_stock");
+
+  const isCalledOff = history.some(
+    ({ action, at }) => action === "promotion.called_off" && at >= (order.closed_at ?? ""),
+  );
+  return t(isCalledOff ? "reason.called_off" : "reason.stock");
 }
 
 /**
@@ -325,7 +322,7 @@ function search(place, isAmbiguous) {
   );
 }
 
-/** @type {(order: Order, titles: Map<string, string>, place: Place, history: Schemas["AuditEntry"][]) => Child} */
+/** @type {(order: Order, titles: Map<string, string>, place: Place, history?: Schemas["AuditEntry"][]) => Child} */
 function found(order, titles, place, history) {
   const { order_id, state, pin, pay_by } = order;
   const rows = order.items.flatMap(byPrice).map(({ id, quantity, price_cents = 0, currency }) => ({
@@ -341,7 +338,7 @@ function found(order, titles, place, history) {
     subheading([order_id, " ", badge(statusOf(order))], actions(order, among(place), titles)),
     facts([
       [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
-      [t("order.total"), amountOf(order)],
+      [t("order.total"), amountsText(totalsBeforeRefunds(order))],
       [t("order.ip"), order.ip],
       [t("order.channel"), order.channel && (textIfKnown(`channel.${order.channel}`) ?? order.channel)],
       [t("order.waiting_list"), state === "waiting" && positionOf(order)],
@@ -350,6 +347,7 @@ function found(order, titles, place, history) {
       [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
       [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
       [t("order.refunded"), order.refunds && refunded(order, titles)],
+      [t("order.after_refunds"), order.refunds && state === "confirmed" && amountOf(order)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), reasonText(order, history)],
       [t("order.reusable"), order.reusable ? t("order.reusable_about") : null],

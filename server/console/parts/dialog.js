@@ -8,7 +8,7 @@
 import { Problem } from "../base/api.js";
 import { element, show, valuesOf } from "../base/dom.js";
 import { t } from "../texts/language.js";
-import { drawField } from "./fields.js";
+import { checkTimes, drawField } from "./fields.js";
 import { withPlainNumbers } from "./numbers.js";
 import { button, list, paragraph } from "./parts.js";
 import { explain, pathOf } from "./refusal.js";
@@ -44,6 +44,7 @@ export function openDialog({
   done,
 }) {
   const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
+  const name = element("div", { class: "about" });
   const description = element("div", { class: "about" }, Array.isArray(about) && paragraphs(about));
   const question = element("div", { role: "alert" });
   const outcome = element("div", { role: "alert" });
@@ -55,6 +56,7 @@ export function openDialog({
 
   function describe() {
     const values = valuesOf(form);
+    if (shown) show(name, subject?.name?.(shown));
     if (typeof about === "function" && shown) show(description, paragraphs(about(shown, values)));
     if (typeof action === "function") show(submit, action(values));
   }
@@ -103,13 +105,15 @@ export function openDialog({
     try {
       const typed = valuesOf(form);
       const values = withPlainNumbers(all, typed);
+      checkTimes(all, values);
       const current = subject ? await readAgain(subject, values) : shown;
       const open = [...(hasChanged ? [t("dialog.changed")] : []), ...((await doubts?.(values, current)) ?? [])];
       show(question, open.length > 0 && askWhetherMeant(open));
 
       // The fields may have been edited, or the dialog closed, while the node checked them.
       const latest = valuesOf(form);
-      const isEdited = Object.keys(typed).some((name) => name !== "meant" && latest[name] !== typed[name]);
+      const isEdited = Object.keys(typed).some((key) => key !== "meant" && latest[key] !== typed[key]);
+      if (values.meant && latest.meant === "") show(outcome, paragraph("note", t("dialog.other_warnings")));
       if (!dialog.open || isEdited || (open.length > 0 && !(values.meant && latest.meant))) {
         submit.disabled = close.disabled = false;
         return focus(form, "meant");
@@ -145,13 +149,15 @@ export function openDialog({
     describe();
   }
 
+  const buttons = element("div", { class: "actions" }, close, action !== false && submit);
   const form = element(
     "form",
     { onsubmit },
     element("h2", {}, title),
+    name,
     description,
     element("div", { class: "fields", oninput }, fields.map(drawField)),
-    element("footer", {}, question, outcome, element("div", { class: "actions" }, close, action !== false && submit)),
+    element("footer", {}, question, outcome, buttons),
   );
 
   form.addEventListener("invalid", ({ target }) => unfold(target), { capture: true });
@@ -160,10 +166,18 @@ export function openDialog({
   dialog.addEventListener("cancel", (event) => close.disabled && event.preventDefault());
 
   describe();
-  if (remark) description.after(drawRemark(remark, dialog));
+  if (remark) buttons.after(drawRemark(remark, dialog));
   if (subject && !subject.shown) void readFirst(subject);
   present(dialog);
   return dialog;
+}
+
+/**
+ * Shows what somebody has to do next. Unlike the message of a finished action, it stays until it is closed.
+ * @type {(title: string, ...about: Child[]) => void}
+ */
+export function openReminder(title, ...about) {
+  openDialog({ title, about, action: false, send: async () => {}, done: () => "" });
 }
 
 /** @type {(remark: Remark, dialog: HTMLDialogElement) => Node} */
@@ -171,7 +185,7 @@ function drawRemark({ pending, failed, read }, dialog) {
   const reading = new AbortController();
   dialog.addEventListener("close", () => reading.abort());
 
-  const place = element("div", { class: "about", role: "status" }, paragraph("note", pending));
+  const place = element("div", { class: "remark", role: "status" }, paragraph("note", pending));
   read(reading.signal).then(
     (texts) => show(place, paragraphs(texts)),
     () => show(place, paragraph("notice warning", failed)),
@@ -209,8 +223,8 @@ function present(dialog) {
 
 /**
  * A box to tick, because a second press of the button may be a double click. Other warnings clear
- * it. The numbers of a plain text are ignored, because "5 min ago" changes by itself, so a warning
- * with an amount is an element.
+ * it. The numbers of a plain text are ignored, because a count of orders changes by itself, so a
+ * warning with an amount is an element.
  * @param {Question[]} questions
  */
 function askWhetherMeant(questions) {

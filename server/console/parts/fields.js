@@ -2,8 +2,10 @@
 
 import { element, show } from "../base/dom.js";
 import { namesIn } from "../base/format.js";
-import { fromField, howFar, toField, ZONE } from "../base/time.js";
+import { clockOf, fromField, howFar, toField, ZONE } from "../base/time.js";
+import { t } from "../texts/language.js";
 import { choice, small } from "./parts.js";
+import { mistake } from "./refusal.js";
 
 /** The last moment that a node takes. It also keeps browsers from offering years of six digits. */
 const LATEST = "2499-12-30T00:00";
@@ -22,6 +24,18 @@ export const timeField = (name, label, at, whenEmpty) => ({
   required: !whenEmpty,
   hint: (typed) => [fromField(typed) ? howFar(typed) : whenEmpty, ZONE].filter(Boolean).join(" · "),
 });
+
+/**
+ * Refuses a time that the clocks skip. The browser would read it as a later one.
+ * @type {(fields: Field[], values: Values) => void}
+ */
+export function checkTimes(fields, values) {
+  for (const { name } of fields.filter(({ name, type }) => type === "datetime-local" && values[name])) {
+    const clock = values[name].split("T")[1];
+    if (new Date(values[name]).toTimeString().startsWith(clock)) continue;
+    throw mistake(name, t("mistake.skipped_time", { zone: ZONE, later: clockOf(values[name]) }));
+  }
+}
 
 /**
  * Parses `card=1, device=2`. Throws `wrong` if a name or a value is missing, or a name is repeated.

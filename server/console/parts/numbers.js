@@ -2,9 +2,12 @@
 //
 // Invariant: a number is read as it was meant, or refused with the cause. Nothing is rounded.
 
-import { digits } from "../base/format.js";
+import { digits, money } from "../base/format.js";
 import { t } from "../texts/language.js";
 import { mistake } from "./refusal.js";
+
+/** The highest amount, in minor units. It is the largest round one that a node accepts. */
+const CENTS_MAX = 9e15;
 
 /** Digits, with or without decimals. */
 const PLAIN = /^(?=.)(?<whole>\d*)(?:[.,](?<fraction>\d+))?$/;
@@ -57,6 +60,7 @@ export function centsIn(name, typed, currency) {
   const [whole, fraction] = parse(name, typed, decimals, t("mistake.digits", { currency, digits: decimals }));
   const cents = Number(whole + fraction.padEnd(decimals, "0"));
   if (cents < 0) throw mistake(name, t("mistake.too_low", { min: 0 }));
+  if (cents > CENTS_MAX) throw mistake(name, t("mistake.too_high", { max: money(CENTS_MAX, currency) }));
   // `-0` would be shown with its sign.
   return Math.abs(cents);
 }

@@ -4,6 +4,7 @@
 
 import { forgetPermissions } from "../base/access.js";
 import { api, forgetToken, Problem, useToken } from "../base/api.js";
+import { forgetAccounts } from "../base/place.js";
 import { t } from "../texts/language.js";
 import { openDialog } from "./dialog.js";
 import { mistake } from "./refusal.js";
@@ -58,6 +59,7 @@ async function nameOf(token) {
 /** Loads the page again, so that nothing that the token has read stays on the screen or in memory. */
 export function signOut() {
   forgetToken();
+  forgetAccounts();
   history.replaceState(null, "", location.pathname);
   location.reload();
 }

@@ -137,10 +137,13 @@ function sellOut(timeline, { promotion, pools }) {
 
   const { promotion_id: pool, at } = first;
   const clock = element("time", { datetime: at }, clockOf(at), " ", small(dateOf(at)));
-  if (pool !== promotion.promotion_id) return [t("picture.sold_out"), clock, t("picture.pool_sold_out", { pool })];
-
   const tookMs = Date.parse(at) - Date.parse(timeline.first_granted_at ?? at);
-  return [t("picture.sold_out"), clock, t("picture.took", { span: span(tookMs) })];
+  const how =
+    pool === promotion.promotion_id ? t("picture.took", { span: span(tookMs) }) : t("picture.pool_sold_out", { pool });
+
+  return promotion.available > 0
+    ? [t("picture.first_sold_out"), clock, t("picture.restocked", { how })]
+    : [t("picture.sold_out"), clock, how];
 }
 
 /**

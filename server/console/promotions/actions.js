@@ -2,20 +2,20 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
-import { fromField } from "../base/time.js";
+import { fromField, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { halfWidth } from "../parts/numbers.js";
 import { button, link, strong } from "../parts/parts.js";
-import { mistake, objection } from "../parts/refusal.js";
+import { mistake } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
-import { statusText } from "./cells.js";
 import { callOff, deletePromotion, discard, stop } from "./closing.js";
 import { withWarnings } from "./doubts.js";
-import { isOpen } from "./find.js";
+import { hasPendingDraw, isOpen } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 import { questionsAboutOverlaps } from "./overlaps.js";
-import { reasonsOnceOpen, standingOf } from "./standing.js";
+import { reasonsNow, reasonsWithout } from "./standing.js";
+import { subjectOf } from "./subject.js";
 
 /** @type {(promotion: Editable, mayDiscard: boolean) => Child[]} */
 export const actions = (promotion, mayDiscard) => [
@@ -49,22 +49,6 @@ function changes(promotion) {
   ];
 }
 
-/**
- * @param {Promotion} promotion
- * @param {(current: Promotion) => boolean} applies Whether the action is still possible.
- * @param {(promotion: Promotion) => unknown} essence
- * @returns {Subject<Promotion>}
- */
-const subjectOf = (promotion, applies, essence) => ({
-  shown: promotion,
-  read: async () => {
-    const current = await api.promotion(promotion.promotion_id);
-    if (!applies(current)) throw objection(sentences(statusText(current), t("dialog.not_done")));
-    return current;
-  },
-  essence,
-});
-
 /** @param {Promotion} promotion */
 const hasEnded = ({ state }) => state === "ended";
 
@@ -75,10 +59,10 @@ const hasEnded = ({ state }) => state === "ended";
 const aboutBuyers = (reasons, { waiting }) => sentences(...reasons) || (waiting ? t("standing.waiting_first") : "");
 
 /** @type {(done: string, saved: Promotion) => string} */
-const withStanding = (done, saved) => sentences(done, aboutBuyers(standingOf(saved).reasons, saved));
+const withStanding = (done, saved) => sentences(done, aboutBuyers(reasonsNow(saved), saved));
 
 /** @param {Promotion} promotion */
-const aboutResuming = (promotion) => aboutBuyers(reasonsOnceOpen(promotion), promotion) || t("resume.about");
+const aboutResuming = (promotion) => aboutBuyers(reasonsWithout(promotion, "stopped"), promotion) || t("resume.about");
 
 /** @param {Promotion} promotion */
 const resume = (promotion) =>
@@ -149,6 +133,19 @@ function removeUnits(promotion) {
   });
 }
 
+/**
+ * A draw that a call-off has prevented is no obstacle once its time has passed.
+ * @param {Promotion} promotion
+ */
+const hasMissedDraw = (promotion) =>
+  hasPendingDraw(promotion) && promotion.obstacles?.every(({ code, pool }) => code !== "draw_pending" || pool);
+
+/** @param {Promotion} promotion */
+const aboutReopening = (promotion) => [
+  promotion.called_off_at && t("go_on.called_off", { time: time(promotion.called_off_at) }),
+  sentences(...reasonsWithout(promotion, "ended")) || t("go_on.about", promotion),
+];
+
 /** @param {Promotion} promotion */
 function goOn(promotion) {
   const id = promotion.promotion_id;
@@ -157,19 +154,21 @@ function goOn(promotion) {
 
   openDialog({
     title: t("go_on.title", { id }),
-    subject: subjectOf(promotion, hasEnded, (one) => [one.available, reasonsOnceOpen(one)]),
-    about: (shown) => [
-      sentences(...reasonsOnceOpen(shown)) || t("go_on.about", shown),
-      shown.remaining > 0 && strong(t("go_on.set_aside")),
-    ],
+    subject: subjectOf(promotion, hasEnded, aboutReopening),
+    about: (shown) => [...aboutReopening(shown), shown.remaining > 0 && strong(t("go_on.set_aside"))],
     fields: [timeField("ends_at", t("terms.ends"), null, t("hint.never"))],
     action: t("go_on.button"),
-    doubts: async (values) => {
+    doubts: async (values, current) => {
       const changes = newEnd(values);
       // An ended sale overlaps nothing, whatever its times are.
       const ended = { ...promotion, sku_ids: [] };
       const overlaps = await questionsAboutOverlaps([ended], () => ({ ...changes, sku_ids: promotion.sku_ids }));
-      return changes.ends_at ? overlaps : [t("question.no_end"), ...overlaps];
+
+      return [
+        ...(hasMissedDraw(current) ? [t("question.missed_draw", { time: time(current.draw?.at) })] : []),
+        ...(changes.ends_at ? [] : [t("question.no_end")]),
+        ...overlaps,
+      ];
     },
     send: (values, _, { current }) => api.changePromotion(id, { ...newEnd(values), expected_version: current.version }),
     done: (saved) => withWarnings(withStanding(t("go_on.done", { id }), saved), { ...saved, pool_warnings: [] }),

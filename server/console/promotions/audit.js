@@ -21,12 +21,11 @@ const LABELS = {
   imported_quantity: "audit.imported_quantity",
   "draw.commitment": "draw.commitment",
   pay_by: "audit.pay_by",
-  position: "order.rank",
   state: "word.state",
 };
 
 /** The action already shows these fields. */
-const IMPLIED = ["stopped", "closed"];
+const IMPLIED = ["stopped", "closed", "position"];
 
 /** @type {Map<string, { at: number, page: Schemas["AuditEntries"] }>} The pages that were read last, by request. */
 const kept = new Map();
@@ -70,10 +69,7 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
     cells: [
       moment(entry.at),
       entry.by ?? t("audit.no_token"),
-      [
-        textIfKnown(`audited.${entry.action.replace(".", "_")}`) ?? entry.action,
-        entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
-      ],
+      [actionText(entry), entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })]],
       details(entry, { ...context, currency: currencies[at] }).map((text) => text && element("div", {}, text)),
     ],
   }));
@@ -86,6 +82,16 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
       : paragraph(null, t("audit.empty")),
     pages({ ...place, currency: currencies.at(-1) }, next),
   ];
+}
+
+/**
+ * The node records an exchange for cheaper units as a refund, and a move as any other change.
+ * @param {Schemas["AuditEntry"]} entry
+ */
+function actionText({ action, items = [], changes }) {
+  if (action === "order.refunded" && items.some(({ taken }) => taken)) return t("audited.order_exchanged_refunded");
+  if (changes.some(({ field }) => field === "position")) return t("audited.order_moved");
+  return textIfKnown(`audited.${action.replace(".", "_")}`) ?? action;
 }
 
 /** @type {(entry: Schemas["AuditEntry"], context: Context) => Maybe<string | false>[]} */

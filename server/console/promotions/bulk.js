@@ -1,7 +1,7 @@
 // Selecting promotions in the list, and stopping, resuming, rescheduling or discarding them together.
 //
-// Invariant: an action applies only to selected promotions that are on the screen. Each one that
-// succeeds, or may have, is deselected, so a retry never applies a change twice.
+// Invariant: an action applies only to selected promotions that match the list's search, and its dialog
+// lists them. Each one that succeeds, or may have, is deselected, so a retry never applies a change twice.
 
 import { api, Problem } from "../base/api.js";
 import { element, redraw } from "../base/dom.js";
@@ -13,10 +13,12 @@ import { button, strong } from "../parts/parts.js";
 import { mistake, objection, refusalText } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { names } from "./cells.js";
+import { aboutDraws } from "./closing.js";
 import { questionsAboutChanges } from "./doubts.js";
 import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
 import { findMembers, remarkOnMembers } from "./pools.js";
+import { readAllSame, subjectOfAll } from "./subject.js";
 
 /** @type {Set<string>} */
 const selected = new Set();
@@ -29,13 +31,16 @@ addEventListener("hashchange", () => {
 /** @param {Promotion} promotion */
 const isSelected = ({ promotion_id }) => selected.has(promotion_id);
 
+/** @type {(promotions: Promotion[], isWanted: boolean) => void} */
+function select(promotions, isWanted) {
+  for (const { promotion_id } of promotions) selected[isWanted ? "add" : "delete"](promotion_id);
+  redraw();
+}
+
 /** @type {(promotions: Promotion[], label?: string) => Node} */
 function checkbox(promotions, label) {
   /** @param {{ target: HTMLInputElement }} event */
-  const onchange = ({ target }) => {
-    for (const { promotion_id } of promotions) selected[target.checked ? "add" : "delete"](promotion_id);
-    redraw();
-  };
+  const onchange = ({ target }) => select(promotions, target.checked);
   const checked = promotions.length > 0 && promotions.every(isSelected);
   const disabled = promotions.length === 0;
   return element("input", { type: "checkbox", "aria-label": label, checked, disabled, onchange });
@@ -50,13 +55,19 @@ export const selectable = (promotion, name) =>
     element("div", {}, name),
   );
 
-/** @param {Promotion[]} shown */
-export const chosenOf = (shown) => shown.filter(isOpen).filter(isSelected);
+/** @param {Promotion[]} matches */
+export const chosenOf = (matches) => matches.filter(isOpen).filter(isSelected);
 
-/** @type {(shown: Promotion[], known: import("./pools.js").KnownMembers) => Node} */
-export function bulkActions(shown, { checked, members }) {
-  const open = shown.filter(isOpen);
-  const chosen = chosenOf(shown);
+/**
+ * `matches` also has the promotions of the list's other pages, as far as they were read.
+ * @type {(shown: Promotion[], matches: Promotion[], known: import("./pools.js").KnownMembers) => Node}
+ */
+export function bulkActions(shown, matches, { checked, members }) {
+  const [open, allOpen] = [shown, matches].map((promotions) => promotions.filter(isOpen));
+  const chosen = chosenOf(matches);
+  const reachesOtherPages = chosen.length > chosenOf(shown).length;
+  const mayExtend = allOpen.length > open.length && chosen.length > 0 && chosen.length < allOpen.length;
+
   const { stopped = [], others = [] } = Object.groupBy(chosen, ({ state }) =>
     state === "stopped" ? "stopped" : "others",
   );
@@ -64,11 +75,17 @@ export function bulkActions(shown, { checked, members }) {
   return element(
     "div",
     { class: "bulk" },
-    element("label", {}, checkbox(open), chosen.length ? t("bulk.selected", { count: chosen.length }) : t("bulk.all")),
+    element(
+      "label",
+      {},
+      checkbox(reachesOtherPages ? allOpen : open),
+      chosen.length ? t("bulk.selected", { count: chosen.length }) : t("bulk.all"),
+    ),
     others.length > 0 && button(t("stop.button"), () => stopSeveral(others, selected)),
     stopped.length > 0 && button(t("resume.button"), () => resume(stopped)),
     chosen.length > 0 && button(t("reschedule.button"), () => reschedule(chosen)),
     unused.length > 0 && button(t("discard.button"), () => discard(chosen, unused)),
+    mayExtend && button(t("bulk.all_pages", { count: allOpen.length }), () => select(allOpen, true)),
   );
 }
 
@@ -77,7 +94,7 @@ const idsOf = (promotions) => promotions.map(({ promotion_id }) => promotion_id)
 
 /**
  * Stops these sales, and skips those that have ended.
- * @param {{ promotion_id: string, title?: string, pools?: string[] }[]} sales
+ * @param {(import("./cells.js").Named & Partial<Promotion>)[]} sales
  * @param {Set<string>} pending The IDs that are still to be stopped. The dialog removes those that are done.
  * @param {() => Promise<void>} [finish] Runs once none of the sales is on sale.
  */
@@ -93,7 +110,8 @@ export function stopSeveral(sales, pending, finish) {
 
   return openDialog({
     title: t("stop.several", { count: sales.length }),
-    about: [names(sales), t("stop.about")],
+    subject: subjectOfAll(sales),
+    about: [names(sales), t("stop.about"), aboutDraws(sales)],
     remark: remarkOnMembers(sales, aboutOtherMembers),
     action: t("stop.button"),
     danger: true,
@@ -116,6 +134,7 @@ function resume(promotions) {
 
   openDialog({
     title: t("resume.several", { count: promotions.length }),
+    subject: subjectOfAll(promotions),
     about: [names(promotions), t("resume.about_several")],
     action: t("resume.button"),
     send: (_, tell) =>
@@ -146,6 +165,7 @@ function discardable(chosen, members) {
 function discard(chosen, unused) {
   const batch = new Batch(selected);
   const read = async () => {
+    await readAllSame(chosen);
     const promotions = discardable(chosen, await findMembers(chosen.filter(isUnused)));
     if (promotions.length === 0) throw objection(t("discard.staying", { count: chosen.length }));
     return promotions;
@@ -190,7 +210,7 @@ const scheduleOf = (promotion) =>
  * @returns {Promise<Promotion[]>}
  */
 async function readSelected(shown = []) {
-  const found = await readPromotions(idsOf(shown.filter(isSelected)));
+  const found = await readAllSame(shown.filter(isSelected));
 
   return shown.map((one) => {
     if (!isSelected(one)) return one;
@@ -275,6 +295,9 @@ function newSchedule(promotion, all, values) {
   if (newDraw && Date.parse(newDraw.at) <= now()) throw mistake("starts_at", t("reschedule.draw_past", { id }));
 
   const newEnd = enteredEnd ?? (ends_at && moved(ends_at));
+  if (!enteredEnd && newEnd && Date.parse(newEnd) <= now())
+    throw mistake("starts_at", t("reschedule.end_past", { id, time: time(newEnd) }));
+
   return checkEnd({ starts_at: moved(plannedStart(promotion)), ...(newEnd && { ends_at: newEnd }), draw: newDraw });
 }
 

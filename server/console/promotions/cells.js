@@ -2,11 +2,11 @@
 
 import { element } from "../base/dom.js";
 import { count, money } from "../base/format.js";
-import { countdown, now } from "../base/time.js";
+import { countdown, now, time } from "../base/time.js";
 import { link, list, moment, small, stateName } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { hasPendingDraw } from "./find.js";
-import { availableOf } from "./standing.js";
+import { endOf, hasPendingDraw, isOpen } from "./find.js";
+import { availableOf, stateOf } from "./standing.js";
 
 /**
  * The title with the id below it, or only the id if there is no title.
@@ -21,18 +21,27 @@ export const named = ({ promotion_id: id, title }) =>
  */
 export const titleAndId = (id, titles) => (titles?.get(id) ? `${titles.get(id)} (${id})` : id);
 
+/** @typedef {Pick<Promotion, "promotion_id"> & Partial<Pick<Promotion, "title" | "starts_at" | "created_at">>} Named */
+
+/**
+ * `Green tea (tea-1) · Starts: 2027-11-11 10:00:00`. An ID alone may name a day that the sale has left.
+ * @param {Named} promotion
+ */
+export function identity({ promotion_id: id, title, starts_at, created_at }) {
+  const name = title?.trim() ? `${title} (${id})` : id;
+  const start = starts_at ?? created_at;
+  return start ? `${name} · ${t("word.named", { name: t("terms.starts"), text: time(start) })}` : name;
+}
+
 /**
  * The promotions that a dialog is about.
- * @param {{ promotion_id: string, title?: string }[]} promotions
+ * @param {Named[]} promotions
  */
-export const names = (promotions) =>
-  list(
-    promotions.map(({ promotion_id: id, title }) => (title?.trim() ? `${title} (${id})` : id)),
-    "names",
-  );
+export const names = (promotions) => list(promotions.map(identity), "names");
 
 /** @param {Promotion} promotion */
-export const statusText = ({ promotion_id: id, state }) => t("promotions.is_now", { id, state: stateName(state) });
+export const statusText = (promotion) =>
+  t("promotions.is_now", { id: promotion.promotion_id, state: stateName(stateOf(promotion)) });
 
 /**
  * What remains of all units, as numbers and as a bar.
@@ -85,9 +94,10 @@ export const flags = (doubts) => doubts.map((doubt) => element("small", { class:
  * @type {(promotion: Promotion) => [what: string, left: string, at?: Child]}
  */
 export function saleTime(promotion) {
-  const { state, starts_at, ends_at, draw } = promotion;
-  if (state === "ended" || state === "deleted")
-    return [t("terms.ends"), t(`state.${state}`), state === "ended" && ends_at && moment(ends_at)];
+  const { starts_at, ends_at, called_off_at, draw } = promotion;
+  const closedAt = called_off_at ?? endOf(promotion);
+  if (!isOpen(promotion)) return [t("terms.ends"), stateName(stateOf(promotion)), closedAt && moment(closedAt)];
+
   const isToCome = starts_at && Date.parse(starts_at) > now();
   if (!isToCome && draw && hasPendingDraw(promotion))
     return [t("counter.draw_in"), countdown(Date.parse(draw.at) - now()), moment(draw.at)];

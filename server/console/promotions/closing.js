@@ -3,38 +3,32 @@
 // Invariant: a dialog names all that it takes away, also from the members of a pool. Stop ends a
 // mistake that is still selling, so it never waits for the members.
 
-import { api } from "../base/api.js";
+import { api, Problem } from "../base/api.js";
 import { sum } from "../base/format.js";
 import { linkTo } from "../base/place.js";
+import { time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { paragraph, strong } from "../parts/parts.js";
-import { objection } from "../parts/refusal.js";
+import { objection, refusalText } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
-import { names, statusText } from "./cells.js";
+import { names } from "./cells.js";
 import { hasPendingDraw, isOpen } from "./find.js";
 import { findMembers, remarkOnMembers } from "./pools.js";
-import { availableOf } from "./standing.js";
+import { nameOf, readSame, subjectOf } from "./subject.js";
 
 /** @typedef {{ promotion: Promotion, members: Promotion[] }} Sale A promotion, and its members if it is a pool. */
 
 /**
- * Throws if the promotion has reached one of the states in which there is nothing to do.
- * @type {(id: string, excluded: string[]) => Promise<Promotion>}
+ * Reads a promotion again, and the members that an action affects.
+ * @type {(shown: Promotion, isAffected: (member: Promotion) => boolean) => Promise<Sale>}
  */
-async function readPromotion(id, excluded) {
-  const promotion = await api.promotion(id);
-  if (excluded.includes(promotion.state)) throw objection(sentences(statusText(promotion), t("dialog.not_done")));
-  return promotion;
-}
-
-/**
- * Reads a promotion, and the members that an action affects.
- * @type {(id: string, isAffected: (member: Promotion) => boolean) => Promise<Sale>}
- */
-async function readSale(id, isAffected) {
-  const promotion = await readPromotion(id, ["deleted"]);
+async function readSale(shown, isAffected) {
+  const promotion = await readSame(shown, ({ state }) => state !== "deleted");
   return { promotion, members: (await findMembers([promotion])).filter(isAffected) };
 }
+
+/** @param {Sale} sale */
+const nameOfSale = ({ promotion }) => nameOf(promotion);
 
 /** @param {Sale} sale */
 const memberIds = ({ members }) => members.map(({ promotion_id }) => promotion_id);
@@ -75,14 +69,27 @@ function kindsOfOrders(sale) {
   return [sale.promotion.held, entries, waiting].map((count) => count > 0);
 }
 
+/**
+ * A stop does not move a draw.
+ * @param {Partial<Promotion>[]} promotions
+ */
+export function aboutDraws(promotions) {
+  const times = promotions.flatMap(({ draw }) => (draw && !draw.seed ? draw.at : [])).sort();
+  return times.length > 0 && strong(t("stop.draw", { count: times.length, time: time(times[0]) }));
+}
+
 /** @param {Promotion} promotion */
 export function stop(promotion) {
   const id = promotion.promotion_id;
 
   openDialog({
     title: t("stop.title", { id }),
-    subject: { shown: promotion, read: () => readPromotion(id, ["stopped", "ended", "deleted"]), essence: () => null },
-    about: [t("stop.about")],
+    subject: subjectOf(
+      promotion,
+      (current) => isOpen(current) && current.state !== "stopped",
+      () => null,
+    ),
+    about: [t("stop.about"), aboutDraws([promotion])],
     remark: remarkOnMembers([promotion], (members) => aboutMembers(members, "stop")),
     action: t("stop.action"),
     danger: true,
@@ -91,24 +98,39 @@ export function stop(promotion) {
   });
 }
 
+/** @param {Sale} sale */
+function aboutDeleting(sale) {
+  const { remaining, held, confirmed } = sale.promotion;
+  return [
+    sentences(
+      t("delete.about"),
+      isOpen(sale.promotion) && t("delete.unsold", { remaining }),
+      held > 0 && t("delete.held", { held }),
+    ),
+    confirmed > 0 && strong(t("delete.paid", { confirmed })),
+    ...aboutListedOrders(sale),
+    ...aboutMembers(sale.members, "delete"),
+  ];
+}
+
 /** @param {Promotion} promotion */
-export const deletePromotion = ({ promotion_id: id }) =>
+export function deletePromotion(promotion) {
+  const id = promotion.promotion_id;
+
   openDialog({
     title: t("delete.title", { id }),
     subject: {
-      read: () => readSale(id, isOpen),
-      essence: (sale) => [memberIds(sale), kindsOfOrders(sale)],
+      read: () => readSale(promotion, isOpen),
+      name: nameOfSale,
+      essence: (sale) => [memberIds(sale), kindsOfOrders(sale), sale.promotion.confirmed > 0],
     },
-    about: (sale) => [
-      t("delete.about", { ...sale.promotion, available: availableOf(sale.promotion) }),
-      ...aboutListedOrders(sale),
-      ...aboutMembers(sale.members, "delete"),
-    ],
+    about: aboutDeleting,
     action: t("delete.action"),
     danger: true,
     send: () => api.deletePromotion(id),
     done: () => t("delete.done", { id }),
   });
+}
 
 /**
  * The call-off of a pool also releases the orders of members that have ended.
@@ -120,7 +142,9 @@ const isAffectedByCallOff = (member) => isOpen(member) || member.held + member.c
  * @param {Promotion} promotion
  * @param {string} [notice] Why the dialog has opened by itself.
  */
-export function callOff({ promotion_id: id }, notice) {
+export function callOff(promotion, notice) {
+  const id = promotion.promotion_id;
+
   /** @type {(sale: Sale, values: Values) => Child[]} */
   const about = (sale, { refund }) => {
     const { held, confirmed } = sale.promotion;
@@ -137,7 +161,8 @@ export function callOff({ promotion_id: id }, notice) {
   openDialog({
     title: t("call_off.title", { id }),
     subject: {
-      read: () => readSale(id, isAffectedByCallOff),
+      read: () => readSale(promotion, isAffectedByCallOff),
+      name: nameOfSale,
       // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
       essence: (sale, { refund, meant }) => [
         memberIds(sale),
@@ -180,12 +205,19 @@ async function closeAndRefund(shown, refund, tell) {
 }
 
 /**
- * A large call-off takes many requests. They go on as long as each gets further.
+ * A large call-off takes many requests. They go on as long as each gets further. The first request
+ * without `refund` ends the sale, so any later failure must not read as if nothing had happened.
  * @type {(id: string, refund: boolean, tell: (progress: string) => void) => Promise<Promotion>}
  */
 async function release(id, refund, tell) {
   for (let before = Infinity; ; ) {
-    const promotion = await api.callOffPromotion(id, { refund });
+    const hasEnded = refund || before < Infinity;
+    const promotion = await api.callOffPromotion(id, { refund }).catch((thrown) => {
+      if (!hasEnded) throw thrown;
+      const reason = refusalText(Problem.of(thrown));
+      throw objection(t(refund ? "call_off.refund_failed" : "call_off.release_failed", { id, reason }));
+    });
+
     const left = promotion.held + (refund ? promotion.confirmed : 0);
     if (promotion.done || left === 0) return { ...promotion, done: true };
     if (left >= before) return promotion;
@@ -204,6 +236,11 @@ export function discard(promotion) {
 
   openDialog({
     title: t("discard.title", { id }),
+    subject: subjectOf(
+      promotion,
+      () => true,
+      ({ version }) => version,
+    ),
     about: [t("discard.about")],
     action: t("discard.action"),
     danger: true,

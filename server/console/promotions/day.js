@@ -21,9 +21,9 @@ import { loadPicture, picture } from "../picture/picture.js";
 import { t } from "../texts/language.js";
 import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
 import { doubtsOfSales } from "./doubts.js";
-import { byStart, findPromotions, pageOf, startOf } from "./find.js";
+import { byStart, endOf, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { loadExchanged, revenueCells, revenueTiles } from "./revenue.js";
-import { loadStandings, standingOf } from "./standing.js";
+import { stateOf } from "./standing.js";
 import { weekGrid, weekOf } from "./week.js";
 
 export const needs = "read_promotions";
@@ -36,11 +36,16 @@ export const title = () => t("day.title");
  */
 const withRange = (place) => ({ range: "sales", ...place });
 
-/** @type {(from: string, to: string) => (promotion: Promotion) => boolean} */
+/**
+ * A deleted sale that had orders stays on the day of its start, because its payments belong to that day.
+ * @type {(from: string, to: string) => (promotion: Promotion) => boolean}
+ */
 const sellsBetween = (from, to) => (promotion) => {
-  const { state, ends_at } = promotion;
-  const goesOn = ends_at ? ends_at > from : state !== "ended";
-  return state !== "deleted" && startOf(promotion) < to && (goesOn || startOf(promotion) >= from);
+  if (promotion.state === "deleted" && promotion.granted === 0) return false;
+
+  const [start, end] = [startOf(promotion), endOf(promotion)];
+  const goesOn = end ? end > from : isOpen(promotion);
+  return start < to && (goesOn || start >= from);
 };
 
 /**
@@ -60,7 +65,7 @@ export async function load(place, signal) {
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>
     startOf(one) < from ? "earlier" : "own",
   );
-  await Promise.all([loadExchanged([...own, ...earlier], signal), loadStandings(found, signal)]);
+  await loadExchanged([...own, ...earlier], signal);
   return { date, week: found, doubts: doubtsOfSales(found), own, earlier, timeline };
 }
 
@@ -126,18 +131,18 @@ function otherWeeks(date) {
 
 /** @type {(promotion: Promotion, date: string, doubts: Doubt[]) => { key: string, cells: Child[] }} */
 function row(promotion, date, doubts) {
-  const { state, limits, ends_at } = promotion;
+  const end = endOf(promotion);
   /** @param {string} at */
   const when = (at) => [dateOf(at) === date ? element("strong", {}, clockOf(at)) : moment(at), " ", small(howFar(at))];
   const cells = [
     named(promotion),
-    [badge(standingOf(promotion).state), flags(doubts)],
+    [badge(stateOf(promotion)), flags(doubts)],
     when(startOf(promotion)),
     [stock(promotion), stockNotes(promotion)],
     ...revenueCells(promotion),
     prices(promotion),
-    limit(limits.per_pin),
-    ends_at ? when(ends_at) : state !== "ended" && t("word.never"),
+    limit(promotion.limits.per_pin),
+    end ? when(end) : isOpen(promotion) && t("word.never"),
   ];
   return { key: promotion.promotion_id, cells };
 }

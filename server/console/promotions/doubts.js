@@ -4,8 +4,9 @@
 
 import { api, Problem } from "../base/api.js";
 import { money } from "../base/format.js";
-import { howFar, now, time } from "../base/time.js";
+import { now, time } from "../base/time.js";
 import { t, textIfKnown } from "../texts/language.js";
+import { isOpen } from "./find.js";
 import { overlappingAmong, questionsAboutOverlaps } from "./overlaps.js";
 
 const PREVIEW_WITHIN_MS = 4000;
@@ -38,7 +39,7 @@ export function doubtsOf({ starts_at, price, limits }) {
 export function doubtsOfSales(promotions) {
   const pools = new Set(promotions.flatMap(({ pools = [] }) => pools));
   const limited = new Set(promotions.filter(({ limits }) => limits.per_pin).map(({ promotion_id }) => promotion_id));
-  const sales = promotions.filter(({ state, promotion_id }) => state !== "ended" && !pools.has(promotion_id));
+  const sales = promotions.filter((one) => isOpen(one) && !pools.has(one.promotion_id));
   const overlapping = overlappingAmong(sales);
   /** @param {Promotion} sale */
   const doubtsOfSale = (sale) => {
@@ -70,11 +71,13 @@ async function previewRows(promotions) {
   }
 }
 
-/** @type {(doubt: Doubt, terms: Terms) => string} */
+/**
+ * It has no relative time, because a warning that changes must be confirmed again.
+ * @type {(doubt: Doubt, terms: Terms) => string}
+ */
 function question(doubt, { starts_at, price }) {
   const fillings = {
     time: time(starts_at),
-    ago: starts_at && howFar(starts_at),
     sale: price && money(price.promotion_cents, price.currency),
     usual: price && money(price.original_cents ?? price.promotion_cents, price.currency),
   };

@@ -55,6 +55,15 @@ export const readPromotions = (ids, signal) => readByIds("ids", ids, signal);
  */
 export const startOf = ({ starts_at, created_at }) => (starts_at && starts_at > created_at ? starts_at : created_at);
 
+/**
+ * When it ends, or has ended. A deleted promotion does not show when it was deleted.
+ * @param {Promotion} promotion
+ */
+export function endOf({ state, ends_at, called_off_at }) {
+  if (state === "deleted") return null;
+  return called_off_at && !(ends_at && ends_at < called_off_at) ? called_off_at : ends_at;
+}
+
 /** @param {{ state: string }} promotion */
 export const isOpen = ({ state }) => state !== "ended" && state !== "deleted";
 

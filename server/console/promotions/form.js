@@ -18,8 +18,9 @@ import { fairFields, fairTermsOf } from "./fair.js";
 import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
 import { lacksSku, lastCurrency, questionAboutSku, remember } from "./remembered.js";
-import { createAll, isRepeated, repeated, repeatFields } from "./repeat.js";
+import { createAll, findNew, isRepeated, questionsAboutSlots, repeated, repeatFields } from "./repeat.js";
 import { asInForm, mergePatch, rebase } from "./save.js";
+import { nameOf } from "./subject.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
@@ -74,9 +75,11 @@ export function createPromotion(model) {
     action: t("create.action"),
     doubts: async (values) => {
       const promotion = promotionOf(values);
-      const { pools, slots } = isRepeated(values) ? await repeated(promotion, values) : { slots: [promotion] };
-      const aboutSku = lacksSku(promotion) ? questionAboutSku() : [];
-      return [...(await questionsAboutNew(slots, pools)), ...zeroRate(promotion), ...aboutSku];
+      const aboutSales = await (isRepeated(values)
+        ? questionsAboutRepeat(promotion, values).catch(blamePools(promotion))
+        : questionsAboutNew([promotion]));
+      const aboutSku = lacksSku(promotion) ? questionAboutSku() : spacedSkus(terms, promotion);
+      return [...aboutSales, ...zeroRate(promotion), ...aboutSku];
     },
     send: async (values) => {
       const promotion = promotionOf(values);
@@ -118,6 +121,16 @@ async function createOne(promotion) {
   return withWarnings(t("create.done", { id }), created);
 }
 
+/** @type {(promotion: NewPromotion, values: Values) => Promise<Question[]>} */
+async function questionsAboutRepeat(promotion, values) {
+  const { pools, slots } = await repeated(promotion, values);
+  const added = await findNew([...pools, ...slots]);
+
+  const newSlots = slots.filter((slot) => added.includes(slot));
+  if (newSlots.length === 0) throw mistake("promotion_id", t("repeat.all_exist"));
+  return [...questionsAboutSlots(newSlots), ...(await questionsAboutNew(slots, pools))];
+}
+
 /** @type {(promotion: NewPromotion, values: Values) => Promise<string>} */
 async function createRepeated(promotion, values) {
   const { pools, slots } = await repeated(promotion, values);
@@ -141,6 +154,15 @@ function editedSkus(terms, { sku_ids: text }) {
   if (skus.some((sku) => /^\d(\.\d+)?e\+\d+$/i.test(sku))) throw mistake("sku_ids", t("cell.mangled_number"));
   return skus;
 }
+
+/**
+ * A SKU may contain a space, but more often the space was meant to separate two.
+ * @type {(before: Terms, after: Terms) => string[]}
+ */
+const spacedSkus = (before, { sku_ids = [] }) =>
+  sku_ids
+    .filter((sku) => /\s/.test(sku) && !before.sku_ids?.includes(sku))
+    .map((sku) => t("question.spaced_sku", { sku }));
 
 /**
  * The end or the draw of a duplicate moves with its start, until the user enters another time.
@@ -174,6 +196,7 @@ export function changePromotion(promotion) {
 
   const dialog = openDialog({
     title: t("change.title", { id }),
+    about: [nameOf(promotion)],
     fields: [
       titleField(promotion),
       skuField(promotion),
@@ -190,7 +213,7 @@ export function changePromotion(promotion) {
       const { current, changes } = await rebase(promotion, edited);
       const questions = await questionsAboutChanges([current], () => changes);
       const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
-      const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : [];
+      const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : spacedSkus(current, changes);
       const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes)];
       return [...repriced(asInForm(current), changes), ...questions, ...zeroRate(changes), ...aboutBuyers, ...aboutSku];
     },

@@ -29,7 +29,7 @@ import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
 import { loadMembers } from "./pools.js";
 import { loadExchanged, revenueCells } from "./revenue.js";
-import { loadStandings, standingOf } from "./standing.js";
+import { stateOf } from "./standing.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
@@ -42,19 +42,21 @@ export const title = () => t("promotions.title");
  * @param {AbortSignal} signal
  */
 export async function load(place, signal) {
-  const { rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
-  const [members] = await Promise.all([
-    loadMembers(chosenOf(rows), signal),
-    loadExchanged(rows, signal),
-    loadStandings(rows, signal),
-  ]);
-  return { promotions: rows, members, next, readings, asked: place };
+  const { rows, matches = rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
+  const [members] = await Promise.all([loadMembers(chosenOf(matches), signal), loadExchanged(rows, signal)]);
+  return { promotions: rows, matches, members, next, readings, asked: place };
 }
 
 /** @type {(place: Place) => (promotion: Promotion) => boolean} */
 const matching = (place) => (promotion) => promotion.state !== "deleted" || place.state === "deleted";
 
-/** @typedef {{ rows: Promotion[], next: Maybe<string | number>, readings: ReturnType<typeof readPace> }} Found */
+/**
+ * @typedef {object} Found
+ * @property {Promotion[]} rows
+ * @property {Promotion[]} [matches] If they were read, it also has the open promotions of all other pages.
+ * @property {Maybe<string | number>} next
+ * @property {ReturnType<typeof readPace>} readings
+ */
 
 /** @type {Partial<Record<string, typeof findPage>>} */
 const FINDERS = { "": findCurrentFirst, id: findPage };
@@ -78,7 +80,7 @@ async function findCurrentFirst(place, signal) {
     found.push(...(await findPromotions(ended, ({ promotion_id }) => !listed.has(promotion_id), signal)));
   }
   const page = pageOf(found, after);
-  return { ...page, readings: readPace(page.rows) };
+  return { ...page, matches: found, readings: readPace(page.rows) };
 }
 
 /** @type {(place: Place, signal: AbortSignal) => Promise<Found>} */
@@ -86,7 +88,7 @@ async function findSorted(place, signal) {
   const found = await findPromotions({ state: place.state, search: place.search }, matching(place), signal);
   const readings = readPace(found);
   found.sort(place.sort === "activity" ? byActivity : byStart);
-  return { ...pageOf(place.sort === "latest" ? found.reverse() : found, place.after), readings };
+  return { ...pageOf(place.sort === "latest" ? found.reverse() : found, place.after), matches: found, readings };
 }
 
 /**
@@ -101,7 +103,7 @@ async function findPage(place, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export function show({ promotions, members, next, readings, asked }, place) {
+export function show({ promotions, matches, members, next, readings, asked }, place) {
   const figures = [
     t("counter.remaining"),
     t("counter.held"),
@@ -116,7 +118,7 @@ export function show({ promotions, members, next, readings, asked }, place) {
     key: promotion.promotion_id,
     cells: [
       may("change_promotions") ? selectable(promotion, named(promotion)) : named(promotion),
-      badge(standingOf(promotion).state),
+      badge(stateOf(promotion)),
       [stock(promotion), stockNotes(promotion)],
       count(promotion.held),
       ...revenueCells(promotion),
@@ -137,7 +139,7 @@ export function show({ promotions, members, next, readings, asked }, place) {
       ],
     ),
     filters(place, asked !== place),
-    rows.length > 0 && may("change_promotions") && bulkActions(promotions, members),
+    rows.length > 0 && may("change_promotions") && bulkActions(promotions, matches, members),
     rows.length ? table(title(), columns, rows) : paragraph("empty", t(none)),
     pages(place, next),
   ];

@@ -5,18 +5,30 @@ import { api } from "../base/api.js";
 import { element, redraw } from "../base/dom.js";
 import { count, money } from "../base/format.js";
 import { span } from "../base/time.js";
-import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
+import {
+  badge,
+  facts,
+  heading,
+  moment,
+  momentAndHowFar,
+  numbers,
+  paragraph,
+  ROWS,
+  subheading,
+  table,
+  tiles,
+} from "../parts/parts.js";
 import { rateText } from "../parts/rate.js";
 import { loadPicture, loadPoolPictures, picture } from "../picture/picture.js";
 import { sentences, t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
-import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
+import { hasTwoPrices, limit, named, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
-import { startOf } from "./find.js";
-import { isDiscardable } from "./pools.js";
+import { byStart, endOf, isOpen, isUnused, startOf } from "./find.js";
+import { loadFirstMembers } from "./pools.js";
 import { loadExchanged, revenueTiles } from "./revenue.js";
-import { loadStandings, standingOf } from "./standing.js";
+import { reasonsNow, stateOf } from "./standing.js";
 
 /** How many records of the history are searched for the latest change of the price. */
 const PRICE_SEARCH_ENTRIES = 100;
@@ -36,19 +48,18 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  const [pools, hasOriginalPrice, mayDiscard] = await Promise.all([
+  const [pools, hasOriginalPrice, members] = await Promise.all([
     timeline && loadPoolPictures(promotion, place, signal),
     may("change_promotions") && findOriginalPrice(promotion, signal),
-    may("change_promotions") && isDiscardable(promotion, signal),
+    loadFirstMembers(promotion, signal),
     loadExchanged([promotion], signal),
-    loadStandings([promotion], signal),
   ]);
 
   // A merchandiser may read the changes of the promotion, but not those of its orders.
   const filter = { promotion_id: id, action: may("read_audit") ? null : "promotion" };
   const audit =
     (may("read_audit") || may("change_promotions")) && (await loadAudit(filter, promotion.version, place, signal));
-  return { promotion: { ...promotion, hasOriginalPrice }, mayDiscard, timeline, pools: pools || [], audit };
+  return { promotion: { ...promotion, hasOriginalPrice }, members, timeline, pools: pools || [], audit };
 }
 
 /**
@@ -73,9 +84,9 @@ async function findOriginalPrice({ promotion_id, price, version }, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ promotion, mayDiscard, timeline, pools, audit }, place) => [
-  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion, mayDiscard)),
-  standing(promotion),
+export const show = ({ promotion, members, timeline, pools, audit }, place) => [
+  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion, mayDiscard(promotion, members))),
+  standing(promotion, Boolean(members?.length)),
   tiles([
     [t("counter.remaining"), stock(promotion)],
     ...fairTiles(promotion),
@@ -84,6 +95,7 @@ export const show = ({ promotion, mayDiscard, timeline, pools, audit }, place) =
     ...revenueTiles([promotion]),
     saleTime(promotion),
   ]),
+  members && members.length > 0 && memberTable(members),
   timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"], { promotion, pools }),
   subheading(t("terms.terms")),
   terms(promotion),
@@ -91,21 +103,57 @@ export const show = ({ promotion, mayDiscard, timeline, pools, audit }, place) =
   audit && auditTrail(audit, place, { currency: promotion.price?.currency }),
 ];
 
-/** @param {Promotion} promotion */
-function standing(promotion) {
-  const { state, reasons } = standingOf(promotion);
+/** @type {(promotion: Promotion, members: Promotion[] | null) => boolean} */
+const mayDiscard = (promotion, members) => may("change_promotions") && isUnused(promotion) && members?.length === 0;
+
+/** @type {(promotion: Promotion, isPool: boolean) => Child} */
+function standing(promotion, isPool) {
+  const state = stateOf(promotion);
+  const reasons = reasonsNow(promotion);
+
   return [
     paragraph("lead", badge(state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
     reasons.length > 0 && paragraph(state === "blocked" ? "notice trouble" : "note", sentences(...reasons)),
+    isPool && paragraph("note", t("members.about")),
+  ];
+}
+
+/** @param {Promotion[]} members */
+function memberTable(members) {
+  const figures = [t("counter.remaining"), t("counter.held"), t("counter.confirmed")].map(numbers);
+  const columns = [t("word.promotion"), t("word.state"), ...figures, t("terms.starts")];
+
+  const rows = members
+    .slice(0, ROWS)
+    .sort(byStart)
+    .map((member) => ({
+      key: member.promotion_id,
+      cells: [
+        named(member),
+        badge(stateOf(member)),
+        stock(member),
+        count(member.held),
+        count(member.confirmed),
+        momentAndHowFar(startOf(member)),
+      ],
+    }));
+
+  return [
+    subheading(t("members.title")),
+    table(t("members.title"), columns, rows),
+    members.length > ROWS && paragraph("note", t("members.more", { count: ROWS })),
   ];
 }
 
 /** @param {Promotion} promotion */
 function terms(promotion) {
-  const { limits, price, rate, ends_at } = promotion;
+  const { limits, price, rate, called_off_at } = promotion;
+  const end = endOf(promotion);
+
   return facts([
     [t("terms.starts"), momentAndHowFar(startOf(promotion))],
-    [t("terms.ends"), ends_at ? momentAndHowFar(ends_at) : t("word.never")],
+    [t("terms.ends"), end ? momentAndHowFar(end) : isOpen(promotion) && t("word.never")],
+    [t("state.called_off"), called_off_at && moment(called_off_at)],
     [t("field.payment_timeout"), span(promotion.payment_timeout_ms)],
     [t("field.channels"), promotion.channels.map((name) => textIfKnown(`channel.${name}`) ?? name).join(", ")],
     [t("field.per_pin"), limit(limits.per_pin)],

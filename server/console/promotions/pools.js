@@ -1,9 +1,10 @@
 // Finds the members of pools. A promotion does not show whether it has any, so the node is asked.
 
+import { ROWS } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { findPromotions, isOpen, isUnused, readByIds } from "./find.js";
 
-/** How long a page waits for members. It needs them only for its Discard button, and offers none without them. */
+/** How long a page waits for members. Without them, it lists none and offers no Discard button. */
 const PAGE_WAIT_MS = 1000;
 
 /** @typedef {{ promotion_id: string, pools?: string[] }} Candidate */
@@ -28,17 +29,14 @@ export async function findMembers(promotions, signal) {
 const withPageDeadline = (signal) => AbortSignal.any([signal, AbortSignal.timeout(PAGE_WAIT_MS)]);
 
 /**
- * Whether a promotion is known to have neither orders nor members.
- * @type {(promotion: Promotion, signal: AbortSignal) => Promise<boolean>}
+ * The first members of a promotion, for its page. Null if they cannot be read.
+ * @type {(promotion: Promotion, signal: AbortSignal) => Promise<Promotion[] | null>}
  */
-export async function isDiscardable(promotion, signal) {
-  if (!isUnused(promotion)) return false;
-  if (!mayBePool(promotion)) return true;
+export async function loadFirstMembers(promotion, signal) {
+  if (!mayBePool(promotion)) return [];
 
-  return findPromotions({ pools: [promotion.promotion_id], enough: 1 }, () => true, withPageDeadline(signal)).then(
-    (members) => members.length === 0,
-    () => false,
-  );
+  const filter = { pools: [promotion.promotion_id], enough: ROWS + 1 };
+  return findPromotions(filter, () => true, withPageDeadline(signal)).catch(() => null);
 }
 
 /**

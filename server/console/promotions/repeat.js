@@ -3,7 +3,8 @@
 // Invariant: the days, slots and IDs are those of a spreadsheet row, because the node reads them as one.
 
 import { api, Problem } from "../base/api.js";
-import { clockOf, DAY_MS, dateOf, now, time, ZONE } from "../base/time.js";
+import { clockOf, DAY_MS, dateOf, now, span, time, ZONE } from "../base/time.js";
+import { strong } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { isOpen, readPromotions } from "./find.js";
@@ -72,7 +73,34 @@ export async function repeated(promotion, values) {
     return is_pool ? { ...own, title } : { ...promotion, ...own, pools };
   });
 
-  return { pools: all.filter((_, at) => rows[at].is_pool), slots: all.filter((_, at) => !rows[at].is_pool) };
+  const slots = all.filter((_, at) => !rows[at].is_pool);
+
+  // The slots replace the entered end, so its later days would be left out.
+  const hasLaterEnd = ends_at && slots.every((slot) => dateOf(slot.ends_at ?? ends_at) < dateOf(ends_at));
+  if (hasLaterEnd && !values.repeat_until)
+    throw mistake("repeat_until", t("repeat.needs_until", { date: dateOf(ends_at) }));
+
+  return { pools: all.filter((_, at) => rows[at].is_pool), slots };
+}
+
+/** @param {NewPromotion} slot */
+const isOvernight = ({ starts_at, ends_at }) =>
+  starts_at && ends_at && dateOf(Date.parse(ends_at) - 1) > dateOf(starts_at);
+
+/**
+ * How many sales a repeat creates, and when. One wrong month makes hundreds of them.
+ * @type {(slots: NewPromotion[]) => Question[]}
+ */
+export function questionsAboutSlots(slots) {
+  const starts = slots.map(({ starts_at }) => time(starts_at)).sort();
+  const ends = slots.map(({ ends_at }) => time(ends_at)).sort();
+  const size = t("repeat.size", { count: slots.length, from: starts[0], to: ends.at(-1) });
+
+  const night = slots.find(isOvernight);
+  if (!night) return [strong(size)];
+
+  const [from, to] = [night.starts_at, night.ends_at].map((at) => Date.parse(at ?? ""));
+  return [strong(size), strong(t("repeat.overnight", { from: clockOf(from), to: clockOf(to), span: span(to - from) }))];
 }
 
 /** @param {Schemas["SheetProblem"]} problem */
@@ -85,13 +113,26 @@ const problemOf = ({ code, heading, detail }) =>
       );
 
 /**
+ * Those of the promotions that do not exist yet. Throws if a dry run refuses one.
+ * @param {NewPromotion[]} promotions
+ */
+export async function findNew(promotions) {
+  const checked = await importAll(promotions, true);
+  const { existing = [], added = [] } = Object.groupBy(promotions, ({ promotion_id }) =>
+    checked.get(promotion_id) === "exists" ? "existing" : "added",
+  );
+
+  await checkExisting(existing);
+  return added;
+}
+
+/**
  * Creates the promotions in order, unless a dry run refuses one. It is safe to repeat this. Returns the IDs
  * of those that are new.
  * @param {NewPromotion[]} promotions
  */
 export async function createAll(promotions) {
-  const checked = await importAll(promotions, true);
-  await checkExisting(promotions.filter(({ promotion_id }) => checked.get(promotion_id) === "exists"));
+  await findNew(promotions);
 
   const outcomes = await importAll(promotions, false);
   return new Set([...outcomes].flatMap(([id, outcome]) => (outcome === "created" ? id : [])));

@@ -7,7 +7,7 @@ import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, money, sum } from "../base/format.js";
 import { small } from "../parts/parts.js";
-import { t } from "../texts/language.js";
+import { sentences, t } from "../texts/language.js";
 
 /** The most timelines that one round reads, so that a long list does not keep the nodes busy. */
 const TIMELINES_AT_ONCE = 10;
@@ -97,6 +97,13 @@ function paymentRate(promotions) {
   return granted ? `${Math.floor((100 * units(promotions, ({ confirmed }) => confirmed)) / granted)}%` : "–";
 }
 
+/** @param {Promotion[]} promotions */
+const aboutPaymentRate = (promotions) =>
+  sentences(
+    t("counter.payment_rate_means"),
+    promotions.some(({ returned }) => returned > 0) && t("counter.payment_rate_twice"),
+  );
+
 /**
  * Two cells of a table row: the paid units with the payment rate, and the revenue.
  * @type {(promotion: Promotion) => Child[]}
@@ -109,5 +116,5 @@ export const revenueCells = (promotion) => [
 /** @type {(promotions: Promotion[]) => [name: string, value: string, note: string][]} */
 export const revenueTiles = (promotions) => [
   [t("counter.revenue"), net(promotions), paidAndRefunded(promotions)],
-  [t("counter.payment_rate"), paymentRate(promotions), t("counter.payment_rate_means")],
+  [t("counter.payment_rate"), paymentRate(promotions), aboutPaymentRate(promotions)],
 ];

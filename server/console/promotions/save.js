@@ -3,11 +3,12 @@
 // Invariant: a field that the form has not changed keeps its value. If somebody else has changed one
 // of the same fields meanwhile, nothing is saved.
 
-import { api, Problem } from "../base/api.js";
+import { Problem } from "../base/api.js";
 import { objection } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { changeText } from "./audit.js";
 import { hasTwoPrices } from "./cells.js";
+import { readSame } from "./subject.js";
 
 /** @type {(value: unknown) => value is object} */
 const isObject = (value) => value instanceof Object && !Array.isArray(value);
@@ -57,7 +58,7 @@ export const asInForm = ({ price, hasOriginalPrice, ...others }) => ({
 
 /** @type {(opened: Editable) => Promise<Editable>} */
 async function readAgain(opened) {
-  const current = await api.promotion(opened.promotion_id);
+  const current = await readSame(opened);
   const { price } = current;
   const keepsOriginal = opened.hasOriginalPrice && price?.original_cents === opened.price?.original_cents;
   return { ...current, hasOriginalPrice: Boolean(price && (hasTwoPrices(price) || keepsOriginal)) };

@@ -164,8 +164,6 @@ function goodRow(row) {
   const changes = row.changes?.map((change) => element("div", {}, changeText(change, currency, { oldCurrency })));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
-  // An older node does not report the terms that the file has no column for.
-  const isKept = (/** @type {unknown} */ term) => term === undefined && !isNew && row.outcome !== "created";
 
   const cells = [
     [
@@ -186,9 +184,9 @@ function goodRow(row) {
     ],
     marked("quantity", count(quantity)),
     marked("price", prices(terms)),
-    !isKept(limits?.per_pin) && !row.is_pool && marked("limits", [limit(limits?.per_pin), otherLimits(limits)]),
-    !isKept(starts_at) && marked("starts_at", starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
-    !isKept(ends_at) && marked("ends_at", ends_at ? moment(ends_at) : t("word.never")),
+    !row.is_pool && marked("limits", [limit(limits?.per_pin), otherLimits(limits)]),
+    marked("starts_at", starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
+    marked("ends_at", ends_at ? moment(ends_at) : t("word.never")),
   ];
   return { cells };
 }

@@ -1,98 +1,69 @@
-// Whether anyone can buy from a promotion, and why not. Its `state` does not tell: its pools, a
-// pending draw and a rate limit also refuse grabs.
+// Whether anyone can buy from a promotion, and why not, in words.
 //
-// Invariant: a promotion is shown as on sale only if a new buyer can get a unit.
+// Invariant: the node decides that. This file only reads a promotion's `obstacles`.
 
-import { currentToken } from "../base/access.js";
-import { now, time } from "../base/time.js";
-import { stopsSales } from "../parts/rate.js";
-import { t } from "../texts/language.js";
-import { hasPendingDraw, isOpen, readPromotions } from "./find.js";
+import { time } from "../base/time.js";
+import { t, textIfKnown } from "../texts/language.js";
+import { isOpen } from "./find.js";
 
-/** @type {Map<string, Promotion>} The pools of the promotions on the screen, by ID. */
-let pools = new Map();
+/** @typedef {NonNullable<Promotion["obstacles"]>[number]} Obstacle */
+
+/** @type {(obstacle: Obstacle, promotion: Promotion) => string} */
+function obstacleText({ code, pool, until, kept }, promotion) {
+  const { called_off_at, rate } = promotion;
+  if (kept) return pool ? t("standing.pool_kept", { pool }) : t("standing.kept", promotion.kept);
+  if (code === "ended" && !pool && called_off_at) return t("standing.called_off", { time: time(called_off_at) });
+  if (code === "rate_limited" && rate?.attempts === undefined) return t("standing.default_rate");
+
+  const key = pool ? `standing.pool_${code}` : `standing.${code}`;
+  return textIfKnown(key, { pool, time: time(until) }) ?? t("standing.other", { code });
+}
 
 /**
- * Reads what `standingOf` needs for these promotions.
- * @type {(promotions: Promotion[], signal: AbortSignal) => Promise<void>}
+ * The obstacles that `matter`, as sentences. A pool that opens before the promotion starts is left out.
+ * @type {(promotion: Promotion, matters: (obstacle: Obstacle) => boolean) => string[]}
  */
-export async function loadStandings(promotions, signal) {
-  const ids = promotions.flatMap((promotion) => promotion.pools ?? []);
-  pools = await readPromotions(ids, signal);
+export function reasonsOf(promotion, matters) {
+  const { obstacles = [] } = promotion;
+  const start = obstacles.find(({ code, pool }) => code === "not_started" && !pool)?.until;
+
+  return obstacles
+    .filter(({ pool, until }) => !(pool && until && start && until <= start))
+    .filter(matters)
+    .map((obstacle) => obstacleText(obstacle, promotion));
 }
 
 /**
- * Why a pool refuses the grabs of a member, once that has started.
- * @type {(member: Promotion, id: string) => string | undefined}
+ * The state to show. The API's `active` only says that the promotion itself is open and has units.
+ * @type {(promotion: Promotion) => string}
  */
-function poolObstacle(member, id) {
-  const pool = pools.get(id);
-  if (!pool) return t("pool.deleted", { pool: id });
+export function stateOf({ state, called_off_at, obstacles = [] }) {
+  if (called_off_at) return "called_off";
+  if (state !== "active" && state !== "sold_out") return state;
 
-  const { state, starts_at, draw, channels } = pool;
-  if (state === "deleted" || state === "stopped") return t(`pool.${state}`, { pool: id });
-  if (state === "ended") return t("standing.pool_ended", { pool: id });
-  if (!channels.some((name) => member.channels.includes(name))) return t("standing.pool_channels", { pool: id });
-
-  /** @param {Maybe<string>} at */
-  const isLater = (at) => member.state !== "scheduled" || String(at) > String(member.starts_at);
-  if (state === "scheduled" && isLater(starts_at)) return t("standing.pool_later", { pool: id, time: time(starts_at) });
-  if (hasPendingDraw(pool) && isLater(draw?.at)) return t("standing.pool_draw", { pool: id, time: time(draw?.at) });
-}
-
-/** @param {Promotion} promotion */
-function rateObstacle(promotion) {
-  if (stopsSales(promotion)) return t("standing.rate");
-  if (promotion.rate?.attempts === undefined && currentToken()?.default_rate_is_zero) return t("standing.default_rate");
+  /** @param {Obstacle} obstacle */
+  const isOwnDraw = ({ code, pool }) => code === "draw_pending" && !pool;
+  if (obstacles.some((one) => one.code !== "sold_out" && !isOwnDraw(one))) return "blocked";
+  if (obstacles.some(isOwnDraw)) return "draw_pending";
+  return obstacles.length > 0 ? "sold_out" : state;
 }
 
 /**
- * Why nobody can buy, although the promotion is not stopped and has not ended.
+ * Why a new buyer cannot buy now. Of a sale that is over, nothing else needs to be said.
  * @param {Promotion} promotion
  */
-const obstacles = (promotion) =>
-  [...(promotion.pools ?? []).map((id) => poolObstacle(promotion, id)), rateObstacle(promotion)].flatMap(
-    (text) => text ?? [],
-  );
-
-/** @param {Promotion} promotion */
-function soldOutText({ remaining, pools: ids = [] }) {
-  const pool = remaining > 0 && ids.find((id) => pools.get(id)?.remaining === 0);
-  return pool ? t("standing.pool_sold_out", { pool }) : t("standing.sold_out");
-}
+export const reasonsNow = (promotion) =>
+  reasonsOf(promotion, ({ code, pool }) => isOpen(promotion) || (code === promotion.state && !pool));
 
 /**
- * The state to show, and the reasons why a new buyer cannot buy now.
- * @type {(promotion: Promotion) => { state: string, reasons: string[] }}
+ * Why nobody could buy even after a resume, which lifts `stopped`, or a reopening, which lifts `ended`.
+ * @type {(promotion: Promotion, lifted: "stopped" | "ended") => string[]}
  */
-export function standingOf(promotion) {
-  const { state, starts_at, draw, available, kept } = promotion;
-  if (!isOpen(promotion)) return { state, reasons: [t(state === "ended" ? "standing.ended" : "standing.deleted")] };
-
-  const found = obstacles(promotion);
-  if (state === "stopped") return { state, reasons: [t("standing.stopped"), ...found] };
-  if (state === "scheduled") return { state, reasons: [t("standing.scheduled", { time: time(starts_at) }), ...found] };
-  if (found.length > 0) return { state: "blocked", reasons: found };
-
-  if (hasPendingDraw(promotion))
-    return { state: "draw_pending", reasons: [t("standing.draw", { time: time(draw?.at) })] };
-  if (state === "sold_out") return { state, reasons: [soldOutText(promotion)] };
-  if (kept && kept.units >= available) return { state: "sold_out", reasons: [t("standing.kept", kept)] };
-  return { state, reasons: [] };
-}
+export const reasonsWithout = (promotion, lifted) =>
+  reasonsOf(promotion, ({ code, pool }) => code !== lifted || !!pool);
 
 /**
  * The node counts units as available even if a pool or a rate limit refuses every grab.
  * @param {Promotion} promotion
  */
-export const availableOf = (promotion) => (standingOf(promotion).state === "blocked" ? 0 : promotion.available);
-
-/**
- * Why nobody could buy even if the promotion were resumed or reopened now.
- * @param {Promotion} promotion
- */
-export function reasonsOnceOpen(promotion) {
-  const isToCome = Date.parse(promotion.starts_at ?? "") > now();
-  const state = isToCome ? "scheduled" : promotion.available > 0 ? "active" : "sold_out";
-  return standingOf({ ...promotion, state }).reasons;
-}
+export const availableOf = (promotion) => (stateOf(promotion) === "blocked" ? 0 : promotion.available);

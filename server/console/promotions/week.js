@@ -7,7 +7,7 @@ import { link, small, stateName } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { flags } from "./cells.js";
 import { startOf } from "./find.js";
-import { standingOf } from "./standing.js";
+import { stateOf } from "./standing.js";
 
 /** The most sales in one cell. The list of the day has all of them. */
 const SALES_MAX = 4;
@@ -75,7 +75,7 @@ function cell(sales, doubts, date) {
   const doubtsOf = (sale) => doubts.get(sale.promotion_id) ?? [];
   const shown = sales.toSorted((one, other) => doubtsOf(other).length - doubtsOf(one).length).slice(0, SALES_MAX);
   const cards = shown.map((sale) => {
-    const { state } = standingOf(sale);
+    const state = stateOf(sale);
     return element(
       "div",
       { class: `sale ${state}` },

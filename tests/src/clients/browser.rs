@@ -125,9 +125,23 @@ impl Browser {
         self.visit(&format!("http://{}/console#{view}", node.http_address()))
     }
 
+    /// Opens a view on a node that uses TLS. The browser does not know the test's CA, so it stops
+    /// checking certificates.
+    pub fn open_over_tls(&self, node: &Node, view: &str) -> &Self {
+        self.call("Security.setIgnoreCertificateErrors", &json!({"ignore": true}));
+        self.visit(&format!("https://{}/console#{view}", node.http_address()))
+    }
+
     /// Opens any page.
     pub fn visit(&self, url: &str) -> &Self {
         self.call("Page.navigate", &json!({"url": url}));
+        self
+    }
+
+    /// Makes the requests fail whose URL matches a pattern, such as `*/main.js`.
+    pub fn block(&self, pattern: &str) -> &Self {
+        self.call("Network.enable", &json!({}));
+        self.call("Network.setBlockedURLs", &json!({"urls": [pattern]}));
         self
     }
 

@@ -383,6 +383,11 @@ impl Node {
         self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     }
 
+    /// Adds an environment variable from the next start on.
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Uses another peer port from the next start on.
     pub fn change_peer_port(&mut self) {
         self.peer = free_port();

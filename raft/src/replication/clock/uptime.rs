@@ -49,6 +49,8 @@ pub struct ExpiryHold {
     pub until: UnixMs,
     /// Whether an operator has set it. Otherwise it follows an outage.
     pub is_manual: bool,
+    /// When the hold after an outage ends, if one is running. An operator's hold may outlast it.
+    pub outage_until: Option<UnixMs>,
 }
 
 /// What the leader knows at the start of a batch.
@@ -133,7 +135,9 @@ impl Uptime {
         let automatic = self.lock().held_until().min(latest);
         let manual = policy.held_until.filter(|until| *until >= automatic);
         let until = manual.unwrap_or(automatic);
-        (until > now).then_some(ExpiryHold { until, is_manual: manual.is_some() })
+
+        let outage_until = (automatic > now).then_some(automatic);
+        (until > now).then_some(ExpiryHold { until, is_manual: manual.is_some(), outage_until })
     }
 
     /// Keeps the file in `dir` up to date until the task is dropped.

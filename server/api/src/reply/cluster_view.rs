@@ -30,6 +30,9 @@ pub struct ClusterView {
     pub primary: Option<PrimaryView>,
     /// The responding node.
     pub told_by: u64,
+    /// The responding node's `http_address`, with `https://` if it uses TLS and `http://` otherwise.
+    #[serde(default)]
+    pub url: String,
     pub nodes: Vec<NodeView>,
     /// The numbers of removed nodes. A number that has been reused is not listed.
     pub removed: Vec<u64>,
@@ -150,6 +153,9 @@ pub struct ExpiryHoldView {
     pub until: Time,
     /// `operator` or `outage`.
     pub reason: String,
+    /// When the hold after an outage ends, if one is running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage_until: Option<Time>,
 }
 
 /// A sink or an archiver that has reported to a node.

@@ -1,5 +1,6 @@
 //! HTTP while the node waits for its cluster. `/livez` succeeds, so that an orchestrator does not
-//! restart the node, and every other request fails with 503.
+//! restart the node. The console's files are served too, so that it can say what is wrong. Every
+//! other request fails with 503.
 //!
 //! Invariant: only clients that may read `/v1/cluster` see why the node is waiting, because the
 //! reason contains peer addresses. Only `/readyz`, `/v1/cluster` and its checks return the reason.
@@ -15,16 +16,18 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use qiang_api::Problem;
 use qiang_api::reply::response::Reply;
+use qiang_api::request::route::ConsoleRoute;
 use qiang_raft::WaitingNode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::routes::console;
 use super::routes::health::livez;
 use crate::auth::{Auth, Caller, Permission, TokenCache};
 
-/// Maximum open connections. Only probes are expected, and further clients wait in the backlog.
+/// Maximum open connections. Few clients are expected, and further ones wait in the backlog.
 const CONNECTIONS_MAX: usize = 256;
 
 /// The time for one connection, which carries one request.
@@ -81,13 +84,18 @@ async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &Waiti
 
 impl WaitingView {
     fn reply<B>(&self, request: &Request<B>) -> Reply {
-        match request.uri().path() {
+        let path = request.uri().path();
+        if let Some(route) = ConsoleRoute::of(path) {
+            return console::dispatch(route);
+        }
+
+        match path {
             "/livez" => livez(),
             "/readyz" => Problem::not_ready(self.detail(request), Vec::new()).into_reply(),
             "/v1/cluster" | "/v1/cluster/checks" => {
                 Problem::unavailable_because(self.detail(request)).into_reply()
             }
-            _ => Problem::unavailable_because(NO_CLUSTER).into_reply(),
+            _ => Problem::unavailable_because(without_reason()).into_reply(),
         }
     }
 
@@ -103,9 +111,13 @@ impl WaitingView {
         if checked.is_ok() && identity.may(Permission::ReadCluster) {
             format!("{NO_CLUSTER}: {}", self.reason)
         } else {
-            format!("{NO_CLUSTER}; its log gives the reason")
+            without_reason()
         }
     }
+}
+
+fn without_reason() -> String {
+    format!("{NO_CLUSTER}; its log gives the reason")
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ fn confirmation_text(view: &ClusterView, step: Step) -> String {
         .other_generations
         .iter()
         .filter(|other| has_lost && other.standing != StandingView::Lost)
-        .map(loss_of)
+        .map(|other| loss_of(other, view))
         .collect();
     if view.replacement.is_some() && step != Step::Win {
         lines.push(REPLACED_LOSE.to_owned());
@@ -150,7 +150,10 @@ fn confirmation_text(view: &ClusterView, step: Step) -> String {
     format!("{}\nThis generation stores {orders} orders. {}", lines.join("\n"), step.question())
 }
 
-fn loss_of(other: &OtherGenerationView) -> String {
+fn loss_of(other: &OtherGenerationView, view: &ClusterView) -> String {
+    // The other side comes from the same cluster, so it uses TLS if this one does.
+    let scheme = if view.url.starts_with("https://") { "https://" } else { "" };
+
     let generation = &other.generation;
     let sales = match generation.began_at {
         _ if !generation.has_changes => "It had not begun to sell".to_owned(),
@@ -161,7 +164,7 @@ fn loss_of(other: &OtherGenerationView) -> String {
     format!(
         "This stops {}. {sales}, and stored {} orders at the last contact. Every change that it \
          has accepted since the two parted is discarded, and those units are sold again. Save the \
-         changes first, with `qiang flows export --server {}`.",
+         changes first, with `qiang flows export --server {scheme}{}`.",
         name_of(other),
         generation.orders,
         printable(&other.http_address)

@@ -261,9 +261,21 @@ fn the_console_says_that_the_cluster_waits() {
     };
     let node = restored(&mut source(), "--replace", Node::builder());
     page.open(&node, "promotions").sees("Recover the paid orders first");
+    page.sees("A Blocked");
+    page.press("Orders").until("front.querySelector('tbody a').click(); return true");
+    page.sees("Orders cannot be changed here").does_not_see("Refund").does_not_see("Confirm");
 
     take_over(&node);
-    page.reload().sees("On sale").does_not_see("Recover the paid orders first");
+    page.press("Promotions")
+        .reload()
+        .sees("A On sale")
+        .does_not_see("Recover the paid orders first");
+
+    // The automatic hold that follows continues when an operator's hold ends.
+    page.press("Configuration").sees("after an outage, so that").press("Hold expiry");
+    page.press("Hold expiry").sees("Unpaid orders keep their stock").press("End the hold");
+    page.sees("No order expires yet").does_not_see("expire at once").press("End the hold");
+    page.sees("after an outage, so that");
 }
 
 #[test]

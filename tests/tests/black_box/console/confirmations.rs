@@ -49,11 +49,11 @@ fn an_edit_shows_its_amounts(page: &Browser, node: &Node) {
     buy(node, "o-2", 2);
     page.open(node, "orders?order=o-2").sees("Customer ID o-2").press("Edit");
     page.fill("seat", "12").press("Save").sees("10 more units will be marked as paid");
-    page.sees("Collect CN¥100.00 from the customer").press(CONFIRMATION);
+    page.sees("will cost CN¥100.00 more").press(CONFIRMATION);
 
     let cheaper = json!({"price": {"promotion_cents": 900}});
     node.promotion_by_id("seat").merge(&cheaper).expect(200);
-    page.press("Save").sees("Collect CN¥90.00 from the customer");
+    page.press("Save").sees("will cost CN¥90.00 more");
 
     page.fill("seat", "1").press("Save").sees("Amount to refund: CN¥10.00");
     page.press(CONFIRMATION).press("Save").sees("o-2 saved. Amount refunded: CN¥10.00");
@@ -68,7 +68,8 @@ fn a_pool_names_its_members_and_their_entries(page: &Browser, node: &Node) {
     assert_eq!(node.grab("o-3", "cy").of("box", 1).waits(), None);
 
     page.open(node, "promotion?id=hall").press("Delete");
-    page.sees("1 entry in the draw will be cancelled").sees("its 2 members any more: box seat");
+    page.sees("1 entry in the draw will be cancelled").sees("its 2 members any more: box · Starts");
+    page.sees("seat · Starts");
     page.press("Close").press("Stop").sees("This is a stock pool");
 
     page.back().until("return !document.querySelector('dialog')");

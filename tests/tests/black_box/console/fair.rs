@@ -110,6 +110,8 @@ fn support_moves_and_shrinks_an_entry(page: &Browser, node: &Node) {
     page.sees("Joined Actions o-5 1 ed 3").sees("o-4 2 di 1");
     page.press("Reduce quantity").fill("Quantity", "2").press("Save");
     page.sees("Joined Actions o-5 1 ed 2");
+
+    page.press("o-5").sees("Moved to the front o-5").does_not_see("None →");
 }
 
 fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
@@ -127,7 +129,8 @@ fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
         .press("Swap at the price paid")
         .press("Save");
     page.sees("Add exactly as many units as you remove");
-    page.fill("Shirt S (small)", "0").press("Save").sees("large 1 CN¥30.00");
+    page.fill("Shirt S (small)", "0").press("Save").press("I have reviewed these warnings");
+    page.press("Save").sees("large 1 CN¥30.00");
 
     // A colleague exchanges the same unit while the form is open.
     node.promotion("huge").price(9000, 7000).create();

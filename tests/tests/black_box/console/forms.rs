@@ -62,7 +62,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.press(CONFIRMATION)
         .fill("Starts", "2020-11-11T00:00")
         .press("Create")
-        .sees("The start date, 2020-11-11 00:00:00, was");
+        .sees("The start date, 2020-11-11 00:00:00, has passed");
     node.promotion_by_id("tea").response().refused(404, "promotion_not_found");
 
     // The node's import rules apply to the form too.
@@ -147,8 +147,10 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
         .fill("Customer ID", "+8613800138000")
         .press("Search");
     page.press(ORDER).press("Edit").fill("红色/XL", "1").press("Restock removed items");
-    page.fill("Customer ID", "bob").press("Save").sees("exceeds the limit per customer");
-    page.fill("Customer ID", "李雷").press("Save").sees("Customer ID 李雷");
+    let transfer =
+        |pin| page.fill("Customer ID", pin).press("Save").press(CONFIRMATION).press("Save");
+    transfer("bob").sees("exceeds the limit per customer");
+    transfer("李雷").sees("Customer ID 李雷");
     assert_eq!((sale.number("added"), sale.remaining()), (-2, 4));
 
     page.press("红色/XL").press("Adjust stock").fill("Adjust by", "5");

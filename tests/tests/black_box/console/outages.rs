@@ -1,10 +1,14 @@
 //! What the console shows while nodes fail.
 
+use std::process::Command;
 use std::time::Duration;
 
-use qiang_tests::{Browser, Cluster, Node, NodeBuilder, wait_until};
+use qiang_tests::{Browser, Cluster, Node, NodeBuilder, TestCa, binary, run, wait_until};
 
 const READS_FAIL_WITHIN: Duration = Duration::from_secs(30);
+
+/// A script for the command that the page prints.
+const COMMAND: &str = "return front.querySelector('pre').innerText";
 
 /// A node serves reads for a moment after it has lost its quorum. A page that is loaded in that
 /// moment keeps showing its data.
@@ -48,12 +52,61 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
         .sees("Node 3, 4: Not serving")
         .does_not_see("Load shedding");
 
-    let command = page.until("return front.querySelector('pre').innerText");
-    let survivor = cluster.node(3);
-    assert_eq!(command, format!("qiang raft recover --dc b --server {}", survivor.http_address()));
-    survivor.cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
+    let address = cluster.node(3).http_address();
+    assert_eq!(page.until(COMMAND), format!("qiang raft recover --dc b --server http://{address}"));
+
+    let authority = TestCa::new();
+    the_printed_recovery_works_with_tls(&page, cluster.node_mut(3), &authority);
+    a_replaced_node_says_so(&page, cluster.node_mut(1));
+}
+
+fn the_printed_recovery_works_with_tls(page: &Browser, survivor: &mut Node, authority: &TestCa) {
+    survivor.kill();
+    survivor.set_env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"));
+    survivor.set_env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"));
+    survivor.launch(false);
+
+    let server = format!("https://{}", survivor.http_address());
+    let ca = authority.file("authority.pem");
+    wait_until(READS_FAIL_WITHIN, "the node serves over TLS", || {
+        survivor.cli(&["config", "get", "--server", &server, "--ca", &ca]).if_ok()
+    });
+
+    let printed = page.open_over_tls(survivor, "cluster").until(COMMAND);
+    let arguments = printed.strip_prefix("qiang ").expect("a command").split(' ');
+    run(Command::new(binary()).args(arguments).arg("--yes").env("QIANG_CA", ca)).ok();
+
     page.press("Promotions").sees("phone On sale");
     page.press("Cluster").sees("Node 3").sees("No redundancy left");
+}
+
+fn a_replaced_node_says_so(page: &Browser, replaced: &mut Node) {
+    replaced.launch(false);
+    wait_until_reads_fail(replaced);
+
+    for view in ["promotions", "cluster"] {
+        page.open(replaced, view).reload().sees("This node was replaced");
+        page.does_not_see("No quorum is reachable").does_not_see("Restore ");
+        page.does_not_see("until the cluster has a quorum");
+    }
+}
+
+#[test]
+fn a_console_that_cannot_work_says_why() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let mut node = Node::builder().prepare();
+    let own_address = node.peer_address();
+    node.set_flags(&["--peers", &own_address, "--expect", "2"]);
+    node.launch(false);
+    wait_until_reads_fail(&node);
+
+    page.open(&node, "promotions").sees("this node has no cluster yet");
+    page.does_not_see("The console has not started");
+
+    // A file of another version lacks what this one imports, so no script runs.
+    page.block("*/frame.js").reload().sees("open the console at one node's own address");
 }
 
 #[test]
@@ -164,6 +217,11 @@ fn an_operator_holds_expiry_and_ends_the_hold() {
         .press("Hold expiry")
         .sees("Expiry is held until");
     assert_eq!(node.wait_for_expiry_hold()["reason"], "operator");
+
+    page.press("Roll back").sees("nothing to roll back").sees("A rollback keeps the hold");
+    page.until("return !find('button', 'Roll back')");
+    page.press("Close");
+
     page.press("End the hold")
         .sees("All overdue orders expire at once")
         .press("End the hold")

@@ -27,9 +27,13 @@ fn a_repeat_counts_only_new_slots(page: &Browser, node: &Node) {
         page.open(node, "promotion?id=tea").press("Duplicate").fill("Promotion ID", "t");
         page.fill("Every day until", day).press("Create")
     };
+    let confirm =
+        |size: &str| page.sees(size).press("I have reviewed these warnings").press("Create");
 
-    repeat_until("2099-11-12").sees("2 promotions created.");
-    repeat_until("2099-11-13").sees("1 promotion created. 2 already existed.");
+    repeat_until("2099-11-12");
+    confirm("This creates 2 sales").sees("2 promotions created.");
+    repeat_until("2099-11-13");
+    confirm("This creates 1 sale,").sees("1 promotion created. 2 already existed.");
     repeat_until("2099-11-13").sees("All of these slots already exist").press("Close");
 
     page.press("Duplicate").fill("Promotion ID", "t").fill("Title", "Another");

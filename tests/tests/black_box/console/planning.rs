@@ -266,6 +266,8 @@ fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discard
         .fill("Every day until", "2099-11-12")
         .fill("Time slots", "10:00-12:00, 20:00-22:00")
         .press("All slots share the quantity")
+        .press("Create")
+        .press("I have reviewed these warnings")
         .press("Create");
     let sale = "Tea Scheduled · 100 left";
     page.sees(&format!("10:00 {sale} {sale} 20:00 {sale} {sale}"));

@@ -91,4 +91,29 @@ fn support_erases_a_buyer_from_the_list_of_its_orders() {
     page.sees_in("Customer ID", "").until("return location.hash === '#orders'");
 
     page.press("o-1").sees("support Personal data erased");
+
+    // The browser's history has both searches, but not the account that was erased.
+    page.back().sees("Payment due").back();
+    page.until("return location.hash.includes('buyer=') && !location.hash.includes('alice')");
+    page.sees_in("Customer ID", "")
+        .until("return !JSON.stringify(sessionStorage).includes('alice')");
+
+    a_sign_out_and_a_revocation_leave_no_account_behind(&page, &node);
+}
+
+fn a_sign_out_and_a_revocation_leave_no_account_behind(page: &Browser, node: &Node) {
+    node.with_token(&token("admin")).grab("o-2", "bob").of("A", 1).granted();
+    page.fill("Customer ID", "bob").press("Search").press("o-2").sees("Customer ID bob");
+
+    page.press("Sign out").fill("Access token", &token("support")).press("Sign in");
+    page.sees("support (support)").back();
+    page.until("return location.hash.includes('buyer=') && !location.hash.includes('bob')");
+    page.sees("o-1").sees_in("Customer ID", "");
+
+    page.press("o-2").sees("Customer ID bob").press("Edit").sees_in("Customer ID", "bob");
+    page.until("sessionStorage.setItem('qiang.token', 'revoked'); return true");
+    page.sees("Sign in with an access token");
+    page.until(
+        "return !document.querySelector('[name=pin]') && !document.body.innerText.includes('bob')",
+    );
 }

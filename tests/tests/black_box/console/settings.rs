@@ -16,9 +16,16 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.open(&node, "config").fill("Access token", &token("admin")).press("Sign in");
 
     page.press("Edit").fill("Closed order retention (days)", "0.001").press("Apply");
-    page.sees("kept for 1 min 26 s instead of 30 days. Older ones are deleted");
+    page.sees("kept for 1 minute 26 seconds instead of 30 days. Older ones are deleted");
+    page.fill("Change feed retention (days)", "0.25").press("Apply");
+    page.sees("kept for 6 hours instead of 90 days").fill("Change feed retention (days)", "90");
 
-    page.fill("Closed order retention (days)", "30").fill("Custom channels", "kiosk");
+    page.fill("Closed order retention (days)", "30").press("Apply").sees("not changed anything");
+    page.fill("Concurrent requests per node", "2").press("Apply");
+    page.sees("at most 2 requests at a time instead of 20,000");
+    page.fill("Concurrent requests per node", "20000");
+
+    page.fill("Custom channels", "kiosk");
     page.fill("Requests per window", "0").fill("Rate limit window (ms)", "1000").press("Apply");
     page.sees("A default rate limit of 0 stops every sale");
     assert_eq!(config()["version"], 0);

@@ -17,13 +17,13 @@ fn a_sale_that_nobody_can_buy_from_says_why() {
     hall.stop().expect(200);
     page.press("Promotions").sees("seat Blocked").press("seat");
     page.sees("Blocked The stock pool hall is stopped").sees("Available 0");
-    page.press("Delete").sees("0 available units").press("Close");
+    page.press("Delete").sees("ends with 5 units remaining").does_not_see("on sale").press("Close");
 
     hall.resume().expect(200);
     node.grab("o-1", "ann").of("seat", 1).granted();
     node.grab("o-2", "bob").of("seat", 1).refused(409, "sold_out");
     page.sees("Sold out The stock pool hall is sold out").sees("The stock pool hall sold out");
-    page.sees("Missed demand 1").press("Delete").sees("0 available units").press("Close");
+    page.sees("Missed demand 1");
 
     let draw = node
         .promotion("draw")

@@ -280,6 +280,7 @@ fn a_hold_has_a_line_when_it_starts_changes_and_ends() {
         node.seen.hold = hold.map(|(ms, is_manual)| ExpiryHold {
             until: UnixMs(node.seen.now.0 + 250 + ms),
             is_manual,
+            outage_until: None,
         });
         node.run(1).concat()
     };

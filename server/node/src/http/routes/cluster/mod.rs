@@ -95,6 +95,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut report = status(context.service.node(), local).await;
     let config = &context.service.config().document;
     report.degraded_percent = config.degraded.then_some(config.degraded_percent);
+    report.uses_tls = context.auth.tls().is_some();
     Ok(Reply::json(200, &report.to_json()))
 }
 

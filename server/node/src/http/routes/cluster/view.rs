@@ -71,6 +71,8 @@ pub(super) struct ClusterReport {
     pub(super) overdue_since: Option<UnixMs>,
     pub(super) degraded_percent: Option<u32>,
     pub(super) are_disks_full: bool,
+    /// Whether `told_by` serves its clients over TLS.
+    pub(super) uses_tls: bool,
     pub(super) differing_replicas: Option<DifferingReplicas>,
     pub(super) awaited_voter: Option<u64>,
     pub(super) protocol: u16,
@@ -113,12 +115,18 @@ impl ClusterReport {
             overdue_since: None,
             degraded_percent: None,
             are_disks_full: false,
+            uses_tls: false,
             differing_replicas: None,
             awaited_voter: None,
             protocol: protocol::OLDEST,
             upgrade: UpgradeView::default(),
             scope,
         }
+    }
+
+    fn url_of(&self, node: &NodeInfo) -> String {
+        let scheme = if self.uses_tls { "https" } else { "http" };
+        format!("{scheme}://{}", node.http_address)
     }
 
     /// Converts to the JSON view.
@@ -148,6 +156,7 @@ impl ClusterReport {
             preferred_dc: self.cluster.preferred_dc.clone(),
             primary: primary::view(&self.cluster, &reports, own_report),
             told_by: self.told_by,
+            url: own_report.map(|report| self.url_of(&report.info)).unwrap_or_default(),
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
             not_selling: shards
@@ -343,7 +352,11 @@ impl ClusterReport {
 
 pub(crate) fn expiry_hold_view(hold: ExpiryHold) -> ExpiryHoldView {
     let reason = if hold.is_manual { "operator" } else { "outage" };
-    ExpiryHoldView { until: Time(hold.until), reason: reason.to_owned() }
+    ExpiryHoldView {
+        until: Time(hold.until),
+        reason: reason.to_owned(),
+        outage_until: hold.outage_until.map(Time),
+    }
 }
 
 /// The readers that one node knows, with their lags if it has any.

@@ -1,0 +1,115 @@
+//! Figures and labels say what has happened to a sale or an order.
+
+use qiang_tests::{Browser, Node};
+use serde_json::json;
+
+/// All steps share one browser, because starting it takes longer than they do.
+#[test]
+fn a_page_says_what_became_of_a_sale_or_an_order() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    page.move_to_noon();
+    let node = Node::start();
+
+    a_deleted_sale_keeps_its_revenue(&page, &node);
+    a_called_off_sale_ends_when_it_was_called_off(&page, &node);
+    a_pool_lists_its_members(&page, &node);
+    a_cancel_keeps_its_reason(&page, &node);
+    the_total_includes_what_was_refunded(&page, &node);
+    a_restocked_sale_explains_its_sell_out(&page, &node);
+}
+
+fn a_deleted_sale_keeps_its_revenue(page: &Browser, node: &Node) {
+    let sale = node.promotion("gone").price(900, 500).create();
+    node.grab("o-1", "ann").of("gone", 2).granted();
+    node.order("o-1").confirm().expect(200);
+    sale.call_off(false).expect(200);
+
+    page.open(node, "promotion?id=gone").press("Delete");
+    page.sees("2 units stay paid. A deleted sale cannot be called off");
+    page.does_not_see("remaining").does_not_see("on sale");
+    page.press("Delete promotion").sees("gone deleted");
+
+    page.press("Calendar").sees("Revenue CN¥10.00 CN¥10.00 paid").sees("gone Deleted");
+}
+
+fn a_called_off_sale_ends_when_it_was_called_off(page: &Browser, node: &Node) {
+    let sale = node.promotion("wrong").with("ends_at", "2099-11-11T00:00:00Z").create();
+    let at = sale.call_off(false).expect(200)["called_off_at"].clone();
+    let time = page.until(&format!("return new Date({at}).toLocaleString('sv')"));
+
+    page.open(node, "promotion?id=wrong").sees(&format!("The sale was called off at {time}"));
+    page.sees(&format!("Ends Called off {time}")).sees(&format!("Ends {time}"));
+
+    page.press("Calendar").sees("wrong Called off").does_not_see("2099");
+    page.press("Next day ›").sees("No promotions on this day");
+}
+
+fn a_pool_lists_its_members(page: &Browser, node: &Node) {
+    const STOP: &str = "return JSON.stringify(find('button', 'Stop sale').getBoundingClientRect())";
+    node.promotion("hall").create();
+    node.promotion("seat").with("title", "Seat").pools(&["hall"]).create();
+
+    page.open(node, "promotion?id=hall").sees("This is a stock pool");
+    page.sees("Members of this pool").sees("Seat seat On sale 100 of 100");
+
+    page.until(
+        "const real = fetch, arrived = new Promise((arrive) => window.arrive = arrive);
+        return window.fetch = (url, options) =>
+            url.searchParams.get('limit') === '250' ? arrived.then(() => real(url, options)) : real(url, options)",
+    );
+    let before = page.press("Stop").sees("You need not wait").until(STOP);
+    page.until("arrive(); return true");
+    assert_eq!(page.sees("Seat (seat) · Starts").until(STOP), before);
+    page.press("Close");
+}
+
+fn a_cancel_keeps_its_reason(page: &Browser, node: &Node) {
+    const DEDUCT: &str =
+        "Do not restock: deduct all units of this order from their sales and stock pools";
+    node.promotion("mug").create();
+    let cancel = |order: &str| {
+        node.grab(order, order).of("mug", 1).granted();
+        page.open(node, &format!("orders?order={order}")).sees(&format!("Customer ID {order}"));
+        page.press("Cancel order")
+    };
+
+    cancel("o-2").fill("Reason", "stock").press("Cancel order").sees("Reason Out of stock Items");
+
+    cancel("o-3").press(DEDUCT).sees_in("Reason", "stock").fill("Reason", "downstream");
+    page.press("Cancel without restocking").sees("Reason Processing failed");
+
+    page.open(node, "orders?promotion=mug").sees("o-2 Cancelled").does_not_see("called off");
+}
+
+fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
+    node.promotion("dear").price(2000, 2000).create();
+    node.promotion("cheap").price(500, 500).create();
+    node.grab("o-4", "di").of("dear", 2).granted();
+    node.order("o-4").confirm().expect(200);
+
+    let exchange = json!({
+        "items": [{"promotion_id": "dear", "quantity": 1}],
+        "take": [{"promotion_id": "cheap", "quantity": 1}],
+        "refund": true,
+    });
+    node.order("o-4").change(&exchange).expect(200);
+    page.open(node, "orders?order=o-4").sees("Items exchanged, with a refund");
+    page.sees("Total CN¥40.00").sees("Total after refunds CN¥25.00");
+    page.does_not_see("Order refunded");
+
+    node.order("o-4").cancel_with(&json!({"reason": "user", "refund": true})).expect(200);
+    page.sees("o-4 Refunded").sees("Total CN¥40.00").does_not_see("after refunds");
+}
+
+fn a_restocked_sale_explains_its_sell_out(page: &Browser, node: &Node) {
+    let sale = node.promotion("last").quantity(1).create();
+    node.grab("o-5", "ed").of("last", 1).granted();
+    page.open(node, "promotion?id=last").sees("after the first order").sees("Sold out at");
+
+    sale.merge(&json!({"add_quantity": 1})).expect(200);
+    node.order("o-5").cancel("user").expect(200);
+    page.sees("First sold out at").sees("Units have been released or added since");
+    page.sees("Paid units ÷ reserved units. A late payment reserves its units a second time");
+}
