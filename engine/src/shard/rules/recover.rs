@@ -241,7 +241,7 @@ impl ShardSet<'_> {
         }
 
         if units < wanted.quantity {
-            let items = Items::from_buf([Item { promotion_id: id.clone(), quantity: units }]);
+            let items = Items::inline([Item { promotion_id: id.clone(), quantity: units }]);
             let change = OrderChange { items, ..OrderChange::of(&order.order_id) };
             return self.decide_change_waiting(first, &change, context);
         }
