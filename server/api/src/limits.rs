@@ -14,6 +14,10 @@ pub const IMPORT_LINES_MAX: usize = 8192;
 /// The highest price in minor units: 2⁵³ − 1, which every JSON parser represents exactly.
 pub const CENTS_MAX: u64 = (1 << 53) - 1;
 
+/// The most orders that one request books or expires. All their steps must fit into the request
+/// timeout, also on a slow node.
+pub const PAID_ORDERS_MAX: usize = 500;
+
 #[cfg(test)]
 mod tests {
     use qiang_engine::limits as engine;
@@ -69,7 +73,3 @@ mod tests {
         }
     }
 }
-
-/// The most orders that one request books or expires. All their steps must fit into the request
-/// timeout, also on a slow node.
-pub const PAID_ORDERS_MAX: usize = 500;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 use jiff::tz::TimeZone;
+use qiang_api::limits::CENTS_MAX;
 use qiang_api::reply::time::Time;
 use qiang_engine::limits::QUANTITY_MAX;
 use qiang_engine::promotion::Channel;
@@ -27,9 +28,6 @@ const KEY_PREFIX: &str = "key:";
 
 /// The number of rows that are searched for the headings. A title and notes may come first.
 const ROWS_SEARCHED: usize = 50;
-
-/// The largest total that the API accepts.
-const TOTAL_CENTS_MAX: u64 = (1 << 53) - 1;
 
 /// The user's options for reading the file.
 #[derive(Debug, Clone)]
@@ -193,7 +191,7 @@ impl<'a> Table<'a> {
         self.check_row(row, cells).map_err(|why| format!("row {row} {why}"))?;
 
         let total_cents =
-            self.optional(row, "total_cents", |cell| self.whole_number(cell, 0, TOTAL_CENTS_MAX))?;
+            self.optional(row, "total_cents", |cell| self.whole_number(cell, 0, CENTS_MAX))?;
         let total = match (total_cents, self.optional(row, "currency", currency)?) {
             (Some(total_cents), Some(currency)) => Some(PaidTotal { total_cents, currency }),
             (None, None) => None,

@@ -119,7 +119,7 @@ impl ShardSet<'_> {
         order: &Order,
         now: UnixMs,
     ) -> Result<Records, Rejection> {
-        let before = first.map(|first| self.stored_sub_orders(first)).unwrap_or_default();
+        let before = first.map_or_default(|first| self.stored_sub_orders(first));
         let link = before.first().and_then(|(_, order)| order.cart.as_deref());
         let after = order.split(|id| self.shard_index_of(id), link);
         let sub_orders = after.len() as u8;

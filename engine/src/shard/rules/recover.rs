@@ -106,7 +106,7 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Result<Target<'p>, Rejection> {
         let order = stored.as_ref().map(|(_, order)| order);
-        let mut pools = order.map(|order| order.extras().pools.clone()).unwrap_or_default();
+        let mut pools = order.map_or_default(|order| order.extras().pools.clone());
         let mut size = paid.payment.items.len();
 
         for (item, total) in paid.payment.lines() {
@@ -198,8 +198,8 @@ impl ShardSet<'_> {
 
         let extras = OrderExtras {
             pools: target.pools.clone(),
-            keys: before.map(|order| self.omitted_keys(order, &paid.keys)).unwrap_or_default(),
-            earlier_unpaid: before.map(Order::unpaid_holds).unwrap_or_default(),
+            keys: before.map_or_default(|order| self.omitted_keys(order, &paid.keys)),
+            earlier_unpaid: before.map_or_default(Order::unpaid_holds),
             checkout: Some(Checkout::granted(revision_of(before))),
             ..OrderExtras::default()
         };

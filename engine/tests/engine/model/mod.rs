@@ -233,6 +233,7 @@ impl Model {
                 self.sale(promotion_id)?;
                 Ok(self.view_answer(promotion_id, false, context))
             }
+            Command::Recover(_) => unreachable!("bookings have a property test of their own"),
             Command::Plan(_) => unreachable!("plans have a model of their own"),
             Command::ListPromotions { state, after, limit, .. } => {
                 let mut views = Vec::new();

@@ -56,7 +56,7 @@ pub struct PaidOrders {
 /// 400 `invalid_request`, naming the invalid field.
 pub fn parse_paid_orders(body: &[u8], retention_ms: u64) -> Result<PaidOrders, Problem> {
     let Object(body) = parse::<Object<PaidOrdersBody>>(body)?;
-    let expire = body.expire.map(|list| list.0).unwrap_or_default();
+    let expire = body.expire.map_or_default(|list| list.0);
     if body.dry_run && !expire.is_empty() {
         return Err(Problem::invalid("expire", "cannot be combined with dry_run"));
     }

@@ -302,10 +302,10 @@ pub fn parse_change(
     Ok(PromotionChange {
         expected_version: body.expected_version.map(|version| version.0),
         add_quantity: body.add_quantity.map(|add| add.0),
-        title: body.title.map(|title| title.0.map(|title| title.0).unwrap_or_default()),
+        title: body.title.map(|title| title.0.map_or_default(|title| title.0)),
         starts_at: body.starts_at.map(|time| time.0.map(|time| time.0)),
         ends_at: body.ends_at.map(|time| time.0.map(|time| time.0)),
-        limits: body.limits.map(|limits| limits.0.map(Limits::from).unwrap_or_default()),
+        limits: body.limits.map(|limits| limits.0.map_or_default(Limits::from)),
         rate,
         payment_timeout_ms: body
             .payment_timeout_ms

@@ -173,7 +173,7 @@ pub(crate) fn split_factor(word: &str) -> (u64, &str) {
 }
 
 /// Whether `mark` is used as a thousands separator in `number`.
-pub(super) fn is_grouped(number: &str, mark: char) -> bool {
+pub(crate) fn is_grouped(number: &str, mark: char) -> bool {
     number.split_once(mark).is_some_and(|(first, others)| {
         let is_group = |group: &str| group.len() == 3 && is_digits(group);
         let is_first = is_digits(first) && first.len() <= 3 && !first.starts_with('0');

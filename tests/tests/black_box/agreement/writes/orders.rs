@@ -390,7 +390,8 @@ pub fn book(step: &mut Step<'_>) -> Option<Response> {
     for item in &mut items {
         merge(item, json!({"total_cents": step.between(0, 999), "currency": "CNY"}));
     }
-    let paid_at = step.sale.time_in(-step.between(0, 5_000));
+    let ago_ms = step.between(0, 5_000);
+    let paid_at = step.sale.time_in(-ago_ms);
     merge(&mut paid, json!({"items": items, "keys": step.any_card(), "paid_at": paid_at}));
 
     let response = step.sale.node.post("/v1/paid-orders", &json!({"orders": [paid]}));

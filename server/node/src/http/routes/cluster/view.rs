@@ -156,7 +156,7 @@ impl ClusterReport {
             preferred_dc: self.cluster.preferred_dc.clone(),
             primary: primary::view(&self.cluster, &reports, own_report),
             told_by: self.told_by,
-            url: own_report.map(|report| self.url_of(&report.info)).unwrap_or_default(),
+            url: own_report.map_or_default(|report| self.url_of(&report.info)),
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
             not_selling: shards

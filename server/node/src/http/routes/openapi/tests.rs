@@ -24,7 +24,7 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 30] = [
+const BODIES: [(&str, &str); 32] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("RequestsBody", "Batch"),
