@@ -373,6 +373,18 @@ type Problem struct {
 
 	// With `sku_mismatch`: the SKU that the promotion does not have.
 	SkuID string `json:"sku_id"`
+
+	// With `other_history`: the cluster was restored from the request's history, and names `shared_until` after
+	// its take-over.
+	AwaitsTakeOver *bool `json:"awaits_take_over"`
+
+	// With `other_history` after a restore: the last cursor that names the same change in the request's history
+	// and in the current one.
+	SharedUntil string `json:"shared_until"`
+
+	// With `shared_until`: the cursor at which the restored changes end. It is greater only if the restore kept a
+	// part of the next log entry, whose changes have new cursors.
+	RestoredUntil string `json:"restored_until"`
 }
 
 // Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -668,7 +680,7 @@ type Change struct {
 	// Only if the order joined a waiting list: whether it was granted its units.
 	Served bool `json:"served"`
 
-	// The name of the token that made the change, if the audit trail records it.
+	// The name of the token that made the change, if the audit trail records it, or if the change is recovered.
 	By string `json:"by"`
 
 	// In `buyer.erased`: up to 256 orders from which an account was removed.
@@ -767,6 +779,11 @@ type Change struct {
 	// Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP
 	// address.
 	DefaultIPv6Prefix *bool `json:"default_ipv6_prefix"`
+
+	// Present and true if a recovery has repeated a change that the cluster had lost. The change may or may not
+	// have been delivered before, so skip it if you have the same type for the same order. In `order.confirmed`,
+	// `at` is then the time of the payment.
+	Recovered *bool `json:"recovered"`
 }
 
 type AvailabilityList struct {

@@ -381,6 +381,21 @@ export interface Problem {
   required_protocol?: number;
   /** With `sku_mismatch`: the SKU that the promotion does not have. */
   sku_id?: string;
+  /**
+   * With `other_history`: the cluster was restored from the request's history, and names `shared_until` after
+   * its take-over.
+   */
+  awaits_take_over?: boolean;
+  /**
+   * With `other_history` after a restore: the last cursor that names the same change in the request's history
+   * and in the current one.
+   */
+  shared_until?: string;
+  /**
+   * With `shared_until`: the cursor at which the restored changes end. It is greater only if the restore kept a
+   * part of the next log entry, whose changes have new cursors.
+   */
+  restored_until?: string;
 }
 
 /** Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
@@ -612,7 +627,7 @@ export interface Change {
   draw_entry?: boolean;
   /** Only if the order joined a waiting list: whether it was granted its units. */
   served?: boolean;
-  /** The name of the token that made the change, if the audit trail records it. */
+  /** The name of the token that made the change, if the audit trail records it, or if the change is recovered. */
   by?: string;
   /** In `buyer.erased`: up to 256 orders from which an account was removed. */
   order_ids?: string[];
@@ -678,6 +693,12 @@ export interface Change {
    * address.
    */
   default_ipv6_prefix?: boolean;
+  /**
+   * Present and true if a recovery has repeated a change that the cluster had lost. The change may or may not
+   * have been delivered before, so skip it if you have the same type for the same order. In `order.confirmed`,
+   * `at` is then the time of the payment.
+   */
+  recovered?: boolean;
   [field: string]: unknown;
 }
 

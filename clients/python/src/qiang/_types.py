@@ -178,6 +178,15 @@ class Problem(ProblemBase):
     required_protocol: int | None = dataclasses.field(default=None, compare=False)
     #: With `sku_mismatch`: the SKU that the promotion does not have.
     sku_id: str | None = dataclasses.field(default=None, compare=False)
+    #: With `other_history`: the cluster was restored from the request's history, and names `shared_until` after
+    #: its take-over.
+    awaits_take_over: bool | None = dataclasses.field(default=None, compare=False)
+    #: With `other_history` after a restore: the last cursor that names the same change in the request's history
+    #: and in the current one.
+    shared_until: str | None = dataclasses.field(default=None, compare=False)
+    #: With `shared_until`: the cursor at which the restored changes end. It is greater only if the restore kept
+    #: a part of the next log entry, whose changes have new cursors.
+    restored_until: str | None = dataclasses.field(default=None, compare=False)
 
 
 # Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -419,7 +428,7 @@ class Change(ChangeBase):
     draw_entry: bool | None = None
     #: Only if the order joined a waiting list: whether it was granted its units.
     served: bool | None = None
-    #: The name of the token that made the change, if the audit trail records it.
+    #: The name of the token that made the change, if the audit trail records it, or if the change is recovered.
     by: str | None = None
     #: In `buyer.erased`: up to 256 orders from which an account was removed.
     order_ids: list[str] | None = None
@@ -480,6 +489,10 @@ class Change(ChangeBase):
     #: Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP
     #: address.
     default_ipv6_prefix: bool | None = dataclasses.field(default=None, compare=False)
+    #: Present and true if a recovery has repeated a change that the cluster had lost. The change may or may not
+    #: have been delivered before, so skip it if you have the same type for the same order. In
+    #: `order.confirmed`, `at` is then the time of the payment.
+    recovered: bool | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -100,7 +100,7 @@ public final class Availability extends JsonView {
         return available();
     }
 
-    /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it. */
+    /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit above 0 refuses it. */
     public Boolean buyable() {
         return json.flagOrNull("buyable");
     }
@@ -112,8 +112,9 @@ public final class Availability extends JsonView {
     /**
      * The error code that such a grab would get from the promotion or a pool: <code>not_started</code>,
      * <code>ended</code>, <code>stopped</code>, <code>deleted</code>, <code>channel_closed</code>,
-     * <code>draw_pending</code>, <code>sold_out</code>, or <code>promotion_not_found</code> if a pool was purged.
-     * In a stale response, <code>unavailable</code> unless one of these applies. Null if <code>buyable</code>.
+     * <code>draw_pending</code>, <code>sold_out</code>, <code>rate_limited</code> if the rate limit is 0, or
+     * <code>promotion_not_found</code> if a pool was purged. In a stale response, <code>unavailable</code> unless
+     * one of these applies. Null if <code>buyable</code>.
      */
     public String reason() {
         return json.string("reason");

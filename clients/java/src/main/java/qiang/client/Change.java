@@ -48,13 +48,26 @@ public final class Change extends JsonView {
         return at();
     }
 
-    /** The name of the token that made the change, if the audit trail records it. */
+    /** The name of the token that made the change, if the audit trail records it, or if the change is recovered. */
     public String by() {
         return json.string("by");
     }
 
     public String getBy() {
         return by();
+    }
+
+    /**
+     * Present and true if a recovery has repeated a change that the cluster had lost. The change may or may not
+     * have been delivered before, so skip it if you have the same type for the same order. In
+     * <code>order.confirmed</code>, <code>at</code> is then the time of the payment.
+     */
+    public Boolean recovered() {
+        return json.flagOrNull("recovered");
+    }
+
+    public Boolean getRecovered() {
+        return recovered();
     }
 
     public String orderId() {

@@ -135,6 +135,42 @@ public final class Problem extends JsonView {
         return history();
     }
 
+    /**
+     * With <code>other_history</code>: the cluster was restored from the request's history, and names
+     * <code>shared_until</code> after its take-over.
+     */
+    public Boolean awaitsTakeOver() {
+        return json.flagOrNull("awaits_take_over");
+    }
+
+    public Boolean getAwaitsTakeOver() {
+        return awaitsTakeOver();
+    }
+
+    /**
+     * With <code>other_history</code> after a restore: the last cursor that names the same change in the request's
+     * history and in the current one.
+     */
+    public String sharedUntil() {
+        return json.string("shared_until");
+    }
+
+    public String getSharedUntil() {
+        return sharedUntil();
+    }
+
+    /**
+     * With <code>shared_until</code>: the cursor at which the restored changes end. It is greater only if the
+     * restore kept a part of the next log entry, whose changes have new cursors.
+     */
+    public String restoredUntil() {
+        return json.string("restored_until");
+    }
+
+    public String getRestoredUntil() {
+        return restoredUntil();
+    }
+
     /** The name of the key that is missing or has reached its limit. */
     public String key() {
         return json.string("key");

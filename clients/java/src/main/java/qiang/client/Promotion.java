@@ -215,6 +215,36 @@ public final class Promotion extends JsonView {
         return state();
     }
 
+    /** When it was called off. Only while it is <code>ended</code>. */
+    public Instant calledOffAt() {
+        return json.time("called_off_at");
+    }
+
+    public Instant getCalledOffAt() {
+        return calledOffAt();
+    }
+
+    /**
+     * Whether a grab of one unit would be granted, as in its availability. A member of a pool lacks this field
+     * until an upgrade is complete.
+     */
+    public Boolean buyable() {
+        return json.flagOrNull("buyable");
+    }
+
+    public Boolean getBuyable() {
+        return buyable();
+    }
+
+    /** The error code that such a grab would get. Null if <code>buyable</code>. */
+    public String reason() {
+        return json.string("reason");
+    }
+
+    public String getReason() {
+        return reason();
+    }
+
     public String priceState() {
         return json.string("price_state");
     }
