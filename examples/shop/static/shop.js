@@ -104,7 +104,7 @@ function drawReservation(held, currency, isPaying, now) {
   setText(find("#pay-within"), held ? countdown(held.pay_by, now).replace(/^00:/, "") : "");
 
   for (const button of ["#pay", "#back", "#cancel"]) {
-    find(button).toggleAttribute("disabled", ignoresTaps() || find(button).hidden);
+    find(button).toggleAttribute("disabled", ignoresTaps() || Boolean(find(button).hidden));
   }
 }
 

@@ -210,7 +210,7 @@ async function closeAndRefund(shown, refund, tell) {
  * @type {(id: string, refund: boolean, tell: (progress: string) => void) => Promise<Promotion>}
  */
 async function release(id, refund, tell) {
-  for (let before = Infinity; ; ) {
+  for (let before = Infinity; ;) {
     const hasEnded = refund || before < Infinity;
     const promotion = await api.callOffPromotion(id, { refund }).catch((thrown) => {
       if (!hasEnded) throw thrown;

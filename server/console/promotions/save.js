@@ -10,7 +10,10 @@ import { changeText } from "./audit.js";
 import { hasTwoPrices } from "./cells.js";
 import { readSame } from "./subject.js";
 
-/** @type {(value: unknown) => value is object} */
+/**
+ * @param {unknown} value
+ * @returns {value is object}
+ */
 const isObject = (value) => value instanceof Object && !Array.isArray(value);
 
 /** @type {(one: unknown, other: unknown) => boolean} */

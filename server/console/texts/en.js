@@ -723,7 +723,8 @@ export const en = {
   "cell.not_an_id": "An ID must be a single line of up to 128 bytes.",
   "cell.too_long": "This value is too long.",
   "cell.unknown_channel": "Use App, WeChat, QQ, Web or a channel from the cluster configuration.",
-  "cell.unclear_currency": "The currency is unclear. Enter its ISO 4217 code in “Currency”, and use it for both prices.",
+  "cell.unclear_currency":
+    "The currency is unclear. Enter its ISO 4217 code in “Currency”, and use it for both prices.",
   "cell.other_currency":
     "This promotion has another currency. Enter that in “Currency”, or write the new currency in the row.",
   "cell.unclear_encoding":
