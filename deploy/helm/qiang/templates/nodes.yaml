@@ -1,7 +1,7 @@
 {{- include "qiang.checkLayout" . }}
 {{- if not .Values.allowSharedZone }}{{ include "qiang.checkZones" . }}{{ end }}
 {{- $peerProtection := include "qiang.peerProtection" . }}
-{{- $mountsPeerTls := ne $peerProtection "settings" }}
+{{- $peerFiles := get (dict "secret" "/etc/qiang/peer-tls/" "generated" "/etc/qiang/auth/peer-") $peerProtection }}
 {{- $name := include "qiang.name" . }}
 {{- $domain := include "qiang.domain" . }}
 {{- $scheme := include "qiang.scheme" . | upper }}
@@ -100,10 +100,10 @@ spec:
             - {name: QIANG_SERVER, value: "https://$(QIANG_NODE__NAME).{{ $domain }}:7400"}
             - {name: QIANG_CA, value: /etc/qiang/http-tls/ca.crt}
             {{- end }}
-            {{- if $mountsPeerTls }}
-            - {name: QIANG_PEER__TLS_CERTIFICATE, value: /etc/qiang/peer-tls/tls.crt}
-            - {name: QIANG_PEER__TLS_KEY, value: /etc/qiang/peer-tls/tls.key}
-            - {name: QIANG_PEER__TLS_AUTHORITY, value: /etc/qiang/peer-tls/ca.crt}
+            {{- with $peerFiles }}
+            - {name: QIANG_PEER__TLS_CERTIFICATE, value: {{ . }}tls.crt}
+            - {name: QIANG_PEER__TLS_KEY, value: {{ . }}tls.key}
+            - {name: QIANG_PEER__TLS_AUTHORITY, value: {{ . }}ca.crt}
             {{- end }}
             {{- range $section, $keys := $.Values.settings }}
             {{- range $key, $value := $keys }}
@@ -150,7 +150,7 @@ spec:
             {{- if $.Values.tls.httpSecret }}
             - {name: http-tls, mountPath: /etc/qiang/http-tls, readOnly: true}
             {{- end }}
-            {{- if $mountsPeerTls }}
+            {{- if $.Values.tls.peerSecret }}
             - {name: peer-tls, mountPath: /etc/qiang/peer-tls, readOnly: true}
             {{- end }}
       volumes:
@@ -162,22 +162,18 @@ spec:
             items:
               - {key: peer-secret, path: peer-secret}
               - {key: tokens, path: tokens}
+              {{- if eq $peerProtection "generated" }}
+              - {key: peer-ca.crt, path: peer-ca.crt}
+              - {key: peer-tls.crt, path: peer-tls.crt}
+              - {key: peer-tls.key, path: peer-tls.key}
+              {{- end }}
         {{- with $.Values.tls.httpSecret }}
         - name: http-tls
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}
         {{- end }}
-        {{- if eq $peerProtection "secret" }}
+        {{- with $.Values.tls.peerSecret }}
         - name: peer-tls
-          secret: {secretName: {{ $.Values.tls.peerSecret | quote }}, defaultMode: 0440}
-        {{- else if eq $peerProtection "generated" }}
-        - name: peer-tls
-          secret:
-            secretName: {{ $name | quote }}
-            defaultMode: 0440
-            items:
-              - {key: peer-ca.crt, path: ca.crt}
-              - {key: peer-tls.crt, path: tls.crt}
-              - {key: peer-tls.key, path: tls.key}
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
