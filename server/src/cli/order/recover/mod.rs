@@ -127,8 +127,8 @@ async fn repair(
     let cluster = client.cluster(true).await?;
     if cluster.protocol.is_none_or(|used| used < protocol::RECOVERY) {
         return Err(Failure::Refused(format!(
-            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run `qiang \
-             raft finalize-upgrade`",
+            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
+             `qiang raft finalize-upgrade`",
             protocol::RECOVERY
         )));
     }
