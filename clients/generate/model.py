@@ -23,7 +23,7 @@ OMITTED = {
     "Grab": "wait replace",
     "Granted": "status outcome",
     "Order": "status",
-    "Promotion": "done stale obstacles",
+    "Promotion": "done stale",
     "Problem": "type title shards other_plan sheets guessed_encoding columns notes missing line outage",
     "SettleResult": "status",
     "Terms": "promotion_id quantity kind sku_ids",
@@ -40,7 +40,7 @@ REQUESTS = ["Grab", "GrabItem", "Cancel", "OrderChange", "Terms", "NewPromotion"
 RESPONSES = [
     *("AddedUnits", "Item", "Refund", "Order", "Problem", "Draw", "Price", "Revenue", "Promotion", "Availability"),
     *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change", "AvailabilityList"),
-    "PoolWarning",
+    *("PoolWarning", "Obstacle"),
 ]
 # The results of a checkout. Only Java generates them.
 RESULTS = ["Granted", "GrantedItem", "Waiting", "SettleResult", "SettledLine"]

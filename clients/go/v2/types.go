@@ -505,6 +505,9 @@ type Promotion struct {
 
 	// The error code that such a grab would get. Null if `buyable`.
 	Reason string `json:"reason"`
+
+	// Every reason why nobody can buy, in the order in which a grab meets them.
+	Obstacles []Obstacle `json:"obstacles"`
 }
 
 type Availability struct {
@@ -808,6 +811,24 @@ type PoolWarning struct {
 	// `stopped`, `ended` or `deleted`: the pool's state when the promotion starts, or now if it has started.
 	// `not_started`: the promotion ends before the pool starts. Later versions may add codes.
 	Code string `json:"code"`
+}
+
+// A reason why nobody can buy from a promotion.
+type Obstacle struct {
+	_ extensible
+
+	// The error code that a grab gets for this reason. `rate_limited` means a rate limit of 0, and
+	// `promotion_not_found` a purged pool. Later versions may add codes.
+	Code string `json:"code"`
+
+	// The pool that causes it. Absent if no pool does.
+	Pool string `json:"pool"`
+
+	// The start for `not_started`, and the draw for `draw_pending`.
+	Until *time.Time `json:"until"`
+
+	// Only with `sold_out`, and only if units remain that are all kept for waiting orders.
+	Kept *bool `json:"kept"`
 }
 
 // The error codes. A newer server may add others.

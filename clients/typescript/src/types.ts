@@ -501,6 +501,8 @@ export interface Promotion {
   buyable?: boolean;
   /** The error code that such a grab would get. Null if `buyable`. */
   reason?: string | null;
+  /** Every reason why nobody can buy, in the order in which a grab meets them. */
+  obstacles?: Obstacle[];
 }
 
 export interface Availability {
@@ -719,4 +721,19 @@ export interface PoolWarning {
    * `not_started`: the promotion ends before the pool starts. Later versions may add codes.
    */
   code: string;
+}
+
+/** A reason why nobody can buy from a promotion. */
+export interface Obstacle {
+  /**
+   * The error code that a grab gets for this reason. `rate_limited` means a rate limit of 0, and
+   * `promotion_not_found` a purged pool. Later versions may add codes.
+   */
+  code: string;
+  /** The pool that causes it. Absent if no pool does. */
+  pool?: string;
+  /** The start for `not_started`, and the draw for `draw_pending`. */
+  until?: string;
+  /** Only with `sold_out`, and only if units remain that are all kept for waiting orders. */
+  kept?: boolean;
 }

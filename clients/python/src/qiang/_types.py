@@ -291,6 +291,8 @@ class Promotion(Model):
     buyable: bool | None = dataclasses.field(default=None, compare=False)
     #: The error code that such a grab would get. Null if `buyable`.
     reason: str | None = dataclasses.field(default=None, compare=False)
+    #: Every reason why nobody can buy, in the order in which a grab meets them.
+    obstacles: tuple[Obstacle, ...] = dataclasses.field(default=(), compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -514,6 +516,21 @@ class PoolWarning(Model):
     #: `stopped`, `ended` or `deleted`: the pool's state when the promotion starts, or now if it has started.
     #: `not_started`: the promotion ends before the pool starts. Later versions may add codes.
     code: str
+
+
+# A reason why nobody can buy from a promotion.
+@dataclasses.dataclass(frozen=True, slots=True)
+class Obstacle(Model):
+    _: dataclasses.KW_ONLY
+    #: The error code that a grab gets for this reason. `rate_limited` means a rate limit of 0, and
+    #: `promotion_not_found` a purged pool. Later versions may add codes.
+    code: str
+    #: The pool that causes it. Absent if no pool does.
+    pool: str | None = None
+    #: The start for `not_started`, and the draw for `draw_pending`.
+    until: datetime | None = None
+    #: Only with `sold_out`, and only if units remain that are all kept for waiting orders.
+    kept: bool | None = None
 
 
 # The settings of a promotion that can be changed.

@@ -245,6 +245,15 @@ public final class Promotion extends JsonView {
         return reason();
     }
 
+    /** Every reason why nobody can buy, in the order in which a grab meets them. */
+    public List<Obstacle> obstacles() {
+        return json.objects("obstacles", Obstacle::new);
+    }
+
+    public List<Obstacle> getObstacles() {
+        return obstacles();
+    }
+
     public String priceState() {
         return json.string("price_state");
     }
