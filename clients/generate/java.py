@@ -42,9 +42,9 @@ INTERFACES = {"Grant": "GrabResult", "Order": "OrderResult", "Waiting": "GrabOrW
 # The members that do not follow from a field.
 MEMBERS = {
     "Change": """
-        /** All fields as they were sent. */
+        /** A copy of all fields as they were sent. */
         public Map<String, Object> raw() {
-            return json.toMap();
+            return JsonObject.copyOf(json.fields()).toMap();
         }""",
     "Limits": """
         public static final Limits NONE = of(Map.of());

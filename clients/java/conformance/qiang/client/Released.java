@@ -21,6 +21,7 @@ final class Released {
                 .forEach(Released::checkGetters);
         checkAbsentFields();
         checkSettings();
+        checkImmutable();
     }
 
     /** Programs unbox these fields, or look into them, without a check for null. */
@@ -43,6 +44,13 @@ final class Released {
         checkEqual(new Rate(parse("{'window_ms':9,'attempts':5}")), new Rate(9, 5));
         checkEqual(new Rate(parse("{'window_ms':9,'per_pin':3}")), Rate.window(9).withPerPin(3));
         checkEqual(new WaitingList(parse("{'max':5,'strict':true}")), new WaitingList(5).withStrict(true));
+    }
+
+    /** Threads share a result, so the lists that it hands out must not be its own. */
+    private static void checkImmutable() {
+        Change change = Change.of(Map.of("order_ids", List.of("o-1")));
+        ((List<?>) change.raw().get("order_ids")).clear();
+        checkEqual(List.of("o-1"), change.orderIds());
     }
 
     private static JsonObject parse(String json) {

@@ -12,9 +12,9 @@ public final class Change extends JsonView {
         super(json);
     }
 
-    /** All fields as they were sent. */
+    /** A copy of all fields as they were sent. */
     public Map<String, Object> raw() {
-        return json.toMap();
+        return JsonObject.copyOf(json.fields()).toMap();
     }
 
     /** Takes the fields as the HTTP API has them, for example in a test. */

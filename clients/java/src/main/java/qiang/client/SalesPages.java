@@ -17,7 +17,7 @@ final class SalesPages {
     }
 
     /** A sale with its parsed times. A time that is not set is the earliest or the latest possible one. */
-    record Sale(Availability details, Instant start, Instant end) {
+    record Sale(Availability availability, Instant start, Instant end) {
         static Sale of(JsonObject json) {
             Instant start = json.time("starts_at");
             Instant end = json.time("ends_at");

@@ -92,7 +92,7 @@ public final class SalesView implements AutoCloseable {
         List<Availability> sales = new ArrayList<>();
         for (Sale sale : current.index().bySku().getOrDefault(skuId, List.of())) {
             if (current.clock().now().isBefore(sale.end())) {
-                sales.add(isStale ? markedStale(sale.details()) : sale.details());
+                sales.add(isStale ? markedStale(sale.availability()) : sale.availability());
             }
         }
         return sales;
@@ -206,14 +206,14 @@ public final class SalesView implements AutoCloseable {
         Map<String, List<Sale>> bySku = new HashMap<>();
         Instant nextStart = null;
         for (Sale sale : sales) {
-            for (Object skuId : sale.details().json.list("sku_ids")) {
+            for (Object skuId : sale.availability().json.list("sku_ids")) {
                 List<Sale> own = bySku.computeIfAbsent(String.valueOf(skuId), key -> new ArrayList<>(2));
                 if (own.isEmpty() || own.get(own.size() - 1) != sale) {
                     own.add(sale);
                 }
             }
-            if (nextStart == null && "scheduled".equals(sale.details().state())) {
-                nextStart = sale.details().startsAt();
+            if (nextStart == null && "scheduled".equals(sale.availability().state())) {
+                nextStart = sale.availability().startsAt();
             }
         }
         return new Index(bySku, nextStart);
