@@ -23,7 +23,7 @@ jobs:
       # Some tests create mount namespaces, and some need an init process that reaps orphans.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The upgrade test builds the previous release.
@@ -35,12 +35,12 @@ jobs:
           apt-get install --yes --no-install-recommends chromium-headless-shell iproute2 mariadb-server nginx-light \
             postgresql prometheus python3-venv rclone
       - if: matrix.parts == 'containers'
-        uses: azure/setup-helm@v4
+        uses: azure/setup-helm@v5
       - if: matrix.parts == 'site'
-        uses: actions/setup-node@v4
+        uses: actions/setup-node@v7
         with:
-          node-version: 20
-      - uses: actions/cache/restore@v4
+          node-version: 26
+      - uses: actions/cache/restore@v6
         with:
           path: ~/.cache/qiang
           key: crates-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'storage/rocksdb.sh', 'storage/crc32c.cc') }}
@@ -49,7 +49,7 @@ jobs:
         env:
           TEST_REQUIRED_PROGRAMS: mariadb-server postgresql python3-venv
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: nightly-${{ strategy.job-index }}
           path: target/nightly
@@ -59,7 +59,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: ./dev build

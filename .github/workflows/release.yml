@@ -16,7 +16,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Compare the tag with Cargo.toml
@@ -46,26 +46,26 @@ jobs:
     env:
       BUILD_COMMIT: ${{ github.sha }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
-          node-version: 20
-      - uses: actions/setup-go@v5
+          node-version: 26
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           cache: false
-      - uses: actions/setup-java@v4
+      - uses: actions/setup-java@v6
         with:
           distribution: temurin
           java-version: 17
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Build and test the release
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           DEBEMAIL=$(git log -1 --format=%ce) RELEASE_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,} ./dev release
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.arch }}
           path: target/dist
@@ -81,14 +81,14 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - name: Take the files that suit all architectures from one build
         run: |
           mv amd64 dist
           mv arm64/*arm64* dist
           grep arm64 arm64/SHA256SUMS >>dist/SHA256SUMS
           (cd dist && sha256sum --check SHA256SUMS)
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Log in to the registry
         run: |
           {

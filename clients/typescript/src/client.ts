@@ -411,7 +411,7 @@ export class Client {
   async *#pages(name: string, filter: Query, options: api.CallOptions | undefined): AsyncGenerator<ListPage, void> {
     let after: string | undefined;
     let node: Node | undefined;
-    for (let mayRepeat = false; ; ) {
+    for (let mayRepeat = false; ;) {
       // A node remembers the lists that it serves, so all pages come from the same node.
       const request: Request = { method: "GET", path: `/v1/${name}?${query({ ...filter, after })}`, node };
       const call = this.#newCall(options);

@@ -127,7 +127,7 @@ export class PolledView implements SalesView {
     let error: QiangError | undefined;
     let isChanged = false;
     let clockOffsetMs = this.#clockOffsetMs;
-    for (let after = ""; !pages.has(after); ) {
+    for (let after = ""; !pages.has(after);) {
       const known = this.#pages.get(after);
       const page = await source.read(after, known, signal);
       if (page.isStale) error = new UnavailableError("no node has a leader");
