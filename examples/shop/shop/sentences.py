@@ -15,7 +15,7 @@ NEW_NUMBER = "This order has ended. Please check out again."
 # The page puts the product's title before a sentence that concerns a line.
 REFUSALS = {
     # The line has lost its sale.
-    "sold_out": "Sold out. Another buyer was quicker. Units come back when others do not pay.",
+    "sold_out": "Sold out. Units may come back if other buyers do not pay.",
     "not_started": "Its sale has not started yet.",
     "stopped": "Its sale is paused.",
     "ended": "Its sale is over.",
@@ -24,13 +24,13 @@ REFUSALS = {
     "channel_closed": "Its sale is not open on this website.",
     "draw_pending": "Its sale begins with a draw, which you cannot enter on this website.",
     "sku_mismatch": "This product is not part of the sale. Please check its price.",
-    # The line stays, and she must act.
-    "order_limit": f"Your cart exceeds the sale's limit per order. {FEWER_OR_NONE}",
-    "pin_limit": f"You would exceed the sale's limit per buyer. {FEWER_OR_NONE}",
-    "ip_limit": f"The orders from your network would exceed the sale's limit per IP address. {FEWER_OR_NONE}",
-    "key_limit": f"Your cart exceeds the sale's limit per card. {FEWER_OR_NONE}",
-    "unpaid_limit": "You have left too many orders of this sale unpaid. Please remove it from your cart.",
-    "missing_key": "Its sale needs details that this website does not collect. Please remove it from your cart.",
+    # The line stays, and she must act. The page cannot see when these causes end, so they are in the past tense.
+    "order_limit": f"Your cart exceeded the sale's limit per order. {FEWER_OR_NONE}",
+    "pin_limit": f"You would have exceeded the sale's limit per buyer. {FEWER_OR_NONE}",
+    "ip_limit": f"Your network would have exceeded the sale's limit per IP address. {FEWER_OR_NONE}",
+    "key_limit": f"Your cart exceeded the sale's limit per card. {FEWER_OR_NONE}",
+    "unpaid_limit": "You had left too many orders of this sale unpaid. Please remove it from your cart.",
+    "missing_key": "Its sale asked for details that this website does not collect. Please remove it from your cart.",
     "rate_limited": "The sale had too many checkouts at once. Please try again in a moment.",
     "price_changed": "The price has changed. Please check your cart.",
     "not_on_sale": "This product is sold only through a sale. Please remove it from your cart.",

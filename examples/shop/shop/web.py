@@ -195,6 +195,7 @@ def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:
         "sku": product.sku,
         "title": product.title,
         "usual_cents": product.usual_cents,
+        "is_sale_only": product.is_sale_only,
         "price_cents": current.current_price_cents if current and current.price else product.usual_cents,
         "promotion_id": current and current.promotion_id,
         "buyable": current.buyable if current else not product.is_sale_only,

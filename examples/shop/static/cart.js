@@ -109,6 +109,12 @@ export function awaitsPayment(cart, orders) {
   return JSON.stringify(order.lines.map(plainLine)) === JSON.stringify(cart.lines.map(plainLine));
 }
 
+/**
+ * Whether the line cannot be bought, and so has no price either.
+ * @type {(line: Line, product: Product) => boolean}
+ */
+export const lacksSale = (line, product) => product.is_sale_only && line.promotion_id === null;
+
 /** @type {(line: Line, product: Product) => number} */
 const limitOf = (line, product) => (line.promotion_id ? product.sale?.limit : null) ?? QUANTITY_MAX;
 
@@ -215,6 +221,9 @@ function applyOffer(line, product) {
   const lowestCents = line.earlierCents ?? line.price_cents;
   const isLost = product.promotion_id === line.loss?.sale;
   line.promotion_id = isLost ? null : product.promotion_id;
+  // She has no other price to compare with until a sale offers the product again.
+  if (lacksSale(line, product)) return;
+
   line.price_cents = isLost ? product.usual_cents : product.price_cents;
   line.earlierCents = line.price_cents > lowestCents ? lowestCents : undefined;
 

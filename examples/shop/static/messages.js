@@ -2,6 +2,7 @@
 //
 // Invariant: no message replaces another. Each stays until her next action, or until it is no longer true.
 
+import { lacksSale } from "./cart.js";
 import { copyOf, find, money, setText } from "./display.js";
 import { describeRefund, isHeld, isPaid, statusOf } from "./orders.js";
 
@@ -14,6 +15,8 @@ import { describeRefund, isHeld, isPaid, statusOf } from "./orders.js";
 export const NO_RESPONSE = "We could not complete your request. Please try again.";
 export const PAYMENT_UNKNOWN =
   "We do not know yet whether your payment has arrived. Paying again cannot charge you twice.";
+const MOVED = "Its sale had none for you, so we have moved it to another sale.";
+const NEEDS_SALE = "It is sold only through a sale. Please remove it, or wait for a sale.";
 
 /** The messages as they were last drawn. A screen reader would announce them again each time. */
 let drawn = "";
@@ -25,9 +28,14 @@ let drawn = "";
 export const describeRefusal = ({ sentence = NO_RESPONSE, notes = {} }) =>
   Object.keys(notes).length > 0 ? "" : sentence;
 
-/** @type {(line: CartLine, currency: string) => string[]} */
-function changesOf({ quantity, price_cents, earlierCents, note, isReduced }, currency) {
-  const changes = note ? [note.text] : [];
+/** @type {(line: CartLine, product: Product, currency: string) => string[]} */
+function changesOf(line, product, currency) {
+  const { quantity, price_cents, promotion_id, earlierCents, note, loss, isReduced } = line;
+  // "Sold out" would be wrong beside the units of the line's new sale.
+  const hasMoved = promotion_id !== null && promotion_id !== loss?.sale && note?.code === loss?.code;
+  const changes = note ? [hasMoved ? MOVED : note.text] : [];
+  if (lacksSale(line, product)) return [...changes, NEEDS_SALE];
+
   if (earlierCents !== undefined) {
     changes.push(`The price is now ${money(price_cents, currency)}, not ${money(earlierCents, currency)}.`);
   }
@@ -40,10 +48,10 @@ function changesOf({ quantity, price_cents, earlierCents, note, isReduced }, cur
  * @type {(cart: Cart, products: Product[], currency: string) => Message[]}
  */
 export function cartMessages(cart, products, currency) {
-  return products.flatMap(({ sku, title }) => {
-    const line = cart.lines.find((it) => it.sku === sku);
-    const changes = line ? changesOf(line, currency) : [];
-    return changes.length > 0 ? [{ text: `${title}: ${changes.join(" ")}` }] : [];
+  return products.flatMap((product) => {
+    const line = cart.lines.find((it) => it.sku === product.sku);
+    const changes = line ? changesOf(line, product, currency) : [];
+    return changes.length > 0 ? [{ text: `${product.title}: ${changes.join(" ")}` }] : [];
   });
 }
 

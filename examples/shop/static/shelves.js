@@ -20,6 +20,7 @@ import { countdown, elementOf, find, money, setText } from "./display.js";
  * @property {string} sku
  * @property {string} title
  * @property {number} usual_cents
+ * @property {boolean} is_sale_only It cannot be bought at its usual price.
  * @property {number} price_cents The price in the cart.
  * @property {string | null} promotion_id Null while the product sells at its usual price.
  * @property {boolean} buyable

@@ -66,18 +66,24 @@ const ignoresTaps = () => isBusy || performance.now() - buttonsMovedAt < DOUBLE_
 /** @type {(cart: Cart, page: Page, isPaying: boolean) => void} */
 function drawLines(cart, { products, currency }, isPaying) {
   let canBuy = true;
-  for (const { sku, title, buyable } of products) {
+  let totalCents = 0;
+  for (const product of products) {
+    const { sku, title, buyable } = product;
     const line = cart.lines.find((it) => it.sku === sku);
     if (!line) {
       document.getElementById(`line-${sku}`)?.remove();
       continue;
     }
 
-    const isAvailable = buyable || line.keepsSale === true || isPaying;
+    const hasPrice = !carts.lacksSale(line, product);
+    const isAvailable = (buyable && hasPrice) || line.keepsSale === true || isPaying;
+    const cents = hasPrice ? line.quantity * line.price_cents : 0;
     canBuy &&= isAvailable;
+    totalCents += cents;
+
     const element = elementOf("line", sku, find("#cart"));
     setText(find(".name", element), describeLine(line, title) + (isAvailable ? "" : ", not available now"));
-    setText(find(".amount", element), money(line.quantity * line.price_cents, currency));
+    setText(find(".amount", element), hasPrice ? money(cents, currency) : "");
 
     const button = find("button", element);
     button.dataset.sku = sku;
@@ -88,7 +94,6 @@ function drawLines(cart, { products, currency }, isPaying) {
   }
 
   const isEmpty = cart.lines.length === 0;
-  const totalCents = cart.lines.reduce((sum, line) => sum + line.quantity * line.price_cents, 0);
   setText(find("#total"), isEmpty ? "Empty" : money(totalCents, currency));
   find("#buy").hidden = isEmpty || isPaying;
   find("#buy").toggleAttribute("disabled", ignoresTaps() || isEmpty || isPaying || !canBuy);

@@ -322,7 +322,7 @@ fn a_refused_checkout_changes_the_cart_or_names_the_product_until_that_is_no_lon
     page.press("Add for ¥10.00: Charging cable").press("Add for ¥10.00: Mug");
     check_out(&page, "Mug: The sale had too few units for your whole cart");
     page.sees("The price is now ¥45.00, not ¥10.00").sees("Your cart ¥55.00");
-    page.does_not_see("reduced your cart").does_not_see("Another buyer was quicker");
+    page.does_not_see("reduced your cart").does_not_see("Sold out");
     wait_until_the_view_is_newer_than_the_refusal(&page);
     check_out(page.sees("Your cart ¥55.00"), "Pay ¥55.00");
 
@@ -330,14 +330,24 @@ fn a_refused_checkout_changes_the_cart_or_names_the_product_until_that_is_no_lon
     page.press("Back to the cart").press("Remove Charging cable").sees("Your cart ¥10.00");
     page.press("Cancel the order").sees("Your cart Empty");
 
+    // Goods that are sold only through a sale have no usual price to fall back on.
+    let shared = node.promotion("shared").quantity(1).channels(&["web"]).price(2900, 1500);
+    shared.with("sku_ids", json!(["lamp", "sneakers"])).create();
+    page.press("Add for ¥15.00: Desk lamp").press("Add for ¥15.00: Limited sneakers");
+    check_out(&page, "Limited sneakers: The sale had too few units for your whole cart");
+    page.sees("or wait for a sale").sees("1 × Limited sneakers, not available now");
+    page.sees("Your cart ¥15.00").does_not_see("The price is now");
+    page.press("Remove Desk lamp").sees("1 × Limited sneakers (sale) ¥15.00");
+    page.does_not_see("or wait for a sale").press("Remove Limited sneakers");
+
     // A limit names the products of its pool, but not the others.
     pool.patch(&json!({"add_quantity": 8, "limits": {"per_order": 1}})).expect(200);
     page.press("Add for ¥199.00: Wireless earbuds");
     page.press("Add for ¥10.00: Mug").press("Add for ¥10.00: Mug");
-    check_out(&page, "Mug: Your cart exceeds the sale's limit per order. Please remove it");
+    check_out(&page, "Mug: Your cart exceeded the sale's limit per order. Please remove it");
     page.does_not_see("Wireless earbuds:");
     pool.patch(&json!({"limits": {"per_order": null, "per_ip": 1}})).expect(200);
-    check_out(&page, "Mug: The orders from your network would exceed");
+    check_out(&page, "Mug: Your network would have exceeded the sale's limit per IP address");
 
     // She loses the race for the earbuds, and then the winner gives them back.
     page.press("Remove Mug");
@@ -347,8 +357,16 @@ fn a_refused_checkout_changes_the_cart_or_names_the_product_until_that_is_no_lon
     resume_polls(&page);
     wait_until_the_view_is_newer_than_the_refusal(&page);
     page.sees("Wireless earbuds: Sold out.").sees("Your cart ¥399.00");
+
+    // Meanwhile, a dearer sale has units.
+    let dearer = node.promotion("dearer").with("sku_ids", json!(["earbuds"])).channels(&["web"]);
+    dearer.quantity(1).price(39_900, 29_900).create();
+    page.sees("Your cart ¥299.00").sees("moved it to another sale").does_not_see("Sold out");
     node.order("o-1").cancel("user").expect(200);
-    page.sees("Your cart ¥199.00").does_not_see("Sold out").does_not_see("The price is now");
+    page.sees("Your cart ¥199.00")
+        .does_not_see("another sale")
+        .does_not_see("Sold out")
+        .does_not_see("The price is now");
 
     // One sale is called off before her payment, and the other one after it.
     check_out(page.press("Add for ¥329.00: Portable speaker"), "Reserved for you");
@@ -466,7 +484,10 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let leader = leader.and_then(Pid::from_raw).expect("a process id");
     kill_process(leader, Signal::KILL).expect("a signal reaches the node");
     page.press("Pay ¥228.00").sees("Your order is confirmed");
-    check_out(page.press(on_sale), "Wireless earbuds: You would exceed the sale's limit per buyer");
+    check_out(
+        page.press(on_sale),
+        "Wireless earbuds: You would have exceeded the sale's limit per buyer",
+    );
 
     qiang.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
     page.sees("Wireless earbuds ¥399.00 0 of 2 left The sale has sold out Add for ¥399.00");
