@@ -107,6 +107,8 @@ pub(crate) enum Notation {
     Proved(DecimalMark),
     /// The file has numbers with each mark.
     Mixed,
+    /// Nothing proves the mark, but a number such as `1234,500` suggests a comma.
+    LikelyComma,
     /// Nothing proves the mark. A comma before three digits may still count as a separator of
     /// thousands, because programs that write decimal commas do not put commas between cells.
     Unknown {
@@ -134,7 +136,7 @@ impl Notation {
 
         match seen {
             Some(mark) if is_proved => Notation::Proved(mark),
-            Some(DecimalMark::Comma) => Notation::Unknown { has_thousands_commas: false },
+            Some(DecimalMark::Comma) => Notation::LikelyComma,
             _ => Notation::Unknown { has_thousands_commas },
         }
     }
@@ -170,11 +172,10 @@ impl Notation {
             {
                 Ok(Point)
             }
-            (Notation::Unknown { .. } | Notation::Alone, Suggests(mark))
-                if mark == Point || is_usual_price =>
-            {
-                Ok(mark)
-            }
+            (
+                Notation::LikelyComma | Notation::Unknown { .. } | Notation::Alone,
+                Suggests(mark),
+            ) if mark == Point || is_usual_price => Ok(mark),
             _ => Err(self.ambiguous()),
         }
     }

@@ -95,7 +95,7 @@ pub(crate) fn evidence(cell: &str, column: &Unit, stated: Option<&str>) -> Evide
 
         is_sign(parts.before)
             && is_sign(after)
-            && multiply(parts.number, mark, factor * scale).is_some()
+            && multiply(parts.number, mark, factor * scale).is_some_and(|cents| cents >= 0)
     })
 }
 

@@ -61,6 +61,8 @@ fn without_a_proof_only_the_usual_forms_of_an_ambiguous_number_are_read() {
         // An invalid number proves nothing, but puts the others in doubt.
         ("EUR", r#""1,20",5|"12,000",5"#, "not_a_number unclear_number"),
         ("JPY", r#"5,"4,99"|5,"12,000""#, "not_money unclear_number"),
+        ("EUR", r#"5,"-1,200"|"12,000",5"#, "out_of_range unclear_number"),
+        ("KWD", "5;1234,500|5;12.000", "5@1234500 unclear_number"),
         ("EUR", r#""10,0000",5|"12,000",5"#, "unclear_number unclear_number"),
     ] {
         assert_eq!(numbers(currency, None, rows), expected, "{rows}");
