@@ -12,7 +12,7 @@ use super::meaning::Meaning;
 use super::notes::Applied;
 use super::{Column, Heading, Table};
 use crate::cell::currency::Sign;
-use crate::cell::unit::states_other_unit;
+use crate::cell::unit::{states_other_unit, with_letter_as_factor};
 use crate::cell::{is_error, normalized, shortened, trimmed};
 use crate::file::{cell_name, column_letters};
 use crate::{Result, Row, SheetError, Unread, Warning};
@@ -54,6 +54,17 @@ pub struct ColumnReport {
     /// It remains after it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<SuggestionReport>,
+}
+
+impl ColumnReport {
+    /// How to apply the k of `Qty (k)`, because an assignment without a unit ignores it.
+    fn advice_on_factor(&self) -> Option<String> {
+        let unit = self.unknown_words.as_deref()?;
+        with_letter_as_factor(unit)?;
+
+        let assignment = format!("{}({unit})={}", self.field?, self.letters);
+        Some(format!(". If that is a factor, add --column '{assignment}'"))
+    }
 }
 
 /// The field that a column probably holds.
@@ -99,7 +110,8 @@ impl Layout {
             let heading = &column.heading;
             let words = column.unknown_words.as_ref().map(|words| format!(": {words:?}"));
             let words = words.unwrap_or_default();
-            Some(format!("column {letters} ({heading}) {}{words}", column.problem?))
+            let factor = column.advice_on_factor().unwrap_or_default();
+            Some(format!("column {letters} ({heading}) {}{words}{factor}", column.problem?))
         });
         let note = |note: &Unread| format!("{note} {}", ColumnProblem::Unread);
         columns.chain(self.notes.iter().map(note)).collect()

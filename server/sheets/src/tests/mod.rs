@@ -301,6 +301,9 @@ fn only_the_user_makes_a_letter_in_a_heading_a_factor() {
     assert_eq!(first("Quantities in k\nid,qty\na,50", &[]), "A1");
 
     let file = "id,Qty (k)\na,50";
+    let error = sheet(file, &[]).unwrap_err().to_string();
+    assert!(error.contains("--column 'quantity(k)=B'"), "{error}");
+
     let with_saved = |saved| sheet_with(file, &SheetOptions { saved, ..options(&[]) });
     for (flag, quantity) in [("quantity=B", 50), ("quantity(k)=B", 50_000)] {
         let read = sheet(file, &[flag]).unwrap();
