@@ -166,7 +166,7 @@ pub fn code(cell: &str) -> Parsed<String> {
     }
 }
 
-pub(super) fn is_like_code(text: &str) -> bool {
+pub(crate) fn is_like_code(text: &str) -> bool {
     text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 

@@ -6,7 +6,7 @@ use qiang_api::fields::Field;
 
 use super::RowReader;
 use super::times::Schedule;
-use crate::cell::currency::{self, Sign, common_codes, is_iso, set_by};
+use crate::cell::currency::{self, Sign, common_codes, is_iso, is_like_code, set_by};
 use crate::cell::money::signs_in;
 use crate::cell::{CellError, narrowed};
 
@@ -15,8 +15,8 @@ impl RowReader<'_> {
     pub(super) fn currency(&mut self, schedule: &Schedule) -> Option<String> {
         let cell = self.given(Field::Currency).map(|(cell, _)| narrowed(cell));
 
-        // An export has a shop's own code as it is stored, even one such as RMB.
-        let may_be_own = self.table.is_export && cell.as_ref().is_some_and(|code| !is_iso(code));
+        // A sale keeps its shop's own code, even one such as RMB, which is also a sign of CNY.
+        let may_be_own = cell.as_ref().is_some_and(|code| is_like_code(code) && !is_iso(code));
         if may_be_own && self.sale_currency(schedule) == cell {
             return cell;
         }

@@ -117,6 +117,7 @@ fn only_a_sale_that_has_it_gets_a_currency_that_iso_4217_lacks() {
         ("KRW", "id,qty,price,currency|a,5,9,Won", "KRW?"),
         ("PTS", "id,qty,price|a,5,9|points,5,9 PTS", "refused PTS?"),
         ("", "id,qty,price,currency|points,5,9,PTS|a,5,9,PTS", "PTS refused"),
+        ("", "id,qty,price,currency|yuan,5,9,RMB|a,5,9,RMB", "RMB CNY"),
         ("", &format!("{export}|points,5,9,PTS,0,5|yuan,5,9,RMB,0,5"), "PTS RMB"),
     ]);
 }
