@@ -44,7 +44,7 @@ const FURTHER_SIGNS: &[(&str, &str)] = &[
     ("fg", "GNF"), ("cf", "KMF"), ("rf", "RWF"), ("mk", "MWK"), ("mtn", "MZN"), ("sr", "SAR|SCR"),
     ("s", "SOS"), ("ብር", "ETB"), ("රු.", "LKR"), ("नेरू", "NPR"), ("ރ", "MVR"), ("kd", "KWD"),
     ("da|د.ج", "DZD"), ("dt", "TND"), ("د.أ", "JOD"), ("ل.ل", "LBP"), ("ل.س", "SYP"),
-    ("أ.م", "MRU"), ("ج.س", "SDG"), ("ریال", "IRR"),
+    ("أ.م", "MRU"), ("ج.س", "SDG"), ("د.ل", "LYD"), ("ریال", "IRR"),
 ];
 
 /// A currency's sign, name or code.
@@ -179,7 +179,7 @@ pub fn check_new(code: &str) -> Parsed<()> {
     if is_iso(code) {
         return Ok(());
     }
-    let reason = format!("names the currency {code}, which is no ISO 4217 code such as JPY or USD");
+    let reason = format!("has the currency {code}, which is no ISO 4217 code such as JPY or USD");
     Err(CellError::new("unclear_currency", reason))
 }
 

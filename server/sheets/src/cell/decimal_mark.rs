@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::number::is_grouped;
+use super::number::{has_other_groups, is_grouped};
 use super::{CellError, Parsed, is_digits};
 
 /// The character before the decimals. The other one may separate thousands.
@@ -59,8 +59,11 @@ impl fmt::Display for DecimalMark {
 /// What one number shows about the decimal mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// The number has neither a point nor a comma.
+    /// The number has no separator.
     None,
+    /// The number has only spaces or apostrophes, as in `1 990`. So its file hardly separates
+    /// thousands with commas.
+    OtherGroups,
     /// Only this mark fits, as in `18,90`, `0,990` and `1.200.000`.
     Proves(DecimalMark),
     /// The number has this mark, unless it is grouped in an unusual way: `1000,000`, or `10,0000`
@@ -73,7 +76,7 @@ pub(crate) enum Evidence {
 impl Evidence {
     pub(super) fn of(number: &str) -> Self {
         let Some((whole, last)) = number.rsplit_once(['.', ',']) else {
-            return Evidence::None;
+            return if has_other_groups(number) { Evidence::OtherGroups } else { Evidence::None };
         };
         let is_point = number[whole.len()..].starts_with('.');
         let mark = if is_point { DecimalMark::Point } else { DecimalMark::Comma };
@@ -121,10 +124,14 @@ pub(crate) enum Notation {
 impl Notation {
     /// The notation that the numbers of a file show. `has_thousands_commas` is the default of its
     /// file type.
-    pub(crate) fn of(numbers: impl Iterator<Item = Evidence>, has_thousands_commas: bool) -> Self {
+    pub(crate) fn of(
+        numbers: impl Iterator<Item = Evidence>,
+        mut has_thousands_commas: bool,
+    ) -> Self {
         let mut seen = None;
         let mut is_proved = false;
         for evidence in numbers {
+            has_thousands_commas &= evidence != Evidence::OtherGroups;
             let (Evidence::Proves(mark) | Evidence::Suggests(mark)) = evidence else {
                 continue;
             };
@@ -150,7 +157,7 @@ impl Notation {
         let is_usual_price =
             has_three_decimals && number.rfind(['.', ',']) == number.len().checked_sub(4);
         match (self, Evidence::of(number)) {
-            (_, Evidence::None) => Ok(Point),
+            (_, Evidence::None | Evidence::OtherGroups) => Ok(Point),
             (Notation::Stated(stated), Proves(mark) | Suggests(mark)) if mark != stated => {
                 let reason = format!("does not have the stated --decimal-mark {stated}");
                 Err(CellError::new("unclear_number", reason))

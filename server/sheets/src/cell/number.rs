@@ -181,6 +181,11 @@ pub(crate) fn is_grouped(number: &str, mark: char) -> bool {
     })
 }
 
+/// Whether one of the [`GROUP_SEPARATORS`] separates the thousands in `number`.
+pub(super) fn has_other_groups(number: &str) -> bool {
+    GROUP_SEPARATORS.into_iter().any(|separator| is_grouped(number, separator))
+}
+
 /// Whether a number is grouped as in India, where only the last group has three digits: `1,20,000`.
 fn is_grouped_in_lakhs(number: &str) -> bool {
     let groups: Vec<&str> = number.split(',').collect();
@@ -207,7 +212,7 @@ pub(super) fn multiply(number: &str, mark: DecimalMark, factor: u64) -> Option<i
 
     let is_valid = is_digits(whole)
         || is_grouped(whole, mark.other().character())
-        || GROUP_SEPARATORS.into_iter().any(|separator| is_grouped(whole, separator))
+        || has_other_groups(whole)
         || is_grouped_in_lakhs(whole);
     if !is_valid || !is_digits(decimals) {
         return None;

@@ -28,7 +28,8 @@ impl Table<'_> {
 
     fn evidence(&self, row: u32, column: &Column) -> Evidence {
         let cell = self.grid.at(row, column.at);
-        if !cell.contains(['.', ',', '．', '，']) || self.grid.style(row, column.at).is_fraction {
+        let is_plain = cell.bytes().all(|byte| byte.is_ascii_digit());
+        if is_plain || self.grid.style(row, column.at).is_fraction {
             return Evidence::None;
         }
 

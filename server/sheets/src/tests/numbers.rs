@@ -56,6 +56,7 @@ fn without_a_proof_only_the_usual_forms_of_an_ambiguous_number_are_read() {
     for (currency, rows, expected) in [
         ("EUR", "1.200;5|1,200;5|5;1,200", "unclear_number unclear_number unclear_number"),
         ("EUR", r#"1.200,5|"1,200",5"#, "unclear_number 1200@500"),
+        ("XOF", "\"12,000\",1\u{202f}990", "unclear_number"),
         ("KWD", "5;1.200|5;1,200", "5@1200 unclear_number"),
         ("KWD", r#"5,1.200|5,"1,200""#, "5@1200 unclear_number"),
         // An invalid number proves nothing, but puts the others in doubt.
