@@ -81,6 +81,11 @@ impl HttpFlowReader {
         self.shard
     }
 
+    /// The cursor that the next page follows.
+    pub(crate) fn after(&self) -> u64 {
+        self.after.unwrap_or_default()
+    }
+
     /// Reads the next page, waiting up to `wait` for flows. An empty page means that there are no
     /// new flows yet.
     pub async fn next(&mut self, wait: Duration) -> Result<FlowPage, Failure> {

@@ -98,7 +98,7 @@ impl BacklogCounter {
             // Flows are prefetched, so a shard with none queued has none to count.
             while self.progress.has_queued(*shard) {
                 let page = reader.next(Duration::ZERO).await?;
-                let flows = SinkFlow::received(&self.client, page.lines())?;
+                let flows = SinkFlow::received(&self.client, *cursor, page.lines())?;
                 self.progress.on_counted(&flows);
                 *cursor = flows.last().map_or(*cursor, |last| last.cursor);
 

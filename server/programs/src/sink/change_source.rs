@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use qiang_api::reply::change_json::FeedLineJson;
+use jiff::Timestamp;
+use qiang_api::reply::cursor::Cursor;
 use qiang_engine::routing::{SHARDS, murmur_hash_64a};
+use serde::Deserialize;
 use tokio::runtime::Handle;
 
 use super::FlowOptions;
@@ -143,11 +145,27 @@ pub(super) fn change_reader(
     ChangeReader::new(client, after, wanted.history.clone(), filter)
 }
 
+/// The fields of a change that a sink needs.
+#[derive(Deserialize)]
+struct ChangeHead {
+    cursor: Cursor,
+    #[serde(rename = "type")]
+    kind: String,
+    at: String,
+    order_id: Option<String>,
+    promotion_id: Option<String>,
+    #[serde(default)]
+    recovered: bool,
+}
+
 /// Wraps a change in a `SinkFlow`. The field `shard` holds the change's lane.
 pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
-    let head: FeedLineJson = serde_json::from_str(change).map_err(|why| {
+    let head: ChangeHead = serde_json::from_str(change).map_err(|why| {
         Failure::Server(format!("the node sent a change that cannot be read: {why}"))
     })?;
+
+    // A recovered change may have the time of its original, long before it entered the feed.
+    let due_since = if head.recovered { Some(Timestamp::now()) } else { head.at.parse().ok() };
 
     let key = head.order_id.or(head.promotion_id).unwrap_or_default();
     let lane = murmur_hash_64a(key.as_bytes(), LANE_SEED) % u64::from(SHARDS);
@@ -155,10 +173,11 @@ pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
         cursor: head.cursor.0,
         shard: u16::try_from(lane).expect("there are few lanes"),
         index: head.cursor.index(),
-        at: head.at.to_string(),
+        at: head.at,
         type_name: head.kind,
         line: change.to_owned(),
         read_at: Some(Instant::now()),
+        due_since,
         ..SinkFlow::default()
     })
 }

@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use jiff::Timestamp;
 use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::flow_kind::FlowKind;
 use qiang_api::reply::flow_lines::FlowItemJson;
@@ -98,6 +99,10 @@ pub(super) struct SinkFlow {
     /// When the node sent the line.
     #[serde(skip)]
     pub(super) read_at: Option<Instant>,
+    /// The time from which the flow counts as lag. It is `at`, unless that may be the time of a
+    /// payment that was recovered later.
+    #[serde(skip)]
+    pub(super) due_since: Option<Timestamp>,
 }
 
 /// One shard's part of an order that spans several shards.
@@ -111,22 +116,74 @@ pub(super) struct FlowCart {
 impl SinkFlow {
     pub(super) fn read(line: &str) -> Result<Self, serde_json::Error> {
         let flow: SinkFlow = serde_json::from_str(line)?;
-        Ok(SinkFlow { kind: FlowKind::named(&flow.type_name), line: line.to_owned(), ..flow })
+        Ok(SinkFlow {
+            kind: FlowKind::named(&flow.type_name),
+            line: line.to_owned(),
+            due_since: flow.at.parse().ok(),
+            ..flow
+        })
     }
 
-    /// Reads the lines that a node has just sent.
+    /// Reads the lines that a node has just sent, which follow the cursor `after`.
     pub(super) fn received<'a>(
         client: &Client,
+        after: u64,
         lines: impl Iterator<Item = &'a str>,
     ) -> Result<Vec<Self>, Failure> {
         let read_at = Some(Instant::now());
-        lines
+        let mut flows: Vec<Self> = lines
             .map(|line| Self::read(line).map(|flow| SinkFlow { read_at, ..flow }))
             .collect::<Result<_, _>>()
-            .map_err(|error| unreadable(client.server(), "a flow", error))
+            .map_err(|error| unreadable(client.server(), "a flow", error))?;
+
+        date_payments(&mut flows, after, Timestamp::now());
+        Ok(flows)
+    }
+}
+
+/// The `confirmed` flow of a recovered payment has an old time and no mark, but it is never the
+/// first of its log entry. So a payment inside an entry is due since the flow before it. If that
+/// flow is on an earlier page, the payment is due since `now`.
+fn date_payments(flows: &mut [SinkFlow], after: u64, now: Timestamp) {
+    let mut previous_index = Cursor(after).index();
+    let mut previous_time = Some(now);
+    for flow in flows {
+        if flow.kind == FlowKind::Confirmed && flow.index == previous_index {
+            flow.due_since = previous_time;
+        }
+        previous_index = flow.index;
+        previous_time = flow.due_since;
     }
 }
 
 fn cursor_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     Ok(Cursor::deserialize(deserializer)?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_payment_that_begins_its_log_entry_is_due_since_its_own_time() {
+        let time = |second| Timestamp::from_second(second).unwrap();
+        let flow = |(index, kind, second): (u64, &str, i64)| {
+            let at = time(second).to_string();
+            let line = json!({"cursor": "1", "shard": 0, "index": index, "type": kind, "at": at});
+            SinkFlow::read(&line.to_string()).unwrap()
+        };
+        let mut flows = [
+            (7, "confirmed", 1),
+            (8, "confirmed", 80),
+            (9, "order_exchanged", 90),
+            (9, "confirmed", 2),
+            (9, "confirmed", 3),
+        ]
+        .map(flow);
+
+        date_payments(&mut flows, Cursor::start_of_entry(7).0, time(100));
+        assert_eq!(flows.map(|flow| flow.due_since), [100, 80, 90, 90, 90].map(time).map(Some));
+    }
 }

@@ -44,7 +44,7 @@ struct WaitingFlows {
 impl WaitingFlows {
     fn add(&mut self, flow: &SinkFlow) {
         self.flows += 1;
-        self.since = self.since.or_else(|| flow.at.parse().ok());
+        self.since = self.since.into_iter().chain(flow.due_since).min();
     }
 
     /// Removes the oldest `flows` flows. `at` is the time of the last removed flow.
@@ -140,7 +140,7 @@ impl SinkProgress {
 
             shard.read_until = flow.cursor;
             if flow.cursor <= shard.counted_until {
-                shard.unread.remove(1, flow.at.parse().ok());
+                shard.unread.remove(1, flow.due_since);
             }
         }
     }
@@ -181,13 +181,12 @@ impl SinkProgress {
         state.backlog.flows += 1;
 
         let lane = &mut state.shards[usize::from(change.shard)];
-        lane.queued.remove(1, change.at.parse().ok());
+        lane.queued.remove(1, change.due_since);
         lane.stalled_since = (lane.queued.flows > 0).then(Instant::now);
     }
 
     /// Records how many flows the backlog has, and the time of the oldest.
-    pub(super) fn on_backlog(&self, flows: u64, oldest_at: Option<&str>) {
-        let since = oldest_at.and_then(|at| at.parse().ok());
+    pub(super) fn on_backlog(&self, flows: u64, since: Option<Timestamp>) {
         self.state().backlog = WaitingFlows { flows, since };
         self.show();
     }
@@ -198,11 +197,11 @@ impl SinkProgress {
     }
 
     /// Records that flows of the backlog were delivered, and the time of the last.
-    pub(super) fn on_written(&self, flows: u64, last_at: Option<&str>) {
+    pub(super) fn on_written(&self, flows: u64, last_at: Option<Timestamp>) {
         let mut state = self.state();
         state.written += flows;
         state.advanced_at = Instant::now();
-        state.backlog.remove(flows, last_at.and_then(|at| at.parse().ok()));
+        state.backlog.remove(flows, last_at);
     }
 
     /// Records that `flows` flows of one shard were delivered. `last` is the last of them.
@@ -212,7 +211,7 @@ impl SinkProgress {
 
         let shard = &mut state.shards[usize::from(last.shard)];
         shard.flows += flows;
-        shard.queued.remove(flows, last.at.parse().ok());
+        shard.queued.remove(flows, last.due_since);
         shard.stalled_since = (shard.queued.flows > 0).then(Instant::now);
     }
 

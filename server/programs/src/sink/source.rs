@@ -104,7 +104,8 @@ async fn read_page(
     client: &Client,
     mut reader: HttpFlowReader,
 ) -> Result<(ShardPage, HttpFlowReader), Failure> {
+    let after = reader.after();
     let page = reader.next(LONG_POLL_WAIT).await?;
-    let flows = SinkFlow::received(client, page.lines())?;
+    let flows = SinkFlow::received(client, after, page.lines())?;
     Ok((flows, reader))
 }

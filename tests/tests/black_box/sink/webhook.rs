@@ -1,5 +1,6 @@
 //! The webhook sink, against a local HTTP service.
 
+mod lag;
 mod restored;
 
 use crate::sale::erasure::{ERASED_ORDERS, LEAVER, erase, has_leaver, sell_to_leaver};
@@ -278,34 +279,6 @@ fn flows_that_are_not_sent_do_not_cut_the_backoff_short() {
     let requests = usize::MAX - *service.refusals.lock().expect("the lock is not poisoned");
     let allowed = started_at.elapsed().as_secs() + 2;
     assert!(requests as u64 <= allowed, "{requests}");
-}
-
-#[test]
-fn the_lag_counts_the_changes_that_a_stuck_sink_has_not_read() {
-    let node = Node::start();
-    node.promotion("A").quantity(100).create();
-    let service = Service::start(usize::MAX);
-    let metrics = format!("127.0.0.1:{}", free_port());
-    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
-    hook.args(["--feed=changes", "--metrics", &metrics]);
-    let _running = Hook(hook.spawn().expect("a webhook"));
-    let wait_for_lag = |changes: usize| {
-        wait_until(WITHIN, "the lag is right", || {
-            let page = Client::new(&metrics).try_get("/metrics");
-            let page = page.map_err(|error| error.to_string())?.text;
-            page.contains(&format!("\nqiang_sink_lag_flows {changes}\n")).then_some(()).ok_or(page)
-        });
-    };
-    wait_for_lag(1);
-
-    for number in 0..30 {
-        let order = format!("o-{number}");
-        node.grab(&order, &order).of("A", 1).granted();
-    }
-    wait_for_lag(31);
-
-    *service.refusals.lock().expect("the lock is not poisoned") = 0;
-    wait_for_lag(0);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 
+use jiff::Timestamp;
 use qiang_api::reply::flow_kind::FlowKind;
 
 use super::changes::Changes;
@@ -33,7 +34,8 @@ pub(super) struct SqlBatch<'a> {
     /// The feed's cursor after the batch.
     pub(super) cursor: u64,
     pub(super) flows: u64,
-    pub(super) last_at: Option<String>,
+    /// Since when the last flow was due.
+    pub(super) last_at: Option<Timestamp>,
 }
 
 /// The changes of complete log entries, in which an id names only one order or promotion.
@@ -80,7 +82,7 @@ impl<'a> BatchBuilder<'a> {
         let mut parts = Vec::new();
         let mut entry = None;
         let mut count = 0;
-        let last_at = flows.last().map(|flow| flow.at.clone());
+        let last_at = flows.last().and_then(|flow| flow.due_since);
         let mut flows = flows.into_iter();
         while let Some(mut flow) = flows.next() {
             // A part ends between two entries, because the flows of a cart complete each other.

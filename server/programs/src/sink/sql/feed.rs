@@ -74,7 +74,7 @@ pub(super) async fn read_pages(
                 sleep(IDLE_PAUSE).await;
                 continue;
             }
-            Ok(page) => SinkFlow::received(&client, page.flows())
+            Ok(page) => SinkFlow::received(&client, page.after, page.flows())
                 .map(|flows| EntryFlows { flows, next: page.next }),
             Err(failure) => Err(failure),
         };
@@ -117,8 +117,9 @@ pub(super) async fn poll_backlog(
             progress.on_advanced();
         }
 
+        // The page begins with a log entry, whose first flow is never a recovered payment.
         let oldest = page.flows().next().and_then(|line| SinkFlow::read(line).ok());
-        progress.on_backlog(flows, oldest.as_ref().map(|flow| flow.at.as_str()));
+        progress.on_backlog(flows, oldest.and_then(|flow| flow.due_since));
     }
 }
 

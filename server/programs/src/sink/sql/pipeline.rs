@@ -177,10 +177,10 @@ impl BatchWriter<'_> {
         }
     }
 
-    fn write(&mut self, mut batch: SqlBatch<'_>) -> Result<(), SessionEnd> {
+    fn write(&mut self, batch: SqlBatch<'_>) -> Result<(), SessionEnd> {
         let cursor = batch.cursor;
         let flows = batch.flows;
-        let last_at = batch.last_at.take();
+        let last_at = batch.last_at;
 
         if let Some(uncommitted) = &mut self.uncommitted {
             if *uncommitted >= CATCH_UP_FLOWS {
@@ -202,7 +202,7 @@ impl BatchWriter<'_> {
                 start.cursor = cursor;
             }
         });
-        self.writer.progress.on_written(flows, last_at.as_deref());
+        self.writer.progress.on_written(flows, last_at);
         Ok(())
     }
 

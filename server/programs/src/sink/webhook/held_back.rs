@@ -260,8 +260,8 @@ impl HeldBack {
     /// Reports these changes as lag. One that blocks its sender or is overdue counts as a stall.
     pub(super) fn report(&self, progress: &SinkProgress) {
         let changes = || self.queues.iter().flat_map(|queue| &queue.changes);
-        let oldest = changes().min_by_key(|change| change.cursor);
-        progress.on_backlog(changes().count() as u64, oldest.map(|change| change.at.as_str()));
+        let since = changes().filter_map(|change| change.due_since).min();
+        progress.on_backlog(changes().count() as u64, since);
 
         let stalled =
             self.queues.iter().filter(|queue| queue.schedule.is_overdue || self.is_blocking(queue));

@@ -50,7 +50,7 @@ impl Refresher {
 
         for fresh in page {
             if let Ok(at) = flows.binary_search_by_key(&fresh.cursor, |flow| flow.cursor) {
-                flows[at] = fresh;
+                flows[at] = SinkFlow { due_since: flows[at].due_since, ..fresh };
             }
         }
     }
@@ -65,7 +65,7 @@ impl Refresher {
                 .filtered(wanted.clone())
                 .with_limit(limit);
             let page = reader.next(Duration::ZERO).await?;
-            return SinkFlow::received(client, page.lines());
+            return SinkFlow::received(client, after, page.lines());
         }
 
         let page = change_reader(client, after, wanted, &self.types)
