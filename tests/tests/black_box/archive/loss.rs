@@ -398,11 +398,12 @@ fn a_full_volume_fails_the_check_until_the_archive_has_caught_up() {
     std::os::unix::fs::symlink(volume, archive.dir()).expect("a link");
     archive.start(&node.http_address(), &[]);
     archive_orders(&archive, &node, &["before"]);
+    wait_for_check(&node, "ok       backup");
 
     let filler = disk.fill();
     sell(&node, "during");
     wait_for_check(&node, CHECK_FAILS);
 
     fs::remove_file(filler).expect("the test's own file");
-    wait_for_check(&node, "was complete");
+    wait_for_check(&node, "ok       backup");
 }
