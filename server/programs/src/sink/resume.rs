@@ -23,7 +23,7 @@ use crate::program::terminal::{print_stderr, print_warning};
 /// How often the sink asks whether a restored cluster has taken over.
 const TAKE_OVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-const OTHER_HISTORY: &str = "other_history";
+pub(super) const OTHER_HISTORY: &str = "other_history";
 const FLOWS_FORGOTTEN: &str = "flows_forgotten";
 
 const UNRELATED_ADVICE: &str = "The cluster does not know how much of the sink's history it has. To \

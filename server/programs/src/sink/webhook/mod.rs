@@ -292,7 +292,7 @@ impl Webhook {
             return Ok(false);
         }
 
-        self.refresher.refresh_if_stale(flows).await;
+        self.refresher.refresh_if_stale(flows).await?;
         let flow = &flows[0];
         let Some(failed) = self.attempt(flow).await? else {
             return Ok(true);
@@ -340,7 +340,7 @@ impl Webhook {
             };
 
             let mut flows = [flow];
-            self.refresher.refresh(&mut flows).await;
+            self.refresher.refresh(&mut flows).await?;
             if let Some(failed) = self.attempt(&flows[0]).await? {
                 let verdict =
                     self.held_back().on_failed(sender, &flows[0], &failed, Instant::now());
@@ -349,7 +349,7 @@ impl Webhook {
                     continue;
                 }
 
-                self.refresher.refresh(&mut flows).await;
+                self.refresher.refresh(&mut flows).await?;
                 self.write_dead_letter(&flows[0])?;
                 self.progress.on_dead_letter();
             }

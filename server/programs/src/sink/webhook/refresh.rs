@@ -10,6 +10,7 @@ use crate::program::Failure;
 use crate::sink::change_source::{as_flow, change_reader};
 use crate::sink::feed::Feed;
 use crate::sink::flow::SinkFlow;
+use crate::sink::resume::OTHER_HISTORY;
 
 /// If a flow was read longer ago than this, it is read again before its first delivery attempt.
 /// Before a retry, it is always read again.
@@ -30,22 +31,34 @@ pub(super) struct Refresher {
 
 impl Refresher {
     /// Like [`Refresher::refresh`], unless the first line was read a moment ago.
-    pub(super) async fn refresh_if_stale(&self, flows: &mut [SinkFlow]) {
+    pub(super) async fn refresh_if_stale(&self, flows: &mut [SinkFlow]) -> Result<(), Failure> {
         if flows[0].read_at.is_none_or(|at| at.elapsed() > FRESH_FOR) {
-            self.refresh(flows).await;
+            self.refresh(flows).await?;
         }
+        Ok(())
     }
 
     /// Reads one page again, starting at `flows[0]`, and replaces each flow that the page contains.
     /// `flows` must be consecutive. Waits until a node responds.
-    pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) {
+    ///
+    /// # Errors
+    /// The cluster has another history. The sink must then read the flows from that one, because
+    /// its copies may show an erased buyer or a lost order.
+    pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) -> Result<(), Failure> {
         let first = &flows[0];
         let limit = if flows.len() == 1 { 1 } else { PAGE_FLOWS };
-        let Ok(page) = until_responds(|| self.read_from(first, limit)).await else {
-            // The cluster no longer has these flows, so deliver the copies that were read earlier.
-            // The next regular read of the feed reports the cause.
-            let now = Some(Instant::now());
-            return flows.iter_mut().for_each(|flow| flow.read_at = now);
+        let page = match until_responds(|| self.read_from(first, limit)).await {
+            Ok(page) => page,
+            Err(failure) if failure.has_code(OTHER_HISTORY) => return Err(failure),
+            Err(_) => {
+                // The cluster no longer has these flows, so deliver the copies that were read
+                // earlier. The next regular read of the feed reports the cause.
+                let now = Some(Instant::now());
+                for flow in flows {
+                    flow.read_at = now;
+                }
+                return Ok(());
+            }
         };
 
         for fresh in page {
@@ -53,6 +66,7 @@ impl Refresher {
                 flows[at] = SinkFlow { due_since: flows[at].due_since, ..fresh };
             }
         }
+        Ok(())
     }
 
     async fn read_from(&self, first: &SinkFlow, limit: u64) -> Result<Vec<SinkFlow>, Failure> {

@@ -128,6 +128,38 @@ fn a_sink_that_was_behind_delivers_the_rest_with_the_old_ids_after_the_take_over
 }
 
 #[test]
+fn a_running_sink_delivers_no_copy_that_it_has_read_before_an_erasure() {
+    let mut old = Node::start();
+    let mut archive = Archive::of(&old, &[]);
+    let shop = Shop::of(&old);
+    let data_dir = old.scratch("restored");
+    let mut new = Node::builder().data_dir(&data_dir).prepare();
+    old.grab("erased", LEAVER).of("A", 1).granted();
+    old.order("erased").confirm().expect(200);
+
+    let refusals = || shop.service.refusals.lock().expect("the lock is not poisoned");
+    *refusals() = usize::MAX;
+    let servers = format!("--server={},{}", old.http_address(), new.http_address());
+    let _running = shop.start(&old, &[&servers]);
+    wait_until(WITHIN, "the sink has read the grant", || {
+        (*refusals() < usize::MAX).then_some(()).ok_or_else(String::new)
+    });
+
+    erase(&old, LEAVER).expect(200);
+    archive.wait_for(&old);
+    archive.kill();
+    old.kill();
+    archive.restore(data_dir.to_str().expect("UTF-8"), &[]).ok();
+    *refusals() = 0;
+    new.restart();
+    wait_for_text(&shop.log, "waits for `qiang raft take-over`", 1);
+
+    take_over(&new);
+    assert_eq!(shop.orders(1), ["erased"]);
+    assert!(!has_leaver(shop.service.bodies().concat()));
+}
+
+#[test]
 fn a_part_of_a_log_entry_reaches_only_a_sink_that_was_behind() {
     let mut old = Node::start();
     let mut archive = Archive::of(&old, &[]);
