@@ -42,7 +42,7 @@ pub struct Cluster {
     pub primary: Since<{ protocol::PRIMARY_DC }, Primary>,
     /// If this cluster has replaced another by a restore: the histories that it continues, oldest
     /// first.
-    pub earlier_histories: Since<21, Vec<EarlierHistory>>,
+    pub earlier_histories: Since<{ protocol::RECOVERY }, Vec<EarlierHistory>>,
 }
 
 /// A change requested by an operator or by a node. Operators identify nodes by number.
