@@ -103,13 +103,11 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
     out.table(&columns, &rows)
 }
 
-/// All promotions in this state.
-pub(in crate::cli) async fn in_state(
-    state: &str,
+/// All promotions, in any state.
+pub(in crate::cli) async fn all_promotions(
     client: &Client,
 ) -> Result<Vec<PromotionJson<'static>>, Failure> {
-    let args = ListArgs { state: Some(state.to_owned()), ..ListArgs::default() };
-    let (promotions, _) = fetch(&args, usize::MAX, client).await?;
+    let (promotions, _) = fetch(&ListArgs::default(), usize::MAX, client).await?;
     Ok(promotions.into_iter().map(|promotion| promotion.view).collect())
 }
 

@@ -2,10 +2,13 @@
 //!
 //! Invariant: buyers get in only after a prompt that has said so.
 
-use jiff::Timestamp;
+use std::collections::BTreeSet;
+use std::iter::once;
+
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
 use qiang_api::reply::promotion_view::PromotionJson;
+use qiang_engine::PromotionId;
 use qiang_programs::client::Client;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
@@ -13,7 +16,8 @@ use qiang_programs::program::terminal::{print_stderr, printable};
 use super::generations::{awaits_generation, name_of};
 use crate::cli::Session;
 use crate::cli::cells::local_time;
-use crate::cli::promo::list::in_state;
+use crate::cli::promo::list::all_promotions;
+use crate::cli::values::Prompt;
 
 /// The prompt on a replacement, which cannot know what the other side has sold.
 const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when the two meet, however many orders it has. \
@@ -76,10 +80,12 @@ pub(super) async fn run(session: &mut Session) -> Result<(), Failure> {
         )));
     };
 
+    let question = confirmation_text(&view, step);
     if step == Step::LetBuyersIn {
-        warn_of_ended_sales(client).await?;
+        confirm_unfinished_sales(&question, client, *prompt).await?;
+    } else {
+        prompt.confirm(&question)?;
     }
-    prompt.confirm(&confirmation_text(&view, step))?;
 
     let path = match step {
         Step::Win => "/v1/cluster/take-over?keep_waiting=true",
@@ -103,22 +109,42 @@ pub(super) async fn run(session: &mut Session) -> Result<(), Failure> {
     ))
 }
 
-/// Names the sales that the take-over closes unfinished. A script with `--yes` sees them too.
-async fn warn_of_ended_sales(client: &Client) -> Result<(), Failure> {
-    let now = Timestamp::now();
-    let ended = in_state("ended", client).await?;
-    for warning in ended.iter().filter_map(|sale| unfinished(sale, now)) {
-        print_stderr(warning);
+/// Names the sales that the take-over leaves unfinished, and asks. A script with `--yes` sees them
+/// too. Asks again if a further sale has ended during the prompt.
+async fn confirm_unfinished_sales(
+    question: &str,
+    client: &Client,
+    prompt: Prompt,
+) -> Result<(), Failure> {
+    let mut shown = unfinished_sales(client).await?;
+    loop {
+        shown.iter().for_each(print_stderr);
+        prompt.confirm(question)?;
+
+        let current = unfinished_sales(client).await?;
+        if current.is_subset(&shown) {
+            return Ok(());
+        }
+        shown = current;
     }
-    Ok(())
 }
 
-/// What is lost if this ended sale is closed. `None` if nothing is.
-fn unfinished(sale: &PromotionJson<'_>, now: Timestamp) -> Option<String> {
-    let waiting = sale.waiting.unwrap_or(0);
-    let has_run_out = sale.terms.ends_at.is_some_and(|end| end.timestamp() <= now);
-    let has_pending_draw = sale.terms.draw.as_ref().is_some_and(|draw| draw.seed.is_none());
+/// A warning for each sale whose waiting orders or draw the take-over would give up.
+async fn unfinished_sales(client: &Client) -> Result<BTreeSet<String>, Failure> {
+    let sales = all_promotions(client).await?;
+    let ended: BTreeSet<&str> =
+        sales.iter().filter(|sale| sale.state == "ended").map(|sale| &*sale.promotion_id).collect();
+    Ok(sales.iter().filter_map(|sale| unfinished(sale, &ended)).collect())
+}
 
+/// What `sale` loses when the `ended` sales are closed. `None` if it loses nothing.
+fn unfinished(sale: &PromotionJson<'_>, ended: &BTreeSet<&str>) -> Option<String> {
+    let pools = sale.terms.pools.iter().map(PromotionId::as_str);
+    let source = once(&*sale.promotion_id).chain(pools).find(|id| ended.contains(id))?;
+
+    let waiting = sale.waiting.unwrap_or(0);
+    let has_pending_draw = sale.terms.draw.as_ref().is_some_and(|draw| draw.seed.is_none());
+    let has_run_out = sale.state == "ended" && sale.called_off_at.is_none();
     let loss = if has_pending_draw && (waiting > 0 || has_run_out) {
         format!("cancels its draw (entrants: {waiting})")
     } else if waiting > 0 {
@@ -128,8 +154,14 @@ fn unfinished(sale: &PromotionJson<'_>, now: Timestamp) -> Option<String> {
     };
 
     let id = printable(&sale.promotion_id);
+    let source = printable(source);
+    let cause = if source == id {
+        format!("{id} has ended")
+    } else {
+        format!("{id} takes its units from {source}, which has ended")
+    };
     Some(format!(
-        "warning: {id} has ended, so the take-over {loss}. To prevent that, first move its end with `qiang promo update {id} --ends-at TIME`"
+        "warning: {cause}, so the take-over {loss}. To prevent that, first move the end with `qiang promo update {source} --ends-at TIME`"
     ))
 }
 
