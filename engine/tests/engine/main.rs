@@ -46,6 +46,7 @@ mod settle;
 mod settle_loop;
 mod shard_script;
 mod support;
+mod take_over;
 mod terms_size;
 mod transcripts;
 mod values;
