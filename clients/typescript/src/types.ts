@@ -525,8 +525,8 @@ export interface Availability {
   /**
    * The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
    * `deleted`, `channel_closed`, `draw_pending`, `sold_out`, `rate_limited` if the rate limit is 0, or
-   * `promotion_not_found` if a pool was purged. In a stale response, `unavailable` unless one of these applies.
-   * Null if `buyable`.
+   * `promotion_not_found` if a pool was purged. In a stale response, and while the cluster waits for its
+   * take-over, `unavailable` unless one of these applies. Null if `buyable`.
    */
   reason?: string | null;
   /** Whether a grab with `wait` can join the waiting list or enter the draw. */

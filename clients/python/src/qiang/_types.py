@@ -316,8 +316,8 @@ class Availability(Model):
     buyable: bool | None = dataclasses.field(default=None, compare=False)
     #: The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`,
     #: `stopped`, `deleted`, `channel_closed`, `draw_pending`, `sold_out`, `rate_limited` if the rate limit is
-    #: 0, or `promotion_not_found` if a pool was purged. In a stale response, `unavailable` unless one of these
-    #: applies. Null if `buyable`.
+    #: 0, or `promotion_not_found` if a pool was purged. In a stale response, and while the cluster waits for
+    #: its take-over, `unavailable` unless one of these applies. Null if `buyable`.
     reason: str | None = dataclasses.field(default=None, compare=False)
     #: Whether a grab with `wait` can join the waiting list or enter the draw.
     waiting_list_open: bool | None = dataclasses.field(default=None, compare=False)

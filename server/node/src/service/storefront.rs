@@ -15,7 +15,7 @@ use qiang_api::request::availability_query::{AvailabilityQuery, LIST_PARAMETERS_
 use qiang_engine::availability::Conditions;
 use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{PromotionId, Refusal, UnixMs};
-use qiang_raft::{LeaderContact, ReadView, SkuLookup, SkuSelection};
+use qiang_raft::{LeaderContact, ReadView, SkuLookup, SkuSelection, TakeOver};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -152,7 +152,7 @@ impl Service {
         Conditions {
             now: self.now(),
             is_default_rate_zero: self.shared.is_default_rate_zero.load(Ordering::Relaxed),
-            is_unavailable: false,
+            is_unavailable: self.node().take_over() != TakeOver::NotAwaited,
         }
     }
 

@@ -9,7 +9,7 @@ use qiang_tests::{
     Browser, Client, Cluster, Node, NodeBuilder, RedisClient, Response, free_port, rfc3339,
     wait_until,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 
 const ADVICE: &str = "Recover them first, and then run `qiang raft take-over";
@@ -143,6 +143,23 @@ fn nodes_that_join_are_ready_and_say_that_the_cluster_waits() {
 }
 
 #[test]
+fn nothing_is_buyable_until_the_take_over() {
+    let node = restored(&mut source(), "--replace", Node::builder());
+    let assert_shown = |expected: Value| {
+        let list = node.get("/v1/availability/list?promotion_id=A").expect(200);
+        let one = node.get("/v1/availability?promotion_id=A").expect(200);
+        let promotion = node.get("/v1/promotions/A").expect(200);
+        for view in [&list["promotions"][0], &one, &promotion] {
+            assert_eq!(json!([view["buyable"], view["reason"]]), expected, "{view}");
+        }
+    };
+
+    assert_shown(json!([false, "unavailable"]));
+    take_over(&node);
+    assert_shown(json!([true, null]));
+}
+
+#[test]
 fn nothing_expires_and_no_list_is_served_until_the_take_over() {
     let mut source = source();
     source.promotion("list").quantity(0).waiting_list(9).create();
@@ -183,6 +200,8 @@ fn the_take_over_names_the_ended_sales_that_it_leaves_unfinished() {
     source.grab("bob", "bob").of("list", 1).waits();
     source.promotion("lottery").waiting_list(9).draw_in_ms(3_600_000).create();
     source.grab("cai", "cai").of("lottery", 1).waits();
+    source.promotion("seat").quantity(0).waiting_list(9).pools(&["A"]).create();
+    source.grab("dan", "dan").of("seat", 1).waits();
     let node = restored(&mut source, "--replace", Node::builder());
 
     let due = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
@@ -198,7 +217,8 @@ fn the_take_over_names_the_ended_sales_that_it_leaves_unfinished() {
     let asked = node.cli(&["raft", "take-over"]);
     let list = "list has ended, so the take-over dismisses its waiting list (orders: 1)";
     let draw = "lottery has ended, so the take-over cancels its draw (entrants: 1)";
-    asked.fails_naming(2, &[list, draw, "Let buyers in?"]);
+    let member = "seat takes its units from A, which has ended, so the take-over dismisses";
+    asked.fails_naming(2, &[list, draw, member, "Let buyers in?"]);
     assert!(!asked.stderr.contains("A has ended"), "{asked}");
 
     node.cli(&["promo", "update", "lottery", "--ends-at", "+1h"]).ok();

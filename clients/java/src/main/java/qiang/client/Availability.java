@@ -113,8 +113,8 @@ public final class Availability extends JsonView {
      * The error code that such a grab would get from the promotion or a pool: <code>not_started</code>,
      * <code>ended</code>, <code>stopped</code>, <code>deleted</code>, <code>channel_closed</code>,
      * <code>draw_pending</code>, <code>sold_out</code>, <code>rate_limited</code> if the rate limit is 0, or
-     * <code>promotion_not_found</code> if a pool was purged. In a stale response, <code>unavailable</code> unless
-     * one of these applies. Null if <code>buyable</code>.
+     * <code>promotion_not_found</code> if a pool was purged. In a stale response, and while the cluster waits for
+     * its take-over, <code>unavailable</code> unless one of these applies. Null if <code>buyable</code>.
      */
     public String reason() {
         return json.string("reason");
