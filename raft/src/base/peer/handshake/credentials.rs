@@ -46,6 +46,8 @@ struct CredentialsState {
     known: Vec<u64>,
     /// Why this node is excluded, if it is, with the message from the peer.
     exclusion: Option<(Exclusion, String)>,
+    /// The peer that has last reported this node's removal.
+    removed_by: Option<u64>,
     /// Incarnations up to this one exclude nobody, because they have lost a verdict.
     overruled: u64,
 }
@@ -102,6 +104,7 @@ impl Credentials {
             removed: Vec::new(),
             known: Vec::new(),
             exclusion: None,
+            removed_by: None,
             overruled: 0,
         });
 
@@ -210,6 +213,12 @@ impl Credentials {
     /// Sets the members and the removed nodes.
     pub fn set_nodes(&self, members: Vec<u64>, removed: Vec<u64>) {
         self.write(|state| {
+            // After a recovery in each data centre, both sides have removed each other. A node that
+            // restarts calls the other side until it has applied that. Only a verdict may stop it.
+            if state.removed_by.take_if(|peer| removed.contains(peer)).is_some() {
+                state.exclusion.take_if(|(current, _)| *current == Exclusion::Removed);
+            }
+
             state.members = members;
             state.removed = removed;
         });
@@ -258,8 +267,13 @@ impl Credentials {
         });
     }
 
-    pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {
+    /// Records that `peer` has excluded this node.
+    pub(super) fn set_exclusion(&self, exclusion: Exclusion, peer: Option<u64>, reason: &str) {
         let is_news = self.write(|state| {
+            if exclusion == Exclusion::Removed {
+                state.removed_by = peer;
+            }
+
             // This node may have entered the superseding incarnation meanwhile, or defeated it.
             let void_up_to = state.identity.incarnation.max(state.overruled);
             let is_void = exclusion <= Exclusion::SupersededBy(void_up_to);
@@ -413,17 +427,21 @@ mod tests {
         let write = written.clone();
         let persist = move |by| write.lock().expect("one thread").push(by);
         let node = Credentials::with_persistence("sale", 2, 1, Box::new(persist), None);
-        node.set_exclusion(Exclusion::SupersededBy(2), "its own incarnation");
+        node.set_exclusion(Exclusion::SupersededBy(2), None, "its own incarnation");
         assert_eq!(node.exclusion(), None);
         for by in [4, 4, 3] {
-            node.set_exclusion(Exclusion::SupersededBy(by), "a later incarnation");
+            node.set_exclusion(Exclusion::SupersededBy(by), None, "a later incarnation");
         }
         assert_eq!(node.exclusion(), Some(Exclusion::SupersededBy(4)));
-        node.set_exclusion(Exclusion::Removed, "removed");
-        node.set_exclusion(Exclusion::SupersededBy(9), "removed all the same");
+        node.set_exclusion(Exclusion::Removed, None, "removed");
+        node.set_exclusion(Exclusion::SupersededBy(9), None, "removed all the same");
         assert_eq!(node.fenced().as_deref(), Some("removed"));
         node.set_incarnation(4);
-        node.set_exclusion(Exclusion::SupersededBy(4), "a late notice of its current incarnation");
+        node.set_exclusion(
+            Exclusion::SupersededBy(4),
+            None,
+            "a late notice of its current incarnation",
+        );
         assert_eq!(node.fenced(), None);
         assert_eq!(*written.lock().expect("one thread"), [4]);
     }
@@ -480,5 +498,16 @@ mod tests {
         }
         let answer = node.respond_to(&calls(node.identity().node_id), protocol::NEWEST);
         assert_eq!(answer, HandshakeResponse::Accepted(node.identity()));
+    }
+
+    #[test]
+    fn a_removal_is_void_if_its_reporter_is_removed() {
+        let node = Credentials::new("c", 2, 1);
+        node.set_exclusion(Exclusion::Removed, Some(3), "removed");
+
+        node.set_nodes(vec![1, 2, 3], vec![4]);
+        assert_eq!(node.exclusion(), Some(Exclusion::Removed));
+        node.set_nodes(vec![1, 2], vec![3, 4]);
+        assert_eq!(node.exclusion(), None);
     }
 }

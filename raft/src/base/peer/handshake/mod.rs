@@ -137,7 +137,7 @@ pub async fn send_handshake(
 
         Some((HandshakeResponse::Rejected { reason, exclusion }, _)) => {
             if let Some(exclusion) = exclusion {
-                credentials.set_exclusion(exclusion, &reason);
+                credentials.set_exclusion(exclusion, to, &reason);
             }
             Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
         }
@@ -190,8 +190,11 @@ pub async fn receive_handshake(
             request.identity.incarnation,
             local_identity.incarnation
         );
-        credentials
-            .set_exclusion(Exclusion::SupersededBy(request.identity.incarnation), &explanation);
+        credentials.set_exclusion(
+            Exclusion::SupersededBy(request.identity.incarnation),
+            None,
+            &explanation,
+        );
     }
 
     send(stream, &response, request.protocol).await?;
