@@ -1,7 +1,7 @@
 //! `GET /v1/token`: the name, the roles and the permissions of the client's own token.
 //!
 //! Every role may call it, so it also reports what all staff must know: a hold of expiry, the wait
-//! of a restored cluster, and a default rate limit of 0.
+//! for a take-over, and a default rate limit of 0.
 
 use qiang_api::reply::cluster_view::ExpiryHoldView;
 use qiang_api::reply::response::{ApiResult, Reply};

@@ -103,7 +103,9 @@ impl Run {
         let number = first as u64 + 1;
         let clock = machines.has_wrong_clock.then(|| {
             let clock = true_clock(self.began);
-            clock.set_ahead_ms(Random.random_range(-SKEW_MS_MAX..SKEW_MS_MAX));
+            let ahead_ms = Random.random_range(-SKEW_MS_MAX..SKEW_MS_MAX);
+            self.note(format!("the clock of the next restore is {ahead_ms} ms ahead"));
+            clock.set_ahead_ms(ahead_ms);
             clock
         });
 

@@ -192,7 +192,7 @@ impl Run {
 
     async fn restore_twice(&mut self, files: &Files, old: OldCluster) -> Result<Seller, String> {
         self.disturb(old).await;
-        let first = self.restore(&files.backup, Machines::any()).await?;
+        let first = self.restore(&files.backup, Machines::with_true_clock()).await?;
         self.take_over_early(first).await?;
         self.sell(first, 1, Sender::Buyer).await?;
 
