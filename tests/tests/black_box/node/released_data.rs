@@ -136,7 +136,7 @@ fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_
 #[test]
 fn the_status_mentions_a_held_upgrade_until_a_person_finalizes_it() {
     let mut node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").prepare();
-    copy(&data("releases").join("0.7.1/node"), node.data_dir());
+    copy(&data("releases").join("0.9.0/node"), node.data_dir());
     node.restart();
     node.cli(&["status"]).fails_naming(0, &["a rollback is possible until `qiang raft finalize"]);
     node.cli_with_slow_yes(&["raft", "finalize-upgrade"]).ok();
