@@ -24,6 +24,7 @@ pub struct SaleScript {
     follower: Replica,
     pub now: UnixMs,
     pub protocol_version: u16,
+    awaits_take_over: bool,
 }
 
 impl SaleScript {
@@ -33,6 +34,7 @@ impl SaleScript {
             follower: Replica::new(SHARDS.into(), 2),
             now: BEGINNING,
             protocol_version: protocol::NEWEST,
+            awaits_take_over: false,
         }
     }
 
@@ -40,6 +42,7 @@ impl SaleScript {
     pub fn batch(&mut self, commands: Vec<Command>) -> (Vec<CommandResult>, Option<Bytes>) {
         let context = DecisionContext {
             protocol_version: self.protocol_version,
+            awaits_take_over: self.awaits_take_over,
             ..DecisionContext::at(self.now)
         };
         // Like the server, record who changed a promotion.
@@ -74,6 +77,8 @@ impl Script for SaleScript {
             match words.verb {
                 "wait" => self.now = self.now.plus_ms(words.word(0).parse().unwrap()),
                 "back" => self.now.0 -= words.word(0).parse::<u64>().unwrap(),
+                "restore" => self.awaits_take_over = true,
+                "take-over" => self.awaits_take_over = false,
                 _ => commands.push(words.command()),
             }
         }

@@ -18,7 +18,8 @@ pub enum Recover {
     /// Takes the order one step towards being paid. The caller repeats it until the order in the
     /// response is confirmed, which takes at most [`Recover::BOOKING_STEPS_MAX`] steps.
     Book(PaidOrder),
-    /// Expires an order now, if it is held. Unlike a cancel, it allows a late payment.
+    /// Expires an order now, if it is held and the cluster waits for its take-over. Unlike a
+    /// cancel, it allows a late payment.
     Expire(OrderId),
 }
 

@@ -46,7 +46,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let paid = match recover {
             Recover::Check(paid) | Recover::Book(paid) => paid,
-            Recover::Expire(order_id) => return self.decide_early_expiry(order_id, context.now),
+            Recover::Expire(order_id) => return self.decide_early_expiry(order_id, context),
         };
 
         let stored = self.stored_order(paid)?;
@@ -76,14 +76,20 @@ impl ShardSet<'_> {
         }
     }
 
-    fn decide_early_expiry(&self, order_id: &OrderId, now: UnixMs) -> Result<Decision, Rejection> {
+    /// Once buyers are back, a hold may belong to a buyer who is paying right now.
+    fn decide_early_expiry(
+        &self,
+        order_id: &OrderId,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let first = self.find(order_id, None)?;
-        if self.order_at(first).state() != OrderState::Held {
+        if !context.awaits_take_over || self.order_at(first).state() != OrderState::Held {
             return Ok(self.answer(first));
         }
 
         let expired = Closing::Returned(ReturnReason::Expired);
-        Ok(Decision::Records(self.close_sub_orders(&self.sub_orders_of(first), expired, now)))
+        let records = self.close_sub_orders(&self.sub_orders_of(first), expired, context.now);
+        Ok(Decision::Records(records))
     }
 
     fn stored_order(&self, paid: &PaidOrder) -> Result<Option<(SubOrderRef, Order)>, Rejection> {

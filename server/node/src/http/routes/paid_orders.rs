@@ -18,7 +18,7 @@ pub(crate) async fn book(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     let paid = parse_paid_orders(request.body, service.config().document.order_retention_ms)?;
     context.require_protocol(protocol::RECOVERY)?;
 
-    // Once buyers are back, a hold may belong to a buyer who is paying right now.
+    // The engine would ignore the holds, and cannot say why.
     match service.node().take_over() {
         TakeOver::Unknown => return Err(Problem::unavailable()),
         TakeOver::NotAwaited if !paid.expire.is_empty() => {
