@@ -132,8 +132,8 @@ class Release:
 
 
 def keep_the_peer_port_of_an_earlier_secret(api: ControlPlane) -> None:
-    """Renders another release beside its Secret: first with generated certificates, and then without any."""
-    name = "other-qiang"
+    """Renders the release beside an earlier Secret: first with generated certificates, and then without any."""
+    name = "qiang"
 
     def render(*values: str) -> str:
         flags = [f"--set={value}" for value in ["allowSharedZone=true", *values]]
