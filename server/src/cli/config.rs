@@ -14,7 +14,6 @@ use qiang_server::serve;
 use qiang_server::settings::node_config::{self, EffectiveConfig};
 use serde_json::{Map, Value, json};
 
-use super::Session;
 use super::cells::field_cell;
 use super::output::Output;
 use super::values::{Prompt, TimeArg, read_json};
@@ -118,13 +117,18 @@ impl std::str::FromStr for SettingArg {
     }
 }
 
-pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result<(), Failure> {
-    let Session { client, prompt, out } = session;
+/// `check` creates no `client`, because the node's user may be unable to read the operator's token.
+pub(crate) async fn run(
+    command: ConfigCommand,
+    client: impl FnOnce() -> Result<Client, Failure>,
+    prompt: Prompt,
+    out: &mut Output,
+) -> Result<(), Failure> {
     match command {
-        ConfigCommand::Get => print(&client.get("/v1/config").await?, out),
-        ConfigCommand::Set(args) => print(&set(args, client, *prompt).await?, out),
-        ConfigCommand::History => history(&client.get("/v1/config/history").await?, out),
-        ConfigCommand::Rollback(args) => print(&rollback(&args, client, *prompt).await?, out),
+        ConfigCommand::Get => print(&client()?.get("/v1/config").await?, out),
+        ConfigCommand::Set(args) => print(&set(args, &client()?, prompt).await?, out),
+        ConfigCommand::History => history(&client()?.get("/v1/config/history").await?, out),
+        ConfigCommand::Rollback(args) => print(&rollback(&args, &client()?, prompt).await?, out),
         ConfigCommand::Check(args) => check(&args, out),
     }
 }

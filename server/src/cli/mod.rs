@@ -306,7 +306,9 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
             block_on(order::run(command, &mut recovery.apply(session()?)))
         }
         TopLevelCommand::Erase(args) => block_on(erase::run(args, &mut session()?)),
-        TopLevelCommand::Config(command) => block_on(config::run(command, &mut session()?)),
+        TopLevelCommand::Config(command) => {
+            block_on(config::run(command, client, prompt, &mut out))
+        }
         TopLevelCommand::Changes(args) => block_on(changes::run(args, &mut session()?)),
         TopLevelCommand::Audit(args) => block_on(audit::run(args, &mut session()?)),
         TopLevelCommand::Flows(command) => block_on(flows::run(command, &mut session()?)),
