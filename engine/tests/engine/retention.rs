@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
-use qiang_engine::codec::Since;
+use qiang_engine::codec::{self, Since};
 use qiang_engine::command::{Basis, Code, CommandResult, Refusal};
 use qiang_engine::limits::{KEPT_POOLS_SCAN_BUDGET, PURGE_BUDGET, PURGE_SCAN_BUDGET};
 use qiang_engine::order::ReturnReason;
@@ -12,10 +12,11 @@ use qiang_engine::promotion::{Limits, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
 use qiang_engine::{Command, FlowRecord, Replica, Shard, ShardIndex, UnixMs, protocol};
+use qiang_testkit::golden;
 
 use crate::driver::{Driver, Schedule, reloaded};
 use crate::plans::{stated_version, statement, write};
-use crate::support::{DrivenShard, create, grab, order_id, pin, promotion_id};
+use crate::support::{DrivenShard, RECORDS, create, grab, order_id, pin, promotion_id};
 
 /// A node with one shard.
 struct Host {
@@ -365,6 +366,20 @@ fn the_id_of_a_purged_pool_is_refused_until_its_members_are_deleted() {
     assert_eq!(create_hall_after(&[], protocol::NEWEST), naming(&["adult", "child"]));
     assert_eq!(create_hall_after(&[delete("child")], protocol::NEWEST), naming(&["adult"]));
     assert_eq!(create_hall_after(&[delete("adult")], protocol::NEWEST), None);
+}
+
+#[test]
+fn the_details_of_pools_are_encoded_as_they_were_written() {
+    let mut leader = leader_with_purged_pool();
+    let read = Command::GetPromotion { promotion_id: promotion_id("adult") };
+    let commands = [read, create("hall", 9), create("tent", 3), create_member("seat", "tent")];
+    leader.propose(&commands, DecisionContext::at(UnixMs(1_000)), Retention::of(60_000));
+    let results = leader.commit();
+
+    let stored = golden(RECORDS, "pool_details", &codec::encode(&results));
+    assert_eq!(u16::from(stored[0]), protocol::POOL_DETAILS);
+    assert_eq!(codec::encode(&results), stored);
+    assert_eq!(codec::decode(&stored).ok(), Some(results));
 }
 
 #[test]
