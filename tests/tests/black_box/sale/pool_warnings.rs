@@ -98,12 +98,12 @@ fn a_preview_judges_members_and_pools_as_they_will_be_after_the_import() {
 }
 
 #[test]
-fn the_command_line_warns_on_stderr_and_asks_nothing() {
+fn the_command_line_warns_on_stderr() {
     let node = node_with_hall();
     let times = format!("--starts-at {} --ends-at {}", at(20), at(25));
     let created = promo(&node, &format!("create a --quantity 5 --pool hall {times}"));
-    let warning = "cannot sell while its pool hall is ended\n";
-    assert_eq!(created.stderr, format!("warning: promotion a {warning}"));
+    let warning = "cannot sell while its pool hall is ended";
+    assert_eq!(created.stderr, format!("warning: promotion a {warning}\n"));
     assert!(!created.stdout.contains("warning"), "{created}");
     let times = format!("--starts-at {} --ends-at {}", at(1), at(2));
     assert_eq!(
@@ -113,15 +113,18 @@ fn the_command_line_warns_on_stderr_and_asks_nothing() {
 
     let row = |id| format!("{id},5,{id},hall,{},{}\n", at(20), at(25));
     let headings = "promotion_id,quantity,sku_ids,pools,starts_at,ends_at\n";
-    for (content, named) in [
-        (headings.to_owned() + &row("b") + &row("c"), "each of b, c"),
-        (sale("d", 20, 25, &["hall"]).to_string(), "promotion d"),
+    for (content, sentence) in [
+        (
+            headings.to_owned() + &row("b") + &row("c"),
+            format!("each of 2 promotions {warning}: b, c"),
+        ),
+        (sale("d", 20, 25, &["hall"]).to_string(), format!("promotion d {warning}")),
     ] {
         let file = node.scratch("sales").display().to_string();
         std::fs::write(&file, content).expect("room for a file");
-        for flags in ["--dry-run", "--strict"] {
+        for flags in ["--dry-run", "--strict --yes"] {
             let imported = promo(&node, &format!("import {file} {flags}"));
-            imported.fails_naming(0, &[&format!("warning: {named} {warning}")]);
+            imported.fails_naming(0, &[&format!("warning: {sentence}\n")]);
         }
     }
     assert_eq!(node.promotion_by_id("c").state(), "scheduled");
