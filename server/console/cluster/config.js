@@ -77,6 +77,7 @@ const members = ({ version, at, rate, ...others }) =>
 
 /** @type {(name: string, value: unknown) => string} */
 function valueText(name, value) {
+  if (Array.isArray(value)) return value.join(", ") || t("word.none");
   if (typeof value === "boolean") return t(value ? "word.yes" : "word.no");
   if (typeof value === "number") return name.endsWith("_ms") ? span(value) : count(value);
   return name.endsWith("_until") ? time(String(value)) : String(value);
@@ -85,7 +86,7 @@ function valueText(name, value) {
 /** @type {(before: Config, after: Config) => Child} */
 function changes(before, after) {
   const was = new Map(members(before));
-  // A field that has its default may be omitted.
+  // A version without a hold omits that field.
   const gone = new Map([...was.keys()].map((name) => [name, "–"]));
   return [...new Map([...gone, ...members(after)])]
     .filter(([name, value]) => value !== was.get(name))
@@ -110,7 +111,7 @@ function questions(before, after) {
   const lowerRate = after.rate && paceOf(after) < paceOf(before) && rateText(after.rate);
   const [from, to] = [before.grab_concurrency, after.grab_concurrency];
   const shedsMore = after.degraded && (!before.degraded || after.degraded_percent < before.degraded_percent);
-  const removed = before.channels?.filter((name) => !after.channels?.includes(name)) ?? [];
+  const removed = before.channels.filter((name) => !after.channels.includes(name));
 
   return [
     to < from && t("question.concurrency", { from, to }),
@@ -181,9 +182,6 @@ function release(config) {
   });
 }
 
-/** A node omits `outage_hold_ms_max` while it has this value. */
-const OUTAGE_HOLD_MS_DEFAULT = 120_000;
-
 const WHOLE = /** @type {const} */ ({ number: "whole", min: 1, required: true });
 const DECIMAL = /** @type {const} */ ({ number: "decimal", required: true });
 
@@ -205,13 +203,13 @@ function change(config) {
       {
         name: "channels",
         label: t("setting.channels"),
-        value: config.channels?.join(", "),
+        value: config.channels.join(", "),
         placeholder: t("hint.commas"),
       },
       {
         name: "outage_hold_ms_max",
         label: t("config.outage_hold_seconds"),
-        value: (config.outage_hold_ms_max ?? OUTAGE_HOLD_MS_DEFAULT) / 1000,
+        value: config.outage_hold_ms_max / 1000,
         ...DECIMAL,
       },
       {
