@@ -79,7 +79,7 @@ const members = ({ version, at, rate, ...others }) =>
 function valueText(name, value) {
   if (Array.isArray(value)) return value.join(", ") || t("word.none");
   if (typeof value === "boolean") return t(value ? "word.yes" : "word.no");
-  if (typeof value === "number") return name.endsWith("_ms") ? span(value) : count(value);
+  if (typeof value === "number") return /_ms(_max)?$/.test(name) ? span(value) : count(value);
   return name.endsWith("_until") ? time(String(value)) : String(value);
 }
 
@@ -165,16 +165,20 @@ const hold = (config) =>
     done: inForce,
   });
 
-/**
- * The automatic hold after an outage continues.
- * @param {Config} config
- */
-function release(config) {
-  const until = currentToken()?.expiry_hold?.outage_until;
+/** Expiry has two other holds, which an operator cannot end here. */
+function aboutReleasing() {
+  const { awaits_take_over, expiry_hold } = currentToken() ?? {};
+  if (awaits_take_over) return t("release.awaits_take_over");
 
+  const until = expiry_hold?.outage_until;
+  return until ? t("release.outage", { time: time(until) }) : t("release.about");
+}
+
+/** @param {Config} config */
+function release(config) {
   openDialog({
     title: t("release.title"),
-    about: [until ? t("release.outage", { time: time(until) }) : t("release.about")],
+    about: [aboutReleasing()],
     action: t("release.button"),
     danger: true,
     send: () => api.putConfig({ ...config, expiry_held_until: null }),

@@ -115,7 +115,8 @@ export function health(cluster, config, unready) {
   if (wrong.length === 0) return checkSummary();
 
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
-  const isRefusing = isFenced || Boolean(not_selling) || full.length > 0 || disk_full || isWaiting(cluster);
+  const isClosed = isFenced || Boolean(cluster.replacement?.awaits_take_over);
+  const isRefusing = isClosed || Boolean(not_selling) || full.length > 0 || disk_full || isWaiting(cluster);
   const sells = !isRefusing && !stopsSales(config) && idle.every(({ shard }) => shard === undefined);
   const selling = stopsSales(config) ? t("health.rate_is_zero") : sells && t("health.sells");
   const first = lacksQuorum(cluster) ? t("quorum.lost") : selling;
@@ -176,11 +177,13 @@ function wayBack(cluster) {
     own.dc !== WITNESS_DC && others.length === away.length && others.every(({ state }) => state === "unreachable");
   const needsForce = Boolean(primary?.dc) && primary?.dc !== own.dc;
   const force = needsForce ? " --force" : "";
-  const command = element("pre", {}, `qiang raft recover --dc ${own.dc}${force} --server ${cluster.url}`);
+  /** @param {string} words */
+  const command = (words) => element("pre", {}, `qiang raft ${words} --server ${cluster.url}`);
+  const recover = command(`recover --dc ${own.dc}${force}`);
   const steps = [
     t("quorum.bring_back", { nodes: ids(missing) }),
-    isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), command] : t("quorum.recover_with_care"),
-    ...(needsForce ? [t("quorum.primary_lost", { dc: primary?.dc })] : []),
+    isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), recover] : t("quorum.recover_with_care"),
+    ...(needsForce ? [[t("quorum.primary_lost", { dc: primary?.dc }), command("take-over")]] : []),
   ];
   return [subheading(t("quorum.what_to_do")), list(steps, "panel")];
 }

@@ -8,7 +8,7 @@ import { openDialog } from "../parts/dialog.js";
 import { button, small, strong } from "../parts/parts.js";
 import { objection } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
-import { amountOf, buyerAndItems, loadTitles, promotionsOf, refundedSince, statusText } from "./cells.js";
+import { amountOf, buyerAndItems, loadTitles, promotionsOf, readToChange, refundedSince, statusText } from "./cells.js";
 import { editOrder } from "./edit.js";
 
 /** @typedef {{ order: Order, among: Query, titles: Map<string, string> }} Shown An order, as its page has it. */
@@ -53,7 +53,7 @@ const entryActions = (shown) => [
 const subjectOf = (order, among, titles) => ({
   shown: order,
   read: async () => {
-    const current = await api.order(order.order_id, among);
+    const current = await readToChange(order.order_id, among);
     if (current.state !== order.state) throw objection(sentences(statusText(current), t("dialog.not_done")));
 
     // A cart may have gained items.

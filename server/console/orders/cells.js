@@ -2,9 +2,12 @@
 //
 // Invariant: amounts in different currencies are never added.
 
+import { currentToken } from "../base/access.js";
+import { api } from "../base/api.js";
 import { count, money, sum } from "../base/format.js";
 import { MINUTE_MS } from "../base/time.js";
 import { facts, stateName } from "../parts/parts.js";
+import { objection } from "../parts/refusal.js";
 import { titleAndId } from "../promotions/cells.js";
 import { readPromotions } from "../promotions/find.js";
 import { t } from "../texts/language.js";
@@ -12,6 +15,15 @@ import { t } from "../texts/language.js";
 /** @type {Map<string, string>} The titles of promotions by ID. They are read again every minute. */
 const titles = new Map();
 setInterval(() => titles.clear(), MINUTE_MS);
+
+/**
+ * Reads the order that a dialog is about to change. A recovery may have closed the cluster since it was opened.
+ * @type {(id: string, among: Query) => Promise<Order>}
+ */
+export async function readToChange(id, among) {
+  if (currentToken()?.awaits_take_over) throw objection(t("refusal.awaits_take_over"));
+  return api.order(id, among);
+}
 
 /**
  * The promotions that an order has, or had before an exchange.

@@ -19,6 +19,8 @@ import {
   costOf,
   excess,
   itemsText,
+  loadTitles,
+  readToChange,
   refundedSince,
   statusText,
   totalsOf,
@@ -40,6 +42,8 @@ export function editOrder(order, among, titles) {
   let current = order;
   /** @type {Schemas["OrderChange"]} What the questions were about. */
   let changes = {};
+  /** @type {Map<string, string>} */
+  let newTitles = new Map();
 
   const dialog = openDialog({
     title: t("change.title", { id }),
@@ -76,13 +80,14 @@ export function editOrder(order, among, titles) {
       changes = changesOf(order, { ...values, take });
       if (Object.keys(changes).length === 0) throw objection(t("change.nothing"));
 
-      current = await api.order(id, among);
+      current = await readToChange(id, among);
       checkConflicts(changes, order, current);
+      if (take) newTitles = await loadTitles([take]);
       return [...aboutTransfer(current, changes), ...(await aboutUnits(current, changes))];
     },
     send: () => api.changeOrder(id, among, changes),
     done: (saved) => {
-      remindToCollect(current, saved, titles);
+      remindToCollect(current, saved, new Map([...titles, ...newTitles]));
       return outcomeText(current, saved);
     },
   });

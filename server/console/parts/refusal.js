@@ -1,6 +1,5 @@
 // Refusals in words for people: a node's own are English, and written for programmers.
 
-import { currentToken } from "../base/access.js";
 import { Problem } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -39,11 +38,10 @@ export const pathOf = ({ told }) => told.field?.split("[")[0] ?? "";
 const reasonOf = ({ message, told }) => message.replace(`${told.field}: `, "");
 
 /**
- * The rule that the node has applied, such as that of a field. It replaces the node's own reason.
+ * The rule of the field that the node has refused. It replaces the node's own reason.
  * @param {Problem} problem
  */
 function ruleOf(problem) {
-  if (problem.code === "unavailable" && currentToken()?.awaits_take_over) return t("refusal.awaits_take_over");
   if (problem.code !== "invalid_request") return undefined;
   const path = pathOf(problem);
   return textIfKnown(`invalid.${path}`) ?? textIfKnown(`invalid.${path.replace(/\.[^.]*$/, "")}`);

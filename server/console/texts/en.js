@@ -122,6 +122,7 @@ export const en = {
   "standing.rate_limited": "The sale's rate limit is 0, so nobody can buy.",
   "standing.default_rate": "The cluster's default rate limit is 0, so nobody can buy.",
   "standing.unavailable": "The cluster sells nothing at the moment, so nobody can buy.",
+  "standing.unknown": "It sells as far as its state, its times and its pools allow.",
   "standing.other": "Nobody can buy. A new order is declined with the code {code}.",
   "standing.pool_ended": "The stock pool {pool} has ended, so nobody can buy.",
   "standing.pool_stopped": "The stock pool {pool} is stopped, so nobody can buy until it is resumed.",
@@ -385,6 +386,7 @@ export const en = {
   "repeat.invalid_slots": "Enter slots such as 10:00-12:00, 20:00-22:00.",
   "repeat.size": "This creates {count|sale|sales}, from {from} to {to}.",
   "repeat.overnight": "The slot from {from} to {to} ends on the next day, and lasts {span}.",
+  "repeat.skipped_time": "The clocks skip an hour, so one sale runs from {from} to {to}.",
   "repeat.done": "{count|promotion|promotions} created.",
   "repeat.some_existed": "{count|promotion|promotions} created. {existing} already existed.",
   "repeat.differs": "A different promotion already uses the ID {id}. Choose another ID.",
@@ -854,7 +856,7 @@ export const en = {
   "order.hand_on": "Enter a different ID to transfer the order",
   "order.missing": "Do not restock: deduct all units of this order from their sales and stock pools",
   "order.goes_back":
-    "The units go back on sale immediately, and the order ID cannot be reused. Deduct them instead only if the sale offers more units than the warehouse has: all sizes in the sale lose them.",
+    "The units return to the stock of their sales, and the order ID cannot be reused. Deduct them instead only if the sale offers more units than the warehouse has: all sizes in the sale lose them.",
   "order.deducted":
     "{count|unit|units} will not go back on sale, and the order ID cannot be reused. This is right only if the sale offers more units than the warehouse has: all sizes in the sale lose them.",
   "order.rank": "Position",
@@ -990,7 +992,7 @@ export const en = {
   "quorum.recover":
     "Only if data centre {dc} is permanently lost: make sure it is powered off and stays off, because nodes cannot distinguish an outage from a network failure. Then run this command in one data centre only, in a shell that has the cluster's token and CA (admin.env):",
   "quorum.primary_lost":
-    "Data centre {dc} is the primary, and may still be selling alone. A recovery here loses the grabs that it sold alone.",
+    "Data centre {dc} is the primary, and may still be selling alone. A recovery here loses the grabs that it sold alone. So recover its paid orders afterwards, and then let the buyers in:",
   "quorum.recover_with_care":
     "If these nodes are permanently lost, read docs/operations/disaster-recovery.md before you run qiang raft recover.",
   "plan.title": "Leader and replicas",
@@ -1091,7 +1093,8 @@ export const en = {
     "No unpaid order expires before this time, so late payments are accepted. Their stock stays off sale. A hold lasts at most 24 hours.",
   "release.button": "End the hold",
   "release.title": "End the hold now?",
-  "release.about": "All overdue orders expire at once, and their stock goes back on sale.",
+  "release.about": "All overdue orders expire at once, and release their units.",
+  "release.awaits_take_over": "No order expires yet, because the cluster waits for its take-over.",
   "release.outage": "No order expires yet, because the automatic hold after an outage continues until {time}.",
   "lower.button": "Turn on load shedding",
   "lower.title": "Turn on load shedding?",

@@ -122,6 +122,7 @@ export const zh = {
   "standing.rate_limited": "本活动的限流次数为 0，无人能抢。",
   "standing.default_rate": "集群的活动默认限流为 0，无人能抢。",
   "standing.unavailable": "集群目前不售卖，无人能抢。",
+  "standing.unknown": "能否抢购，取决于它的状态、时间和库存池。",
   "standing.other": "无人能抢，新订单会以 {code} 被拒绝。",
   "standing.pool_ended": "库存池 {pool} 已结束，无人能抢。",
   "standing.pool_stopped": "库存池 {pool} 已暂停，恢复之前无人能抢。",
@@ -377,6 +378,7 @@ export const zh = {
   "repeat.invalid_slots": "请按 10:00-12:00, 20:00-22:00 的形式填写。",
   "repeat.size": "将创建 {count} 场活动，从 {from} 到 {to}。",
   "repeat.overnight": "{from} 到 {to} 的场次在第二天结束，持续 {span}。",
+  "repeat.skipped_time": "由于夏令时跳过一小时，其中一场的时间是 {from} 至 {to}。",
   "repeat.done": "已创建 {count} 个活动。",
   "repeat.some_existed": "已创建 {count} 个活动，另有 {existing} 个此前已存在。",
   "repeat.differs": "编号 {id} 已被内容不同的活动使用，请换一个编号。",
@@ -935,7 +937,8 @@ export const zh = {
   "quorum.bring_back": "恢复节点 {nodes} 或其网络。之后抢购自动继续，数据不会丢失。",
   "quorum.recover":
     "仅当机房 {dc} 确定无法恢复时：先确认它已停机且不会再启动（节点分不清宕机和断网），再在已设置集群令牌和 CA（admin.env）的终端里执行以下命令。切勿在两个机房都执行：",
-  "quorum.primary_lost": "机房 {dc} 是主机房，可能仍在单独售卖。在这里恢复会丢失它单独售出的订单。",
+  "quorum.primary_lost":
+    "机房 {dc} 是主机房，可能仍在单独售卖。在这里恢复会丢失它单独售出的订单。因此恢复之后请先找回已支付的订单，再用这条命令放行买家：",
   "quorum.recover_with_care":
     "如果这些节点无法恢复，请先阅读 docs/operations/disaster-recovery.md，再执行 qiang raft recover。",
   "plan.title": "主节点与副本",
@@ -1034,6 +1037,7 @@ export const zh = {
   "release.button": "恢复超时取消",
   "release.title": "立即恢复超时取消？",
   "release.about": "所有已过支付截止时间的订单将立即取消，库存回库。",
+  "release.awaits_take_over": "集群仍在等待接管，在此之前订单仍不会超时。",
   "release.outage": "故障后的自动暂停会持续到 {time}，在此之前订单仍不会超时。",
   "lower.button": "开启降级",
   "lower.title": "开启降级？",

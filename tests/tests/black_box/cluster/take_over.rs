@@ -285,6 +285,11 @@ fn the_console_says_that_the_cluster_waits() {
     page.press("Orders").until("front.querySelector('tbody a').click(); return true");
     page.sees("Orders cannot be changed here").does_not_see("Refund").does_not_see("Confirm");
 
+    page.press("Configuration").press("Hold expiry").press("Hold expiry");
+    page.sees("Unpaid orders keep their stock").press("End the hold");
+    page.sees("No order expires yet, because the cluster waits").press("End the hold");
+    page.sees("version 2 applied");
+
     take_over(&node);
     page.press("Promotions")
         .reload()

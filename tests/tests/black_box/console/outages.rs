@@ -10,6 +10,13 @@ const READS_FAIL_WITHIN: Duration = Duration::from_secs(30);
 /// A script for the command that the page prints.
 const COMMAND: &str = "return front.querySelector('pre').innerText";
 
+/// A command as the page has printed it, with its question answered.
+fn confirmed(printed: &str) -> Command {
+    let mut command = Command::new(binary());
+    command.args(printed.strip_prefix("qiang ").expect("a command").split(' ')).arg("--yes");
+    command
+}
+
 /// A node serves reads for a moment after it has lost its quorum. A page that is loaded in that
 /// moment keeps showing its data.
 fn wait_until_reads_fail(node: &Node) {
@@ -73,8 +80,7 @@ fn the_printed_recovery_works_with_tls(page: &Browser, survivor: &mut Node, auth
     });
 
     let printed = page.open_over_tls(survivor, "cluster").until(COMMAND);
-    let arguments = printed.strip_prefix("qiang ").expect("a command").split(' ');
-    run(Command::new(binary()).args(arguments).arg("--yes").env("QIANG_CA", ca)).ok();
+    run(confirmed(&printed).env("QIANG_CA", ca)).ok();
 
     page.press("Promotions").sees("phone On sale");
     page.press("Cluster").sees("Node 3").sees("No redundancy left");
@@ -245,4 +251,26 @@ fn the_console_sets_a_primary_and_shows_when_it_is_alone() {
     cluster.node_mut(3).kill();
     cluster.node_mut(4).kill();
     page.sees("Grabs are stored in one data centre, a, since");
+
+    the_printed_steps_replace_a_lost_primary(&page, &mut cluster);
+}
+
+fn the_printed_steps_replace_a_lost_primary(page: &Browser, cluster: &mut Cluster) {
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+    for id in [3, 4] {
+        cluster.node_mut(id).launch(false);
+    }
+    wait_until_reads_fail(cluster.node(3));
+
+    page.open(cluster.node(3), "cluster").sees("a is the primary, and may still be selling alone");
+    let recover = page.until(COMMAND);
+    let take_over = page.until("return front.querySelectorAll('pre')[1].innerText");
+
+    run(&mut confirmed(&recover)).ok();
+    page.sees("sells nothing yet").sees("No redundancy left").does_not_see("Sales are running");
+
+    run(&mut confirmed(&take_over)).ok();
+    page.sees("Sales are running");
 }

@@ -15,6 +15,7 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     let config = || node.with_token(&token("admin")).get("/v1/config").expect(200);
     page.open(&node, "config").fill("Access token", &token("admin")).press("Sign in");
 
+    page.sees("Longest expiry hold after an outage 2 min");
     page.press("Edit").fill("Closed order retention (days)", "0.001").press("Apply");
     page.sees("kept for 1 minute 26 seconds instead of 30 days. Older ones are deleted");
     page.fill("Change feed retention (days)", "0.25").press("Apply");
@@ -30,7 +31,8 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.sees("A default rate limit of 0 stops every sale");
     assert_eq!(config()["version"], 0);
 
-    page.press(CONFIRMATION).press("Apply").sees("admin Default rate limit: No limit → 0");
+    page.press(CONFIRMATION).press("Apply").sees("Default rate limit: No limit → 0");
+    page.sees("admin Custom channels: None → kiosk");
     page.press("Cluster").sees("Sales are stopped, because the default rate limit is 0");
     page.sees("Only sales with a rate limit of their own").does_not_see("All systems operational");
 
@@ -45,4 +47,9 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.fill("Custom channels", "").press("Apply").sees("channels will be declined: kiosk");
     page.press(CONFIRMATION).press("Apply").sees("Configuration version 2 applied");
     assert_eq!(config()["channels"], json!([]));
+
+    page.press("Edit").fill("Closed order retention (days)", "180").press("Apply");
+    page.sees("Current Version 2").press("Roll back").press("Roll back");
+    page.sees("kept for 30 days instead of 180 days");
+    assert_eq!(config()["version"], 3);
 }
