@@ -88,7 +88,7 @@ async function refresh() {
 
 /** Without a valid token, nothing that an earlier one has read stays on the screen. */
 function lock() {
-  known.done = undefined;
+  known.done = known.loaded = undefined;
   closeDialogs();
   askForToken();
 }

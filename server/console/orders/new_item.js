@@ -91,9 +91,11 @@ export function checkOnSale(sale, { items }, { items: fewer = [], keep_price }) 
     .filter((item) => fewer.some(({ promotion_id }) => promotion_id === item.promotion_id))
     .flatMap(({ promotion_id, pools = [] }) => [promotion_id, ...pools]);
 
-  const reasons = reasonsOf(sale, ({ code, pool = sale.promotion_id }) => {
-    if (code === "sold_out") return !released.includes(pool);
-    return keep_price ? code === "deleted" : code !== "rate_limited";
+  const ended = (sale.obstacles ?? []).filter(({ code }) => code === "ended").map(({ pool }) => pool);
+
+  const reasons = reasonsOf(sale, ({ code, pool }) => {
+    if (code === "sold_out") return !released.includes(pool ?? sale.promotion_id);
+    return code !== "rate_limited" && !(keep_price && ended.includes(pool));
   });
   if (reasons.length > 0) throw objection(t("word.named", { name: identity(sale), text: sentences(...reasons) }));
 }

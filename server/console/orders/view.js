@@ -348,7 +348,7 @@ function found(order, titles, place, history) {
       [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
       [t("order.refunded"), order.refunds && refunded(order, titles)],
       [t("order.after_refunds"), order.refunds && state === "confirmed" && amountOf(order)],
-      [t("order.closed"), order.closed_at && moment(order.closed_at)],
+      [t("order.closed"), state === "returned" && order.closed_at && moment(order.closed_at)],
       [t("order.reason"), reasonText(order, history)],
       [t("order.reusable"), order.reusable ? t("order.reusable_about") : null],
       [t("order.taken_off_sale"), order.missing?.map((id) => titles.get(id) || id).join(", ")],

@@ -105,7 +105,8 @@ export function stopSeveral(sales, pending, finish) {
   /** @param {Promotion[]} members */
   function aboutOtherMembers(members) {
     const others = members.filter(({ promotion_id, state }) => !ids.has(promotion_id) && state !== "stopped");
-    return others.length > 0 ? [strong(t("stop.other_members", { count: others.length })), names(others)] : [];
+    if (others.length === 0) return [];
+    return [strong(t("stop.other_members", { count: others.length })), names(others), aboutDraws(others)];
   }
 
   return openDialog({

@@ -90,7 +90,7 @@ export function stop(promotion) {
       () => null,
     ),
     about: [t("stop.about"), aboutDraws([promotion])],
-    remark: remarkOnMembers([promotion], (members) => aboutMembers(members, "stop")),
+    remark: remarkOnMembers([promotion], (members) => [...aboutMembers(members, "stop"), aboutDraws(members)]),
     action: t("stop.action"),
     danger: true,
     send: () => api.stopPromotion(id),

@@ -3,7 +3,7 @@
 // Invariant: the days, slots and IDs are those of a spreadsheet row, because the node reads them as one.
 
 import { api, Problem } from "../base/api.js";
-import { clockOf, DAY_MS, dateOf, now, span, time, ZONE } from "../base/time.js";
+import { clockOf, DAY_MS, dateOf, HOUR_MS, now, span, time, ZONE } from "../base/time.js";
 import { strong } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -88,6 +88,21 @@ const isOvernight = ({ starts_at, ends_at }) =>
   starts_at && ends_at && dateOf(Date.parse(ends_at) - 1) > dateOf(starts_at);
 
 /**
+ * The node reads a time that the clocks skip as one in the hour after that.
+ * @param {NewPromotion} slot
+ */
+const mayBeMoved = ({ starts_at, ends_at }) =>
+  [starts_at, ends_at]
+    .map((at) => Date.parse(at ?? ""))
+    .some((ms) => new Date(ms).getTimezoneOffset() < new Date(ms - HOUR_MS).getTimezoneOffset());
+
+/** @param {NewPromotion} slot */
+function aboutOvernight({ starts_at, ends_at }) {
+  const [from, to] = [starts_at, ends_at].map((at) => Date.parse(at ?? ""));
+  return t("repeat.overnight", { from: clockOf(from), to: clockOf(to), span: span(to - from) });
+}
+
+/**
  * How many sales a repeat creates, and when. One wrong month makes hundreds of them.
  * @type {(slots: NewPromotion[]) => Question[]}
  */
@@ -96,11 +111,12 @@ export function questionsAboutSlots(slots) {
   const ends = slots.map(({ ends_at }) => time(ends_at)).sort();
   const size = t("repeat.size", { count: slots.length, from: starts[0], to: ends.at(-1) });
 
-  const night = slots.find(isOvernight);
-  if (!night) return [strong(size)];
+  const overnight = slots.filter(isOvernight).slice(0, 1).map(aboutOvernight);
+  const moved = slots
+    .filter(mayBeMoved)
+    .map(({ starts_at, ends_at }) => t("repeat.skipped_time", { from: time(starts_at), to: time(ends_at) }));
 
-  const [from, to] = [night.starts_at, night.ends_at].map((at) => Date.parse(at ?? ""));
-  return [strong(size), strong(t("repeat.overnight", { from: clockOf(from), to: clockOf(to), span: span(to - from) }))];
+  return [size, ...overnight, ...moved].map((text) => strong(text));
 }
 
 /** @param {Schemas["SheetProblem"]} problem */

@@ -56,11 +56,12 @@ export const reasonsNow = (promotion) =>
   reasonsOf(promotion, ({ code, pool }) => isOpen(promotion) || (code === promotion.state && !pool));
 
 /**
- * Why nobody could buy even after a resume, which lifts `stopped`, or a reopening, which lifts `ended`.
+ * Why nobody could buy even after a resume, which lifts `stopped`, or a reopening, which lifts `ended`. During a rolling
+ * upgrade, the node cannot tell that for the member of a pool.
  * @type {(promotion: Promotion, lifted: "stopped" | "ended") => string[]}
  */
 export const reasonsWithout = (promotion, lifted) =>
-  reasonsOf(promotion, ({ code, pool }) => code !== lifted || !!pool);
+  promotion.obstacles ? reasonsOf(promotion, ({ code, pool }) => code !== lifted || !!pool) : [t("standing.unknown")];
 
 /**
  * The node counts units as available even if a pool or a rate limit refuses every grab.

@@ -98,6 +98,7 @@ fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
     page.open(node, "orders?order=o-4").sees("Items exchanged, with a refund");
     page.sees("Total CN¥40.00").sees("Total after refunds CN¥25.00");
     page.does_not_see("Order refunded");
+    page.until("return !find('dt', 'Closed')");
 
     node.order("o-4").cancel_with(&json!({"reason": "user", "refund": true})).expect(200);
     page.sees("o-4 Refunded").sees("Total CN¥40.00").does_not_see("after refunds");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 const CONFIRMATION: &str = "I have reviewed these warnings";
 const NEW_ITEM: &str = "Promotion ID of the new item";
+const SWAP: &str = "Swap at the price paid";
 const WITHIN: Duration = Duration::from_mins(1);
 
 /// All steps share one browser, because starting it takes longer than they do.
@@ -21,6 +22,7 @@ fn a_dialog_promises_only_what_will_happen() {
     a_stop_keeps_the_draw_and_a_late_reopening_has_none(&page, &node);
     a_sale_that_has_taken_an_id_is_left_alone(&page, &node);
     a_failed_refund_says_that_the_sale_has_ended(&page, &node);
+    an_open_dialog_learns_of_the_wait_for_a_take_over(&page, &node);
 }
 
 fn buy(node: &Node, order: &str, sale: &str) {
@@ -35,7 +37,7 @@ fn money_is_collected_only_for_an_exchange_that_was_granted(page: &Browser, node
     dear("over").create().call_off(false).expect(200);
     dear("later").starts_in_ms(3_600_000).create();
     dear("limited").per_pin(1).create();
-    dear("tv").create();
+    dear("tv").with("title", "TV").create();
     buy(node, "o-1", "cap");
     buy(node, "o-2", "limited");
 
@@ -48,12 +50,15 @@ fn money_is_collected_only_for_an_exchange_that_was_granted(page: &Browser, node
         page.fill(NEW_ITEM, id).press("Save").sees(reason).does_not_see("389.00");
     }
 
+    // A swap may pass the end of a sale, but not its start.
+    page.press(SWAP).press("Save").sees("until the sale starts").does_not_see("399.00").press(SWAP);
+
     let exchange = |id| {
         page.fill(NEW_ITEM, id).press("Save").sees("cost CN¥389.00 more. Do not collect it yet");
         page.press(CONFIRMATION).press("Save")
     };
     exchange("limited").sees("exceeds the limit per customer").does_not_see("Collect CN¥");
-    exchange("tv").sees("Collect CN¥389.00 from the customer").sees("ann Items tv × 1");
+    exchange("tv").sees("Collect CN¥389.00 from the customer").sees("ann Items TV (tv) × 1");
     page.press("Close");
 }
 
@@ -74,6 +79,11 @@ fn a_stop_keeps_the_draw_and_a_late_reopening_has_none(page: &Browser, node: &No
     page.open(node, "promotion?id=stopped").sees("Draw pending").press("Stop");
     page.sees("1 draw still takes place").press("Stop sale").sees("stopped stopped");
     stopped.draw_now();
+
+    node.promotion("hall").create();
+    node.promotion("seat").pools(&["hall"]).waiting_list(10).draw_in_ms(3_600_000).create();
+    page.open(node, "promotion?id=hall").sees("This is a stock pool").press("Stop");
+    page.sees("seat · Starts").sees("1 draw still takes place").press("Close");
 
     let missed = with_draw("missed");
     missed.merge(&json!({"draw": {"at": rfc3339(2000)}})).expect(200);
@@ -132,4 +142,22 @@ fn a_failed_refund_says_that_the_sale_has_ended(page: &Browser, node: &Node) {
         .sees("wrong is called off, but its paid orders may not be refunded");
     assert_eq!((sale.state().as_str(), sale.number("confirmed")), ("ended", 1));
     page.press("Call off sale").sees("1 paid unit refunded");
+}
+
+fn an_open_dialog_learns_of_the_wait_for_a_take_over(page: &Browser, node: &Node) {
+    page.open(node, "orders?order=o-1").press("Refund").sees("Amount to refund");
+
+    // Only a forced recovery begins the wait on a running node, so the page gets a changed copy.
+    page.until(
+        "const real = fetch;
+        return window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (url.pathname !== '/v1/token') return response;
+            return Response.json({...await response.json(), awaits_take_over: true}, response);
+        }",
+    );
+    page.until("return document.body.innerText.includes('sells nothing yet')");
+
+    page.press("Refund and restock").sees("until the cluster has taken over");
+    assert_eq!(node.order("o-1").view()["state"], "confirmed");
 }
