@@ -49,10 +49,10 @@ export function hideAccountInAddress() {
 }
 
 /**
- * The address of a place, without the page of its list.
+ * What a place shows, without the page of its list. It is no link, so it gives no erased account a new alias.
  * @param {Place} place
  */
-export const withoutPaging = ({ view, after, skip, ...shown }) => linkTo(view, shown);
+export const withoutPaging = ({ after, skip, ...shown }) => parameters(shown);
 
 /** @param {Query} query */
 export const parameters = (query) =>

@@ -14,7 +14,7 @@ import { withWarnings } from "./doubts.js";
 import { hasPendingDraw, isOpen } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 import { questionsAboutOverlaps } from "./overlaps.js";
-import { reasonsNow, reasonsWithout } from "./standing.js";
+import { isOwnDraw, reasonsNow, reasonsWithout } from "./standing.js";
 import { subjectOf } from "./subject.js";
 
 /** @type {(promotion: Editable, mayDiscard: boolean) => Child[]} */
@@ -138,7 +138,7 @@ function removeUnits(promotion) {
  * @param {Promotion} promotion
  */
 const hasMissedDraw = (promotion) =>
-  hasPendingDraw(promotion) && promotion.obstacles?.every(({ code, pool }) => code !== "draw_pending" || pool);
+  hasPendingDraw(promotion) && promotion.obstacles?.every((obstacle) => !isOwnDraw(obstacle));
 
 /** @param {Promotion} promotion */
 const aboutReopening = (promotion) => [
@@ -170,7 +170,13 @@ function goOn(promotion) {
         ...overlaps,
       ];
     },
-    send: (values, _, { current }) => api.changePromotion(id, { ...newEnd(values), expected_version: current.version }),
+    send: async (values, _, { current }) => {
+      const saved = await api.changePromotion(id, { ...newEnd(values), expected_version: current.version });
+      if (!hasMissedDraw(current)) return saved;
+
+      // The node closes the missed draw only after its response.
+      return { ...saved, obstacles: saved.obstacles?.filter((obstacle) => !isOwnDraw(obstacle)) };
+    },
     done: (saved) => withWarnings(withStanding(t("go_on.done", { id }), saved), { ...saved, pool_warnings: [] }),
   });
 }

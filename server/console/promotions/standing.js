@@ -8,6 +8,9 @@ import { isOpen } from "./find.js";
 
 /** @typedef {NonNullable<Promotion["obstacles"]>[number]} Obstacle */
 
+/** @param {Obstacle} obstacle */
+export const isOwnDraw = ({ code, pool }) => code === "draw_pending" && !pool;
+
 /** @type {(obstacle: Obstacle, promotion: Promotion) => string} */
 function obstacleText({ code, pool, until, kept }, promotion) {
   const { called_off_at, rate } = promotion;
@@ -41,8 +44,6 @@ export function stateOf({ state, called_off_at, obstacles = [] }) {
   if (called_off_at) return "called_off";
   if (state !== "active" && state !== "sold_out") return state;
 
-  /** @param {Obstacle} obstacle */
-  const isOwnDraw = ({ code, pool }) => code === "draw_pending" && !pool;
   if (obstacles.some((one) => one.code !== "sold_out" && !isOwnDraw(one))) return "blocked";
   if (obstacles.some(isOwnDraw)) return "draw_pending";
   return obstacles.length > 0 ? "sold_out" : state;
