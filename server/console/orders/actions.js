@@ -193,6 +193,7 @@ function erase(pin) {
       for (;;) {
         const { erased_orders, done } = await api.eraseBuyer(pin);
         count += erased_orders;
+        if (done) forgetAccount(pin);
         if (done && count === 0) throw objection(t("erase.none"));
         if (done || erased_orders === 0) return done;
       }
@@ -200,7 +201,6 @@ function erase(pin) {
     done: (isDone) => {
       if (!isDone) return t("erase.again", { count });
 
-      forgetAccount(pin);
       location.replace(linkTo("orders"));
       return t("erase.done", { count });
     },

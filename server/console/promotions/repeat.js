@@ -3,7 +3,7 @@
 // Invariant: the days, slots and IDs are those of a spreadsheet row, because the node reads them as one.
 
 import { api, Problem } from "../base/api.js";
-import { clockOf, DAY_MS, dateOf, HOUR_MS, now, span, time, ZONE } from "../base/time.js";
+import { clockOf, DAY_MS, dateOf, now, span, time, ZONE } from "../base/time.js";
 import { strong } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -88,13 +88,13 @@ const isOvernight = ({ starts_at, ends_at }) =>
   starts_at && ends_at && dateOf(Date.parse(ends_at) - 1) > dateOf(starts_at);
 
 /**
- * The node reads a time that the clocks skip as one in the hour after that.
+ * The node moves a time that the clocks skip to the moment at which they go forward.
  * @param {NewPromotion} slot
  */
 const mayBeMoved = ({ starts_at, ends_at }) =>
   [starts_at, ends_at]
     .map((at) => Date.parse(at ?? ""))
-    .some((ms) => new Date(ms).getTimezoneOffset() < new Date(ms - HOUR_MS).getTimezoneOffset());
+    .some((ms) => new Date(ms).getTimezoneOffset() < new Date(ms - 1).getTimezoneOffset());
 
 /** @param {NewPromotion} slot */
 function aboutOvernight({ starts_at, ends_at }) {

@@ -282,13 +282,14 @@ fn the_console_says_that_the_cluster_waits() {
     let node = restored(&mut source(), "--replace", Node::builder());
     page.open(&node, "promotions").sees("Recover the paid orders first");
     page.sees("A Blocked");
-    page.press("Orders").until("front.querySelector('tbody a').click(); return true");
-    page.sees("Orders cannot be changed here").does_not_see("Refund").does_not_see("Confirm");
+    page.press("Orders").until("front.querySelector('.orders tbody a').click(); return true");
+    page.sees("Orders cannot be changed here");
+    page.until("return !find('button', 'Refund') && !find('button', 'Confirm payment')");
 
     page.press("Configuration").press("Hold expiry").press("Hold expiry");
     page.sees("Unpaid orders keep their stock").press("End the hold");
     page.sees("No order expires yet, because the cluster waits").press("End the hold");
-    page.sees("version 2 applied");
+    page.until("return !document.body.innerText.includes('Unpaid orders keep their stock')");
 
     take_over(&node);
     page.press("Promotions")

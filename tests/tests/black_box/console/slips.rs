@@ -116,7 +116,7 @@ fn a_repeat_states_its_size(page: &Browser, node: &Node) {
     assert_eq!(node.promotion_by_id("day-20990105-2000").response().status, 404);
 
     page.fill("Time slots", "02:30-05:00").fill("Every day until", "2099-03-30").press("Create");
-    page.sees("one sale runs from 2099-03-29 03:30:00 to 2099-03-29 05:00:00");
+    page.sees("one sale runs from 2099-03-29 03:00:00 to 2099-03-29 05:00:00");
 }
 
 fn a_long_repeat_is_discarded_at_once(page: &Browser, node: &Node) {
