@@ -41,15 +41,10 @@ import {
   unreadColumns,
   unreadOf,
 } from "./sheet_rows.js";
+import { BYTES_MAX, firstOutdated, importRows } from "./sheet_send.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 /** @typedef {ReturnType<Questions["open"]>} OpenQuestions */
-
-/** The maximum request body. A node disconnects on more, which a browser reports as a network error. */
-const BYTES_MAX = 1 << 20;
-
-/** The maximum number of rows that one request creates. */
-const ROWS_AT_ONCE = 200;
 
 /** The most sales that a notice names. */
 const NAMED_MAX = 10;
@@ -452,63 +447,18 @@ function importer(rows, query) {
   // A pool must exist before its members, wherever its row is. Corrections are the most urgent.
   const inOrder = rows.toSorted((one, other) => poolCount(one) - poolCount(other) || rankOf(one) - rankOf(other));
   const all = [...inOrder, ...ofPlan];
-  const parts = Array.from({ length: Math.ceil(all.length / ROWS_AT_ONCE) }, (_, at) =>
-    all.slice(at * ROWS_AT_ONCE, (at + 1) * ROWS_AT_ONCE),
-  );
   const used = settings;
   return async (_, tell) => {
     rememberUsed(used);
-    if (query.update || query.plan) for (const part of parts) await checkPreview(part, query);
-    for (const [at, part] of parts.entries()) {
-      tell(t("sheet.progress", { count: at * ROWS_AT_ONCE, all: all.length }));
-      record(part, await send(part, query));
+
+    // The import would overwrite an edit since the preview without asking.
+    const id = (query.update || query.plan) && (await firstOutdated(all, query));
+    if (id) {
+      readFile();
+      throw new Problem({ detail: t("sheet.outdated", { id }) });
     }
+
+    await importRows(all, query, (count) => tell(t("sheet.progress", { count, all: all.length })));
     await leftovers?.save();
   };
-}
-
-/**
- * Fails if a promotion was edited since the preview, and shows a new one. The import could otherwise
- * overwrite that edit without asking.
- * @type {(rows: Row[], query: Query) => Promise<void>}
- */
-async function checkPreview(rows, query) {
-  /** @param {Row["changes"]} changes */
-  const textOf = (changes = []) => JSON.stringify(changes.map((change) => [change.field, change.old, change.new]));
-  for (const [at, result] of (await send(rows, { ...query, dry_run: true })).entries()) {
-    if (!("outcome" in result) || result.outcome !== "changed") continue;
-    if (textOf(result.changes) === textOf(rows[at].changes)) continue;
-    readFile();
-    throw new Problem({ detail: t("sheet.outdated", { id: result.promotion_id }) });
-  }
-}
-
-/** @typedef {Awaited<ReturnType<typeof api.importPromotions>>} Results */
-
-/**
- * Returns one result for each row.
- * @type {(rows: Row[], query: Query) => Promise<Results>}
- */
-async function send(rows, query) {
-  const lines = new Blob(rows.map(({ promotion }) => `${JSON.stringify(promotion)}\n`));
-  if (lines.size <= BYTES_MAX || rows.length === 1) return api.importPromotions(lines, query);
-  const results = [];
-  for (const row of rows) results.push(...(await send([row], query)));
-  return results;
-}
-
-/** @type {(rows: Row[], results: Results) => void} */
-function record(rows, results) {
-  for (const [at, result] of results.entries()) {
-    if ("outcome" in result)
-      Object.assign(rows[at], {
-        outcome: result.outcome,
-        changes: result.changes,
-        importWarnings: result.warnings,
-        unrecorded: false,
-      });
-    // The row stays valid, because it is safe to retry an import.
-    else if (result.status >= 429) throw new Problem(result);
-    else Object.assign(rows[at], { outcome: "refused", problems: [result] });
-  }
 }

@@ -49,21 +49,22 @@ export function rememberUsed({ plan, time_zone, currency }) {
 const isInPlan = ({ outcome, adopts }) => !adopts && ["exists", "changed", "removed", "ended"].includes(outcome);
 
 /**
- * The plan that has at least half of the file's current rows. A colleague's sheet may share a few.
+ * The plan that has most of the file's current rows. A colleague's sheet may share some.
  * @param {Preview} sheet
  */
 export function ownerOf({ rows, plan }) {
   const current = rows.filter(({ outcome }) => outcome !== "past");
   const owners = Map.groupBy(current, (row) => (isInPlan(row) ? plan?.name : row.other_plan));
-  return [...owners].find(([name, { length }]) => name && 2 * length >= current.length)?.[0];
+  return [...owners].find(([name, { length }]) => name && 2 * length > current.length)?.[0];
 }
 
 /**
- * Whether the previewed plan has sales.
+ * Whether the previewed plan has sales, even if they are over.
  * @param {Preview} sheet
  */
 export const isTaken = ({ rows, plan }) =>
-  Boolean(plan?.leftovers.length || plan?.filtered_sales || plan?.kept_sales) || rows.some(isInPlan);
+  Boolean(plan?.leftovers.length || plan?.obsolete.length || plan?.filtered_sales || plan?.kept_sales) ||
+  rows.some(isInPlan);
 
 /** @type {(plan: Schemas["SheetPlan"], file: File, usePlan: UsePlan) => Node} */
 export function askAboutName({ name, leftovers, filtered_sales = [], kept_sales = [] }, file, usePlan) {
