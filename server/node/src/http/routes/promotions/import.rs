@@ -27,6 +27,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::corrections::{self, Line};
+use super::same_sku::ImportScope;
 use super::{live, other_sales, plans, pool_warnings, same_sku};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
@@ -223,23 +224,26 @@ impl Batch {
         }
 
         note_pools(context, &self.offers, dry_run, &mut results).await;
-        if dry_run && let Some(plan) = &rules.plan {
-            other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
-        }
-
         if dry_run {
             self.note_overlaps(context, known, &mut results).await?;
         }
         Ok(results)
     }
 
-    /// Notes the sales that overlap each line's promotion, as both are after the import.
+    /// Notes the sales that each line's promotion may repeat, and those that it overlaps as both
+    /// are after the import.
     async fn note_overlaps(
         &self,
         context: &ServerContext,
         mut known: Vec<Promotion>,
         results: &mut [(LineResult, Relations)],
     ) -> Result<(), Problem> {
+        let mut scope = ImportScope { named: self.ids().collect(), ..ImportScope::default() };
+        if let Some(plan) = &self.rules.plan {
+            scope.prunable =
+                other_sales::note(context, plan, &self.offers, &known, results).await?;
+        }
+
         let mut compared = Vec::new();
         let mut lists = Vec::new();
         for (offer, (result, relations)) in self.offers.iter().zip(results) {
@@ -261,8 +265,7 @@ impl Batch {
             known.extend(context.service.promotions_of_skus(&kept_skus).await?);
         }
 
-        let named = self.ids().collect();
-        let found = same_sku::overlaps_beside(&compared, &known, &named, context.service.now());
+        let found = same_sku::overlaps_beside(&compared, &known, &scope, context.service.now());
         for (list, overlaps) in lists.into_iter().zip(found) {
             *list = overlaps;
         }

@@ -30,14 +30,14 @@ const DAY_MS_MAX: u64 = 25 * 3_600_000;
 type PlannedSale<'a> = (&'a Promotion, PlanName);
 
 /// Notes the other sales on each line that creates a promotion. `known` has the promotions of the
-/// lines' SKUs.
+/// lines' SKUs. Returns those of them that the plan could prune.
 pub(super) async fn note(
     context: &ServerContext,
     plan: &PlanName,
     offers: &[Offer],
     known: &[Promotion],
     results: &mut [(LineResult, Relations)],
-) -> Result<(), Problem> {
+) -> Result<HashSet<PromotionId>, Problem> {
     let now = context.service.now();
     let named: HashSet<&PromotionId> = offers.iter().map(|offer| &offer.promotion_id).collect();
     let open: Vec<&Promotion> = known
@@ -53,11 +53,19 @@ pub(super) async fn note(
 
     let mut unplanned: HashMap<&String, Vec<&PromotionId>> = HashMap::new();
     let mut planned: HashMap<&String, Vec<PlannedSale<'_>>> = HashMap::new();
+    let mut prunable = HashSet::new();
     for (sale, found) in open.into_iter().zip(found) {
-        let owner = found?.statement.map(|statement| statement.plan);
+        let found = found?;
+        let is_coming = sale.terms.starts_at > Some(now);
+        let is_unkept = found.statement.as_ref().is_some_and(|statement| !statement.is_kept);
+        let owner = found.statement.map(|statement| statement.plan);
+        if owner.as_ref() == Some(plan) && is_unkept && is_coming && !found.has_had_order {
+            prunable.insert(sale.id.clone());
+        }
+
         for sku in &sale.terms.sku_ids {
             match &owner {
-                None if sale.terms.starts_at > Some(now) => {
+                None if is_coming => {
                     unplanned.entry(sku).or_default().push(&sale.id);
                 }
                 Some(owner) if owner != plan => {
@@ -88,7 +96,7 @@ pub(super) async fn note(
             relations.plan.other_sales = nearest(&offer.terms, others.map(Vec::as_slice));
         }
     }
-    Ok(())
+    Ok(prunable)
 }
 
 /// The sales that are nearest in time to a line. Each list is sorted by start.

@@ -4,6 +4,7 @@
 //! compared with more than [`COMPARED_MAX`] others for each SKU.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 use qiang_api::request::offer::Offer;
 use qiang_engine::promotion::{Promotion, PromotionState, Terms};
@@ -69,8 +70,42 @@ struct Sale<'a> {
     end: UnixMs,
     /// The position of its offer, unless it only exists.
     line: Option<usize>,
-    /// An overlap with it raises no question, so it is listed only if there is room.
-    is_minor: bool,
+    concern: Concern,
+}
+
+/// Whether an overlap with a sale is a question of the import. A line lists only a few overlaps, so
+/// those that raise no question must not hide one that does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Concern {
+    Question,
+    UnlessPruned,
+    Warning,
+}
+
+/// What an import knows about the promotions of its SKUs.
+#[derive(Debug, Default)]
+pub(super) struct ImportScope<'a> {
+    /// Those that have a line.
+    pub named: HashSet<&'a PromotionId>,
+    /// Those that the import may discard.
+    pub prunable: HashSet<PromotionId>,
+}
+
+impl ImportScope<'_> {
+    fn concern(&self, id: &PromotionId, is_stopped: bool) -> Concern {
+        if is_stopped || self.named.contains(id) {
+            Concern::Warning
+        } else if self.prunable.contains(id) {
+            Concern::UnlessPruned
+        } else {
+            Concern::Question
+        }
+    }
+}
+
+/// When a promotion with these terms sells, from `now` on.
+fn period(terms: &Terms, now: UnixMs) -> Range<UnixMs> {
+    terms.starts_at.unwrap_or(now).max(now)..terms.ends_at.unwrap_or(UnixMs(u64::MAX))
 }
 
 impl Sale<'_> {
@@ -83,15 +118,14 @@ impl Sale<'_> {
 /// For each offer, some of the promotions that sell one of its SKUs at the same time from separate
 /// stock. An offer has all terms of its promotion.
 pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
-    overlaps_beside(offers, known, &HashSet::new(), now)
+    overlaps_beside(offers, known, &ImportScope::default(), now)
 }
 
-/// The same, for an import. It prefers the promotions that the import has not `named` and that are
-/// not stopped, and among them the earliest, because a running sale cannot be pruned.
+/// The same, for an import. The overlaps are sorted by their [`Concern`], and then by start.
 pub(super) fn overlaps_beside(
     offers: &[Offer],
     known: &[Promotion],
-    named: &HashSet<&PromotionId>,
+    scope: &ImportScope<'_>,
     now: UnixMs,
 ) -> Vec<Vec<String>> {
     let is_open = |promotion: &&Promotion| promotion.closed.is_none();
@@ -99,22 +133,22 @@ pub(super) fn overlaps_beside(
         known.iter().filter(is_open).map(|promotion| (&promotion.id, promotion)).collect();
 
     let mut candidates = Vec::new();
+    // When each offer's promotion already sells the same SKUs from the same stock.
+    let mut old_periods = Vec::new();
     for (line, offer) in offers.iter().enumerate() {
-        open.remove(&offer.promotion_id);
+        let has_same_stock =
+            |old: &&Terms| old.sku_ids == offer.terms.sku_ids && old.pools == offer.terms.pools;
+        let old = open.remove(&offer.promotion_id).map(|old| &*old.terms).filter(has_same_stock);
+        old_periods.push(old.map_or(now..now, |old| period(old, now)));
         candidates.push((&offer.promotion_id, &*offer.terms, false, Some(line)));
     }
     candidates.extend(open.values().map(|sale| (&sale.id, &*sale.terms, sale.stopped, None)));
 
     let mut by_sku: HashMap<&str, Vec<Sale<'_>>> = HashMap::new();
     for (id, terms, is_stopped, line) in candidates {
-        let sale = Sale {
-            id,
-            pools: &terms.pools,
-            start: terms.starts_at.unwrap_or(now).max(now),
-            end: terms.ends_at.unwrap_or(UnixMs(u64::MAX)),
-            line,
-            is_minor: is_stopped || named.contains(id),
-        };
+        let Range { start, end } = period(terms, now);
+        let concern = scope.concern(id, is_stopped);
+        let sale = Sale { id, pools: &terms.pools, start, end, line, concern };
 
         if sale.start >= sale.end {
             continue;
@@ -128,7 +162,10 @@ pub(super) fn overlaps_beside(
     for sales in by_sku.into_values() {
         for_each_overlap(sales, |sale, other| {
             if let Some(line) = sale.line {
-                found[line].insert((other.is_minor, other.start, other.id));
+                let old = &old_periods[line];
+                let is_old = old.start.max(other.start) < old.end.min(other.end);
+                let concern = if is_old { Concern::Warning } else { other.concern };
+                found[line].insert((concern, other.start, other.id));
                 if found[line].len() > LISTED_MAX {
                     found[line].pop_last();
                 }
@@ -136,7 +173,7 @@ pub(super) fn overlaps_beside(
         });
     }
 
-    let names = |sales: BTreeSet<(bool, UnixMs, &PromotionId)>| {
+    let names = |sales: BTreeSet<(Concern, UnixMs, &PromotionId)>| {
         sales.iter().map(|(.., id)| id.to_string()).collect()
     };
     found.into_iter().map(names).collect()
@@ -162,7 +199,7 @@ fn for_each_overlap<'a>(mut sales: Vec<Sale<'a>>, mut visit: impl FnMut(&Sale<'a
 mod tests {
     use super::*;
 
-    fn offer(id: &str, sku: &str, hours: std::ops::Range<u64>, pool: Option<&str>) -> Offer {
+    fn offer(id: &str, sku: &str, hours: Range<u64>, pool: Option<&str>) -> Offer {
         Offer {
             promotion_id: id.parse().unwrap(),
             quantity: 1,
@@ -197,6 +234,7 @@ mod tests {
         let offers = ["a", "b", "c", "d"].map(|id| offer(id, "milk", 10..12, None));
         let known = [super::super::live::created(&offer("z", "milk", 11..13, None), UnixMs(0))];
         let named = offers.iter().map(|offer| &offer.promotion_id).collect();
-        assert_eq!(overlaps_beside(&offers, &known, &named, UnixMs(5))[0], ["z", "b", "c"]);
+        let scope = ImportScope { named, ..ImportScope::default() };
+        assert_eq!(overlaps_beside(&offers, &known, &scope, UnixMs(5))[0], ["z", "b", "c"]);
     }
 }
