@@ -68,6 +68,9 @@ pub struct Row {
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
+    /// The terms whose cells have more decimals than they show.
+    #[serde(skip)]
+    pub rounded_terms: Vec<&'static str>,
     /// The plan's sales that the row may repeat under a corrected SKU.
     #[serde(skip)]
     pub may_repeat: Vec<Sale>,
@@ -252,6 +255,9 @@ impl Row {
         // Without a column of SKUs, an existing promotion keeps its own.
         if is_update && promotion.get("sku_ids").is_none() {
             warnings.retain(|warning| *warning != Warning::NoSku);
+        }
+        if !self.rounded_terms.iter().any(|term| is_changed(term, changes)) {
+            warnings.retain(|warning| *warning != Warning::RoundedByFormat);
         }
 
         let mut seen = BTreeSet::new();

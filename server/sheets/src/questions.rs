@@ -144,9 +144,10 @@ impl Sheet {
             .collect()
     }
 
-    /// Whether every cell of an export applies. A plan finds the edits by hand without a version.
+    /// Whether the versions of an export count. An export that has become a plan's sheet is
+    /// corrected many times, so its versions count only on request.
     fn applies_export(&self, options: &SheetOptions) -> bool {
-        self.is_export && options.update && self.plan.is_none()
+        self.is_export && options.update
     }
 
     fn ask_about_filtered(

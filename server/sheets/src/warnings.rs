@@ -162,11 +162,10 @@ impl Warning {
                 Rule::Harmless("`unread_content` asks about all but a title in the first row")
             }
 
-            Self::NoStart => Rule::AskAbout(&[]),
+            Self::NoStart | Self::LooksLikeTotal => Rule::AskAbout(&[]),
             Self::GuessedEncoding => Rule::AskAbout(&["title"]),
             Self::SpaceInSku => Rule::AskAbout(&["sku_ids"]),
             Self::NoPrice => Rule::AskAbout(&["price"]),
-            Self::LooksLikeTotal => Rule::AskAbout(&["quantity"]),
             Self::NightAfterEndDate => Rule::AskAbout(&["ends_at"]),
             Self::UtcMarkIgnored => Rule::AskAbout(&["starts_at", "ends_at", "draw"]),
             Self::IdlePool => Rule::AskAbout(&["starts_at", "ends_at", "pools"]),

@@ -39,17 +39,11 @@ pub(super) struct NewSales<'a> {
     ids_by_offer: HashMap<Offer, Vec<&'a str>>,
     ids_by_start: HashMap<Timestamp, Vec<&'a str>>,
     starts_and_skus: HashSet<(Option<Timestamp>, BTreeSet<&'a str>)>,
-    /// The number of leftovers that a new sale with this offer could repeat.
-    leftovers_by_offer: HashMap<Offer, usize>,
     is_identified_by_sku_and_start: bool,
 }
 
 impl<'a> NewSales<'a> {
-    pub(super) fn of<'b>(
-        rows: &'a [Row],
-        leftovers: impl Iterator<Item = &'b PlannedJson>,
-        is_identified_by_sku_and_start: bool,
-    ) -> Self {
+    pub(super) fn of(rows: &'a [Row], is_identified_by_sku_and_start: bool) -> Self {
         let mut sales = NewSales { is_identified_by_sku_and_start, ..Self::default() };
         for row in rows.iter().filter(|row| row.outcome == Outcome::Valid) {
             let skus: BTreeSet<&str> = row.texts("sku_ids").collect();
@@ -67,11 +61,6 @@ impl<'a> NewSales<'a> {
             if let Some((quantity, cents)) = row.term("quantity").as_u64().zip(cents) {
                 sales.ids_by_offer.entry((start, quantity, cents)).or_default().push(row.id());
             }
-        }
-
-        let with_skus = leftovers.filter(|sale| !sale.planned_sku_ids.is_empty());
-        for offer in with_skus.filter_map(planned_offer) {
-            *sales.leftovers_by_offer.entry(offer).or_default() += 1;
         }
         sales
     }
@@ -98,17 +87,9 @@ impl<'a> NewSales<'a> {
         }
 
         // Two sales without a start are alike only if they have the same quantity and price.
-        let offer = planned_offer(sale);
-        let ids = offer
+        let ids = planned_offer(sale)
             .and_then(|offer| self.ids_by_offer.get(&offer))
             .or_else(|| self.ids_by_start.get(&start?))?;
-
-        // Unrelated goods often share a quantity and a price, so only a single pair counts.
-        let leftovers = offer.and_then(|offer| self.leftovers_by_offer.get(&offer));
-        let is_single_pair = ids.len() == 1 && leftovers == Some(&1);
-        if start.is_none() && !is_single_pair {
-            return None;
-        }
 
         // The pool of shared slots is found only by its id, which has the old SKU.
         let is_moved = sale.starts_at.map(Time::timestamp) != start;

@@ -202,7 +202,9 @@ impl Sheet {
             .filter(|sale| sale.is_open() && sale.state != "stopped")
             .filter(|sale| !is_pool_of_slots(&sale.promotion_id) && !unfiltered.has(sale));
         for sale in selling {
-            match (sale.kept, described.has(sale)) {
+            // Whoever withdraws a row may also empty its dates, which are part of its id.
+            let may_be_filtered = described.may_have(sale) && !unfiltered.may_have(sale);
+            match (sale.kept, described.has(sale) || may_be_filtered) {
                 (false, true) => plan.filtered_sales.push(sale.promotion_id.clone()),
                 (true, false) => plan.kept_sales.push(sale.promotion_id.clone()),
                 _ => {}
@@ -224,7 +226,12 @@ impl Sheet {
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
 
-        let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
+        let filtered: HashSet<&String> = plan.filtered_sales.iter().collect();
+        let is_wanted = |sale: &&PlannedJson| {
+            described.has(sale)
+                || filtered.contains(&sale.promotion_id)
+                || sale.kept && sale.is_open()
+        };
         let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
         let wanted_pools: HashSet<&String> =
             wanted.iter().filter(|sale| sale.is_open()).flat_map(|sale| &sale.pools).collect();
@@ -233,9 +240,7 @@ impl Sheet {
         // A pool has no pools itself, so it follows its members.
         rest.sort_by_key(|sale| sale.pools.is_empty());
 
-        let leftovers = rest.iter().copied().filter(|sale| sale.is_open());
-        let new_sales = NewSales::of(&self.rows, leftovers, self.is_identified_by_sku_and_start);
-
+        let new_sales = NewSales::of(&self.rows, self.is_identified_by_sku_and_start);
         let mut repeated: HashMap<String, Vec<Sale>> = HashMap::new();
         let mut find_repetition = |sale, obstacle| {
             let (correction, ids) = new_sales.repetition(sale, obstacle, &options.planned)?;

@@ -142,7 +142,14 @@ fn hidden_decimals_and_a_date_marked_as_utc_get_a_warning() {
     let file = alone(&sheet);
     assert_eq!(rows(&file)[0][1]["starts_at"], "2127-11-11T12:00:00.000Z");
     let expected = [Warning::UtcMarkIgnored, Warning::RoundedByFormat];
-    assert_eq!(warnings(file), expected);
+    assert_eq!(warnings(&file), expected);
+
+    let options = super::options(&[]);
+    for (field, is_asked) in [("quantity", false), ("price.promotion_cents", true)] {
+        let mut row = super::sheet_with(&file, &options).unwrap().rows.remove(0);
+        row.record(crate::Outcome::Changed, vec![json!({"field": field})], options.now);
+        assert_eq!(row.warnings.contains(&Warning::RoundedByFormat), is_asked, "{field}");
+    }
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn a_row_that_is_not_imported_protects_its_sales() {
         ("M,5,9,2127/11/11,,10:00,n", &json!({})),
         ("M,lots,9,2127/11/11,,10:00,y", &json!({})),
         ("M,lots,9,2127/11/11,,14:00,y", &unclear),
-        ("M,5,9,soon,,10:00,n", &unclear),
+        ("M,5,9,soon,,10:00,n", &json!({})),
         (",5,9,2127/11/11,,10:00,y", &unclear),
         ("M", &unclear),
     ] {
@@ -215,6 +215,7 @@ fn a_sale_is_listed_while_only_a_filtered_row_describes_it_and_it_can_sell() {
         |rows: &str, options: &SheetOptions| read_rows(rows, options).plan.unwrap().filtered_sales;
 
     assert_eq!(listed(&format!("{row},n"), &options), [first, second]);
+    assert_eq!(listed("M,5,9,,,,n", &options), [first, second]);
     assert_eq!(listed(&format!("{row},n\nM,5,9,2127/11/12,,10:00,y"), &options), [first]);
     for rows in [format!("{row},y"), "M,lots,9,2127/11/11,,10:00,y".to_owned(), String::new()] {
         assert_eq!(listed(&rows, &options), [""; 0], "{rows}");

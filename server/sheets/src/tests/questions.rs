@@ -38,6 +38,7 @@ fn a_new_sale_is_asked_about_only_if_the_sheet_may_mean_another() {
         ("id,qty,price\na,5,9\nb,5,", json!(["no_price"])),
         ("id,qty,price\na,5,9\nb,5,none", json!([])),
         ("id,qty,SKU\na,5,1000120 1000121", json!(["space_in_sku"])),
+        ("id,qty,start\nTotal care,5,2127/11/11", json!([])),
         ("id,qty,price\na,5,none\nb,6,none\nc,11,\n", json!(["looks_like_total"])),
     ] {
         assert_eq!(questions(file, &options(&[])), expected, "{file}");

@@ -1,7 +1,7 @@
 //! What `qiang promo import` prints about a spreadsheet: the preview, the parts of the file that it
 //! leaves out, and how to resolve an error.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Display;
 
 use jiff::Timestamp;
@@ -148,20 +148,25 @@ pub(super) fn idle_state(live: &LiveJson, outcome: Outcome) -> Option<&str> {
     Some(live.state.as_str()).filter(|state| !is_shown && matches!(*state, "stopped" | "ended"))
 }
 
-fn idle_note(row: &Row) -> Option<String> {
-    let state = idle_state(row.live.as_ref()?, row.outcome)?;
-    let number = row.number;
-    let id = row.id();
-    let line = format!("row {number}, {state}: it will not be on sale after the import ({id})");
-    Some(printable(&line))
-}
-
-/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand
-/// and the stopped sales, unless the output `is_json`.
+/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand,
+/// unless the output `is_json`.
 pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
     if is_json {
-        let notes = |row| kept_edits(row, zone).into_iter().chain(idle_note(row));
-        rows.iter().flat_map(notes).for_each(print_stderr);
+        rows.iter().filter_map(|row| kept_edits(row, zone)).for_each(print_stderr);
+    }
+
+    let mut idle: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for row in rows {
+        if let Some(state) = row.live.as_ref().and_then(|live| idle_state(live, row.outcome)) {
+            idle.entry(state).or_default().push(row.id().to_owned());
+        }
+    }
+    for (state, ids) in idle {
+        if let Some(sentence) =
+            about(ids, format!("is {state} after the import, and will not sell"))
+        {
+            print_stderr(sentence);
+        }
     }
 
     for (outcome, what) in [
@@ -252,7 +257,7 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             out.text(&printable(&line))?;
         }
 
-        for line in kept_edits(row, zone).into_iter().chain(idle_note(row)) {
+        if let Some(line) = kept_edits(row, zone) {
             out.text(&line)?;
         }
     }

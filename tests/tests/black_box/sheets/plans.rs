@@ -349,25 +349,20 @@ fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
 
     assert_eq!(warnings("X,5,8\n"), [""; 0]);
     assert_eq!(warnings("X,6,9\n"), ["  X: …, beside B (…)"]);
-    assert_eq!(warnings("X,6,9\nY,6,9\n"), [""; 0]);
+    assert_eq!(warnings("X,6,9\nY,6,9\n"), ["  X: …, beside B (…)", "  Y: …, beside B (…)"]);
 }
 
 #[test]
-fn without_a_start_several_alike_leftovers_suggest_no_corrected_sku() {
+fn correcting_every_sku_of_a_sheet_without_starts_doubles_nothing_unasked() {
     let node = Node::start();
     let sheet = |skus: &[&str]| format!("SKU,qty,price\n{},5,9\n", skus.join(",5,9\n"));
-    import(&node, &sheet(&["A", "B", "C"]), "--plan weekly").ok();
-    let warnings = |skus: &[&str]| {
-        let run = import(&node, &sheet(skus), "--plan weekly --keep --dry-run");
-        run.ok();
-        run.stderr.matches("with a corrected SKU").count()
-    };
-
-    assert_eq!(warnings(&["X", "Y", "Z"]), 0);
-    assert_eq!(warnings(&["A", "X"]), 0);
+    import(&node, &sheet(&["A", "B"]), "--plan weekly").ok();
 
     // Sales that still have their rows do not count.
-    assert_eq!(warnings(&["A", "B", "X"]), 1);
+    import(&node, &sheet(&["A", "B", "C"]), "--plan weekly").ok();
+
+    import(&node, &sheet(&["0A", "0B", "0C"]), "--plan weekly --prune")
+        .fails_naming(2, &["each of 3 promotions may be an earlier sale"]);
 }
 
 #[test]

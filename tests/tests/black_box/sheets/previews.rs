@@ -62,11 +62,11 @@ fn a_preview_names_a_sale_that_stays_stopped() {
     let node = Node::start();
     import(&node, SHEET, "--plan weekly").ok();
     node.cli(&["promo", "stop", "M"]).ok();
-    let note = "row 2, stopped: it will not be on sale after the import (M)";
+    let note = "promotion M is stopped after the import, and will not sell";
     for sheet in [SHEET, &SHEET.replace("9.90", "8")] {
         let run = import(&node, sheet, "--plan weekly");
-        shows(run.ok(), &[note]);
-        assert_eq!(run.ok().matches("stopped").count(), 1);
+        run.fails_naming(0, &[note]);
+        assert_eq!(run.to_string().matches("stopped").count(), 1);
         import(&node, sheet, "--plan weekly -o json").fails_naming(0, &[note]);
     }
     assert_eq!(node.promotion_by_id("M").view()["state"], "stopped");

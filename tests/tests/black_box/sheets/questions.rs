@@ -73,6 +73,42 @@ fn only_a_new_overlap_with_a_sale_outside_the_file_is_asked_about() {
 }
 
 #[test]
+fn overlaps_that_are_old_or_pruned_do_not_hide_a_new_one() {
+    let node = Node::start();
+    let sheet = |sales: &[(&str, &str)]| {
+        let rows = sales.iter().map(|(id, hours)| format!("{id},M,5,2127/11/11 {hours}\n"));
+        format!("id,SKU,qty,period\n{}", rows.collect::<String>())
+    };
+    let slots = [("A", "8:00-9:00"), ("B", "9:00-10:00"), ("C", "10:00-11:00")];
+    import(&node, &sheet(&slots), "--plan weekly").ok();
+    import(&node, &sheet(&[("Z", "20:00-21:00")]), "").ok();
+
+    let whole_day = sheet(&[("D", "8:00-22:00")]);
+    import(&node, &whole_day, "--plan weekly --prune").fails_naming(2, &["beside Z"]);
+
+    import(&node, &sheet(&[("D", "8:00-12:00")]), "--yes").ok();
+    import(&node, &whole_day, "--update").fails_naming(2, &["beside Z"]);
+}
+
+#[test]
+fn an_older_export_is_asked_about_with_and_without_a_plan() {
+    let node = Node::start();
+    let sheet = |price: u8| format!("id,qty,price,start\nA,5,{price},2127/11/11\n");
+    import(&node, &sheet(5), "--plan weekly").ok();
+    let older = node.get("/v1/promotions.csv").text;
+    import(&node, &older, "--update").ok();
+
+    import(&node, &sheet(7), "--plan weekly").ok();
+    for flags in ["--update", "--update --plan weekly"] {
+        import(&node, &older, flags).fails_naming(2, &["A does not have the version"]);
+    }
+
+    let edited = node.get("/v1/promotions.csv").text.replace("7.00", "8.00");
+    import(&node, &edited, "--update").fails_naming(0, &["1 updated"]);
+    import(&node, &edited, "--update").fails_naming(0, &["1 there already"]);
+}
+
+#[test]
 fn neither_yes_nor_a_saved_mapping_leaves_out_a_column_that_looks_like_a_term() {
     let node = Node::start();
     let sheet = "Week 4\nSKU,Stock,Flash sale stock\nDRILL,5000,50\n";
