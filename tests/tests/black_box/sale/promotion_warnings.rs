@@ -18,23 +18,21 @@ fn only_the_change_that_adds_a_key_warns_of_it() {
 }
 
 #[test]
-fn the_command_line_warns_of_a_new_key_in_an_update_a_sheet_and_a_json_line() {
+fn an_update_warns_of_a_new_key_and_an_import_asks_about_it() {
     let node = Node::start();
     node.promotion("A").quantity(5).create();
     let file = node.scratch("import").display().to_string();
-    let warns = |arguments: &[&str]| {
-        let run = node.cli(arguments);
-        format!("{}{}", run.ok(), run.stderr).contains("limits a new key")
-    };
-    let import_warns = |content: &str| {
+    let import = |content: &str| {
         std::fs::write(&file, content).expect("room for a file");
-        warns(&["promo", "import", &file, "--update"])
+        node.cli(&["promo", "import", &file, "--update"])
     };
 
-    assert!(warns(&["promo", "update", "A", "--per-key", "card=1"]));
-    assert!(!import_warns("id,qty,per_key\nA,5,card=2\n"));
-    assert!(import_warns("id,qty,per_key\nA,5,device=1\n"));
-    assert!(import_warns(r#"{"promotion_id":"A","quantity":5,"limits":{"per_key":{"card":1}}}"#));
+    let words = ["limits a new key"];
+    node.cli(&["promo", "update", "A", "--per-key", "card=1"]).fails_naming(0, &words);
+    import("id,qty,per_key\nA,5,card=2\n").ok();
+    import("id,qty,per_key\nA,5,device=1\n").fails_naming(2, &words);
+    import(r#"{"promotion_id":"A","quantity":5,"limits":{"per_key":{"device":1}}}"#)
+        .fails_naming(2, &words);
 }
 
 #[test]

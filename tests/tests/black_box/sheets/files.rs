@@ -26,11 +26,12 @@ fn every_encoding_separator_and_line_end_gives_the_same_rows() {
         [4, {"promotion_id": "phone", "title": "手机; 🔥\n半价", "quantity": 1200, "starts_at": MIDNIGHT}],
         [7, {"promotion_id": "壳", "quantity": 5}]
     ]);
+    let path = "/v1/sheets/preview?time_zone=Asia/Shanghai&decimal_mark=point";
     for separator in [",", ";", "\t"] {
         for end in ["\n", "\r\n", "\r"] {
             let text = table.replace('|', separator).replace('\n', end);
             for file in encodings(&text).into_iter().chain([gb18030(&text)]) {
-                assert_eq!(rows(&preview(&node, &file)), expected, "{file:?}");
+                assert_eq!(rows(&node.post_bytes(path, &file)), expected, "{file:?}");
             }
         }
     }
@@ -150,9 +151,17 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     assert!(!response.text.contains("PATCH"), "{response}");
     let rows = &response.json()["rows"];
     let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
+    let hasty = [
+        "starts_at_once",
+        "price_above_original",
+        "no_limit_per_pin",
+        "no_start",
+        "no_sku",
+        "no_end",
+    ];
     let expected = [
-        json!(["valid", ["no_sku"]]),
-        json!(["valid", ["starts_at_once", "price_above_original", "no_limit_per_pin", "no_sku"]]),
+        json!(["valid", ["no_sku", "no_end"]]),
+        json!(["valid", hasty]),
         json!(["valid", ["started_in_the_past", "already_over", "no_sku", "no_price"]]),
         json!(["exists", []]),
     ];

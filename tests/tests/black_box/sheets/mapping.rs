@@ -108,7 +108,9 @@ fn a_saved_mapping_imports_the_next_file_strictly() {
     import(rows, "--mapping MAPPING --strict").fails_naming(0, &["1 created", "filtered out: 3"]);
     assert_eq!(node.promotion_by_id("a").view()["starts_at"], super::MIDNIGHT);
     assert_eq!(node.promotion_by_id("b").response().status, 404);
-    import(rows, "--mapping MAPPING --where 备注=y").fails_naming(0, &["no row matches"]);
+    let question = ["no row matches", "promotion a stays on sale", "--keep"];
+    import(rows, "--mapping MAPPING --where 备注=y").fails_naming(2, &question);
+    import(rows, "--mapping MAPPING --where 备注=y --keep").fails_naming(0, &["no row matches"]);
     let new_column = "确认价\nc,5,2127-11-11,通过,109\n";
     import(new_column, "--mapping MAPPING --strict").fails_naming(1, &["\"确认价\" with \"109\""]);
     import(rows, "--mapping shopify").fails_naming(2, &["add --currency"]);

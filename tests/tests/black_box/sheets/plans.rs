@@ -173,7 +173,7 @@ fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
     let flags = format!("--mapping {}", mapping.display());
     import(&copy, SHEET, &flags).fails_naming(0, &["0 created, 0 updated"]);
     let preview = import(&copy, &SHEET.replace(",9,", ",8,"), &format!("{flags} --yes"));
-    assert!(preview.ok().contains("overrides an edit by hand of sale price"));
+    preview.fails_naming(0, &["overrides an edit by hand of sale price"]);
     assert_eq!((ids(&copy), price(&copy, MILK)), (json!([MILK]), json!(800)));
 }
 

@@ -325,11 +325,13 @@ impl Shop<'_> {
 #[test]
 fn an_import_never_moves_doubles_or_starts_a_sale_unasked() {
     let node = Node::start();
-    let random = Random::from_environment();
+    let mut random = Random::from_environment();
     let run = |sequence: u64| {
+        // Neighbouring forks of a small seed would give the same numbers, one step apart.
+        let index = random.bits();
         let mut shop = Shop {
             node: &node,
-            random: random.fork(sequence),
+            random: random.fork(index),
             name: format!("S{sequence}x"),
             has_start_in_ids: sequence % 2 == 1,
             serial: 0,
