@@ -601,7 +601,7 @@ export const en = {
   "sheet.other_plans": "Some rows belong to another plan. Is this file a new version of that plan?",
   "sheet.use_plan": "Use the plan “{name}”",
   "sheet.no_plan": "Import without a plan",
-  "sheet.name_taken": "The plan “{name}” already has other sales. Is this file its next version, or a new plan?",
+  "sheet.name_taken": "The plan “{name}” already has sales. Is this file its next version, or a new plan?",
   "sheet.next_version": "Its next version",
   "sheet.new_plan": "A new plan",
   "sheet.instead_of": "instead of {dates}",

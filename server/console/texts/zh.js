@@ -569,7 +569,7 @@ export const zh = {
   "sheet.other_plans": "有些行属于另一个计划。这个文件是那个计划的新版本吗？",
   "sheet.use_plan": "使用计划「{name}」",
   "sheet.no_plan": "不使用计划导入",
-  "sheet.name_taken": "计划「{name}」已有别的活动。这个文件是它的新版本，还是一个新计划？",
+  "sheet.name_taken": "计划「{name}」已有活动。这个文件是它的新版本，还是一个新计划？",
   "sheet.next_version": "是它的新版本",
   "sheet.new_plan": "是新计划",
   "sheet.instead_of": "原为 {dates}",

@@ -36,6 +36,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         tea,60,,9900,4500,2,yes\nrice,1,,2,1,2,no\n";
     page.upload("tea.csv", corrected.as_bytes())
         .sees("Your saved mapping for these columns")
+        .press("Its next version")
         .sees("Not imported: OK: yes (G2)")
         .does_not_see("Not imported: Daily limit")
         .sees("Quantity: 50 → 60")

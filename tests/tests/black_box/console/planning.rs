@@ -197,7 +197,7 @@ fn colleagues_with_one_file_name_get_their_own_plans_and_can_create_a_discarded_
     upload("tea").press("Create 1 promotion").press("Create").sees("1 created");
 
     page.reload().open(&node, "sheet");
-    upload("rice").sees("The plan “Promotions” already has other sales").does_not_see("Discard");
+    upload("rice").sees("The plan “Promotions” already has sales").does_not_see("Discard");
     page.press("A new plan").press("Create 1 promotion").press("Create").sees("1 created");
 
     node.cli(&["promo", "discard", "rice", "--yes"]).ok();
