@@ -139,9 +139,10 @@ impl Shop<'_> {
             3 => row.start = None,
             4 | 5 => (row.start, row.end) = (new.start, new.end),
             6 => (row.sku, draft.corrected_id) = (new.sku, Some(id)),
+            // Prices only fall, because one above the original price is rightly a question.
             7 => {
                 draft.is_clean = self.sales()[&id].cents == row.cents;
-                (row.cents, row.units) = (row.cents + 100, row.units + 1);
+                (row.cents, row.units) = (row.cents - 20, row.units + 1);
             }
             8 => draft.rows.push(Terms { start: None, ..new }),
             9 => draft.is_windows_1252 = true,
@@ -163,7 +164,7 @@ impl Shop<'_> {
                 self.node.post_text(&format!("/v1/promotions/{id}/stop"), "").expect(200);
             }
             1 | 2 => {
-                let price = json!({"price": {"promotion_cents": sale.cents + 1}});
+                let price = json!({"price": {"promotion_cents": sale.cents - 1}});
                 self.node.promotion_by_id(id).patch(&price).expect(200);
             }
             _ if sale.is_on && sale.has_started() => {
