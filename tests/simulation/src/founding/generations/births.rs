@@ -212,10 +212,13 @@ impl Run {
         }
         self.sides[side].places = survivors;
 
-        // The survivors may have been cut off from each other.
-        self.deployment.site.net.heal();
-        for side in &self.sides {
-            self.isolate(&side.places);
+        // The old nodes may have been cut off from each other. If another side is recovered, they
+        // must stay so, because they would regain their quorum.
+        if side == 0 {
+            self.deployment.site.net.heal();
+            for side in &self.sides {
+                self.isolate(&side.places);
+            }
         }
         self.recover_side(side).await
     }
