@@ -318,12 +318,17 @@ impl Run {
 
     /// Somebody restores the first backup once more. While that waits, it changes no winner.
     async fn restore_again(&mut self, files: &Files, expected: Seller) -> Result<Seller, String> {
-        let side = self.restore(files.any(), Machines::any()).await?;
+        let file = files.any();
+        let machines = Machines::any();
+        let side = self.restore(file, machines).await?;
         self.work_while_waiting(side).await?;
         if one_in(3) {
             self.take_over_early(side).await?;
             return Ok(Seller::Any);
         }
-        Ok(expected)
+
+        // Of two generations that have not begun, the older one wins. A wrong clock can make the
+        // restore seem older than a recovery.
+        Ok(if machines.has_wrong_clock { Seller::Any } else { expected })
     }
 }
