@@ -29,12 +29,15 @@ const CODES_IN_ANY_CASE: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR
 /// Codes that headings and notes also have as words in capitals, as in `ALL PRICES`.
 const CODES_LIKE_WORDS: &str = "ALL|AMD|BOB|CUP|GEL|KGS|MAD|PEN|SOS|TOP|XXX";
 
+/// Price lists write pence so. Only its case differs from the code of the pound.
+const PENCE: &str = "GBp";
+
 /// Usual signs that `iso_currency` lacks, because it has one for each currency. Most are from
 /// Unicode's CLDR. Shift JIS and the Korean code page show the backslash as ¥ and ₩.
 #[rustfmt::skip]
 const FURTHER_SIGNS: &[(&str, &str)] = &[
     ("$", "BBD|BND|CUP|DOP|FJD|GYD|LRD|MOP|NAD|SBD|UYU"), ("£", "LBP|SDG|SSP|SYP"),
-    ("\\", "JPY|KRW"), ("won", "KRW"), ("руб|р", "BYN|RUB"), ("rs", "INR|LKR|MUR|NPR|PKR"),
+    ("\\", "JPY|KRW"), ("won|w", "KRW"), ("руб|р", "BYN|RUB"), ("rs", "INR|LKR|MUR|NPR|PKR"),
     ("lei", "MDL|RON"), ("l", "MDL"), ("fcfa|f cfa|cfa", "XAF|XOF"), ("fcfp", "XPF"),
     ("c$|ca$", "CAD"), ("au$", "AUD"), ("nz$", "NZD"), ("mx$", "MXN"), ("ec$", "XCD"),
     ("cn¥", "CNY"), ("jp¥", "JPY"), ("e£|le|ج.م", "EGP"), ("fr|sfr", "CHF"), ("tl", "TRY"),
@@ -89,6 +92,9 @@ static SIGNS: LazyLock<HashMap<String, Sign>> = LazyLock::new(|| {
             add(key(symbol.trim_start_matches('.')), currency.code(), false);
         }
     }
+    for code in CODES_LIKE_WORDS.split('|') {
+        add(key(code), code, false);
+    }
     for (texts, codes) in FURTHER_SIGNS {
         texts.split('|').for_each(|text| add(key(text), codes, false));
     }
@@ -105,7 +111,7 @@ fn key(sign: &str) -> String {
 impl Sign {
     /// The sign next to an amount, or in a currency cell.
     pub(crate) fn of(text: &str) -> Option<&'static Sign> {
-        if text.is_empty() {
+        if text.is_empty() || text == PENCE {
             return None;
         }
         SIGNS.get(text).or_else(|| SIGNS.get(&key(text)))
@@ -122,6 +128,11 @@ impl Sign {
     /// A shop's own code may look like a sign, as `LEI` does.
     pub(crate) fn can_mean(&self, code: &str) -> bool {
         self.codes.contains(&code) || self.text.eq_ignore_ascii_case(code)
+    }
+
+    /// Its code, if it is one of the [`CODES_LIKE_WORDS`] in capitals.
+    pub(crate) fn code_like_word(&self) -> Option<&str> {
+        is_one_of(&self.text, CODES_LIKE_WORDS).then_some(self.text.as_str())
     }
 
     /// Whether it sets one currency, whatever else is stated.
@@ -159,11 +170,21 @@ pub(crate) fn set_by(signs: &[&Sign]) -> Option<&'static str> {
 /// so [`check_new`] must follow, unless the promotion already has it.
 pub fn code(cell: &str) -> Parsed<String> {
     let text = narrowed(cell);
+    check_not_pence(&text)?;
+
     match Sign::of(&text).and_then(|sign| sign.usual) {
         Some(code) => Ok(code.to_owned()),
         None if is_like_code(&text) => Ok(text.to_ascii_uppercase()),
         None => Err(CellError::new("unclear_currency", "is not a currency code such as CNY")),
     }
+}
+
+pub(super) fn check_not_pence(sign: &str) -> Parsed<()> {
+    if sign == PENCE {
+        let reason = format!("has {PENCE}, which means pence: write the price in pounds, with GBP");
+        return Err(CellError::new("unclear_currency", reason));
+    }
+    Ok(())
 }
 
 pub(crate) fn is_like_code(text: &str) -> bool {
@@ -197,8 +218,9 @@ pub(crate) fn decimals(code: &str) -> u32 {
 
 /// Like [`normalized`](super::normalized), but a currency's code keeps its capitals. One of the
 /// [`CODES_LIKE_WORDS`] keeps them only where a unit stands: `Price (MAD)`, `Prices in MAD`.
+/// [`PENCE`] becomes `gbx`, its other usual code.
 pub(crate) fn normalized_with_codes(text: &str) -> String {
-    let original = narrowed(text);
+    let original = narrowed(text).replace(PENCE, "gbx");
     let mut result = original.to_ascii_lowercase();
 
     let mut start = 0;

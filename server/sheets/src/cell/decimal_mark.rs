@@ -1,7 +1,8 @@
 //! Decides whether a point or a comma marks the decimals of a number such as `1.200`.
 //!
 //! Invariant: the user states the mark, or another number of the same file proves it. Otherwise an
-//! ambiguous number is refused, except in the two forms that [`Notation::mark_of`] names.
+//! ambiguous number is refused, except in the two forms that [`Notation::mark_of`] names. A proof
+//! never changes the value of those forms, because it may be one mistyped cell.
 
 use std::fmt;
 use std::str::FromStr;
@@ -107,7 +108,10 @@ impl Evidence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Notation {
     Stated(DecimalMark),
-    Proved(DecimalMark),
+    Proved {
+        mark: DecimalMark,
+        has_thousands_commas: bool,
+    },
     /// The file has numbers with each mark.
     Mixed,
     /// Nothing proves the mark, but a number such as `1234,500` suggests a comma.
@@ -124,14 +128,12 @@ pub(crate) enum Notation {
 impl Notation {
     /// The notation that the numbers of a file show. `has_thousands_commas` is the default of its
     /// file type.
-    pub(crate) fn of(
-        numbers: impl Iterator<Item = Evidence>,
-        mut has_thousands_commas: bool,
-    ) -> Self {
+    pub(crate) fn of(numbers: impl Iterator<Item = Evidence>, has_thousands_commas: bool) -> Self {
         let mut seen = None;
         let mut is_proved = false;
+        let mut has_other_groups = false;
         for evidence in numbers {
-            has_thousands_commas &= evidence != Evidence::OtherGroups;
+            has_other_groups |= evidence == Evidence::OtherGroups;
             let (Evidence::Proves(mark) | Evidence::Suggests(mark)) = evidence else {
                 continue;
             };
@@ -142,34 +144,46 @@ impl Notation {
         }
 
         match seen {
-            Some(mark) if is_proved => Notation::Proved(mark),
+            Some(mark) if is_proved => Notation::Proved { mark, has_thousands_commas },
             Some(DecimalMark::Comma) => Notation::LikelyComma,
-            _ => Notation::Unknown { has_thousands_commas },
+            _ => Notation::Unknown {
+                has_thousands_commas: has_thousands_commas && !has_other_groups,
+            },
         }
     }
 
-    /// The mark with which to read a number. If none is known, `1,200` may still be thousands, and
-    /// `1.200` has decimals if it is a price that `has_three_decimals`, as the export writes it.
-    pub(super) fn mark_of(self, number: &str, has_three_decimals: bool) -> Parsed<DecimalMark> {
+    /// The mark with which to read a number. A price has the `decimals` of its currency.
+    ///
+    /// If no mark is known, `1,200` may still be thousands, and `1.200` has decimals in a currency
+    /// with three, as the export writes it.
+    pub(super) fn mark_of(self, number: &str, decimals: Option<u32>) -> Parsed<DecimalMark> {
         use DecimalMark::{Comma, Point};
         use Evidence::{Open, Proves, Suggests};
 
+        let has_three_decimals = decimals == Some(3);
         let is_usual_price =
             has_three_decimals && number.rfind(['.', ',']) == number.len().checked_sub(4);
+
+        // Whether a separator more likely marks thousands, whatever another number proves.
+        let is_likely_group = |separator, has_thousands_commas| {
+            decimals.is_some_and(|count| count < 3) || separator == Comma && has_thousands_commas
+        };
+
         match (self, Evidence::of(number)) {
             (_, Evidence::None | Evidence::OtherGroups) => Ok(Point),
             (Notation::Stated(stated), Proves(mark) | Suggests(mark)) if mark != stated => {
                 let reason = format!("does not have the stated --decimal-mark {stated}");
                 Err(CellError::new("unclear_number", reason))
             }
-            (_, Proves(mark)) | (Notation::Stated(mark) | Notation::Proved(mark), Open(_)) => {
-                Ok(mark)
-            }
-            (Notation::Stated(known) | Notation::Proved(known), Suggests(mark))
-                if mark == known =>
-            {
-                Ok(mark)
-            }
+            (_, Proves(mark)) | (Notation::Stated(mark), _) => Ok(mark),
+
+            (
+                Notation::Proved { mark, has_thousands_commas },
+                Open(separator) | Suggests(separator),
+            ) if separator == mark && !is_likely_group(separator, has_thousands_commas) => Ok(mark),
+            (Notation::Proved { mark: Point, .. }, Open(Comma) | Suggests(Point)) => Ok(Point),
+            (Notation::Proved { mark: Comma, .. }, Open(Point)) if !is_usual_price => Ok(Comma),
+            (Notation::Proved { mark: Comma, .. }, Suggests(Comma)) if is_usual_price => Ok(Comma),
 
             (Notation::Unknown { .. } | Notation::Alone, Open(Point)) if is_usual_price => {
                 Ok(Point)
@@ -187,8 +201,28 @@ impl Notation {
         }
     }
 
+    /// Adds the proved mark to the `error` of a number such as `1,200`, which it made a fraction.
+    pub(super) fn explain(self, number: &str, error: CellError) -> CellError {
+        match self {
+            Notation::Proved { mark, .. } if Evidence::of(number) == Evidence::Open(mark) => {
+                let reason = format!(
+                    "{}, because another number has a decimal {mark}. If that one is wrong, \
+                     --decimal-mark {} finds it",
+                    error.reason,
+                    mark.other()
+                );
+                CellError::new(error.code, reason)
+            }
+            _ => error,
+        }
+    }
+
     fn ambiguous(self) -> CellError {
-        let advice = match self {
+        let advice: &str = match self {
+            Notation::Proved { mark, .. } => &format!(
+                ", although another number has a decimal {mark}: add --decimal-mark point or \
+                 --decimal-mark comma to say which mark is right"
+            ),
             Notation::Alone => ": remove the separator, or round the number",
             Notation::Mixed => {
                 ", and the file's numbers have both decimal marks: correct those with the wrong \

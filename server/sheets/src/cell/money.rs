@@ -5,7 +5,7 @@
 
 use qiang_api::limits::CENTS_MAX;
 
-use super::currency::{Sign, common_codes, decimals, is_like_code, set_by};
+use super::currency::{Sign, check_not_pence, common_codes, decimals, is_like_code, set_by};
 use super::decimal_mark::{Evidence, Notation};
 use super::number::{multiply, split_factor, split_unit};
 use super::{CellError, Parsed, Unit, narrowed};
@@ -120,6 +120,7 @@ pub(crate) fn cents_in_column(
     let text = narrowed(cell);
     let parts = Parts::of(&text);
     let (factor, after) = factor_in_currency(&parts, column, currency)?;
+    [parts.before, after].into_iter().try_for_each(check_not_pence)?;
 
     let unknown = |sign: &str| {
         let mut error = invalid();
@@ -140,7 +141,7 @@ pub(crate) fn cents_in_column(
     }
 
     let decimals = if column.is_minor { 0 } else { decimals(currency) };
-    let mark = notation.mark_of(parts.number, decimals == 3)?;
+    let mark = notation.mark_of(parts.number, Some(decimals))?;
     let cents = multiply(parts.number, mark, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
 
     if let Some(name) = &column.unknown_name {
@@ -166,7 +167,7 @@ pub(crate) fn cents_in_column(
 }
 
 /// Like [`Parts::factor_and_sign`], but the currency's own sign is no factor: `12,000 K` is 12,000
-/// kyat. In such a currency, `12k` could mean either.
+/// kyat. But `12k` in kyat and `12W` in won could mean either.
 fn factor_in_currency<'a>(
     parts: &Parts<'a>,
     column: &Unit,
@@ -178,7 +179,7 @@ fn factor_in_currency<'a>(
         return Ok((factor, after));
     }
 
-    if parts.before.is_empty() && parts.after.bytes().all(|byte| byte.is_ascii_uppercase()) {
+    if parts.before.is_empty() && parts.after == "K" {
         return Ok((1, parts.after));
     }
     let reason = format!(

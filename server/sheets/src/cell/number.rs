@@ -52,8 +52,10 @@ pub fn count(
         return Err(invalid());
     }
 
-    let mark = notation.mark_of(number, false)?;
-    within(multiply(number, mark, factor).ok_or_else(invalid)?, range, "")
+    let mark = notation.mark_of(number, None)?;
+    let units =
+        multiply(number, mark, factor).ok_or_else(|| notation.explain(number, invalid()))?;
+    within(units, range, "")
 }
 
 /// What a count shows about the decimal mark.
@@ -100,7 +102,7 @@ pub fn duration(cell: &str, column: &Unit, notation: Notation, max_ms: u64) -> P
     let (number, suffix) = split_unit(&text);
     let unit_ms = if suffix.is_empty() { column.duration_ms } else { duration_unit(suffix) };
 
-    let mark = notation.mark_of(number, false)?;
+    let mark = notation.mark_of(number, None)?;
     let ms = unit_ms
         .and_then(|unit_ms| multiply(number, mark, unit_ms))
         .ok_or_else(|| CellError::new("not_a_duration", reason))?;

@@ -18,7 +18,10 @@ const WEIGHTS: &str = "千克|公斤|克|斤|吨|升|米|kg|g|lb|l";
 
 /// Units that qiang knows but cannot apply.
 pub(crate) const OTHER_UNITS: &str = "打|角|亿|美分|欧分|韩元|dozen|dozens|hundreds|\
-    million|millions|pence";
+    million|millions|pence|gbx|¢|￠";
+
+/// Letters that may mean pence or cents if they stand alone in the heading of a price.
+const MINOR_LETTERS: &str = "p|c|ct";
 
 /// Words in a heading that scale its numbers.
 const OTHER_SCALES: &str = "%|折|折扣|倍|百分比|percent|hundred|m|mn";
@@ -216,7 +219,9 @@ pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
         Measure::Time => mentions(phrase, "时区|utc|gmt|zone"),
         _ => {
             words.any(is_unit)
-                || mentions(phrase, "单位|cent|thousand")
+                || mentions(phrase, "单位|cent|thousand|¢|￠")
+                || measure == Measure::Money
+                    && is_one_of(without_introduction(phrase), MINOR_LETTERS)
                 || with_letter_as_factor(phrase).is_some()
         }
     }
@@ -240,7 +245,7 @@ pub(crate) fn with_letter_as_factor(phrase: &str) -> Option<String> {
 
 /// Whether a character is a currency or percent sign.
 pub(crate) fn is_sign(c: char) -> bool {
-    "$¥£%฿".contains(c) || ('₠'..='₿').contains(&c)
+    "$¥£%฿¢￠".contains(c) || ('₠'..='₿').contains(&c)
 }
 
 fn is_piece(word: &str) -> bool {

@@ -8,11 +8,11 @@ use qiang_api::fields::{Field, Measure};
 use serde::Serialize;
 
 use super::locate::is_requirement;
-use super::meaning::Meaning;
+use super::meaning::{Meaning, doubtful_factor};
 use super::notes::Applied;
 use super::{Column, Heading, Table};
 use crate::cell::currency::Sign;
-use crate::cell::unit::{states_other_unit, with_letter_as_factor};
+use crate::cell::unit::{states_other_unit, with_letter_as_factor, without_introduction};
 use crate::cell::{is_error, normalized, shortened, trimmed};
 use crate::file::{cell_name, column_letters};
 use crate::{Result, Row, SheetError, Unread, Warning};
@@ -51,6 +51,9 @@ pub struct ColumnReport {
     pub problem: Option<ColumnProblem>,
     /// The words that were not understood, if the problem is [`ColumnProblem::UnknownWords`].
     pub(crate) unknown_words: Option<String>,
+    /// How to state the currency, if the `unknown_words` may be one.
+    #[serde(skip)]
+    advice_on_currency: Option<String>,
     /// It remains after it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<SuggestionReport>,
@@ -65,6 +68,17 @@ impl ColumnReport {
         let assignment = format!("{}({unit})={}", self.field?, self.letters);
         Some(format!(". If that is a factor, add --column '{assignment}'"))
     }
+}
+
+/// A word in the heading of a price that may be a currency, or something else.
+struct CurrencyDoubt {
+    word: String,
+    advice: String,
+}
+
+/// The flag that reads a column of prices in this currency.
+fn flag_for(column: &Column, code: &str) -> String {
+    format!("--column '{}({code})={}'", column.meaning.field.name(), column_letters(column.at))
 }
 
 /// The field that a column probably holds.
@@ -110,8 +124,9 @@ impl Layout {
             let heading = &column.heading;
             let words = column.unknown_words.as_ref().map(|words| format!(": {words:?}"));
             let words = words.unwrap_or_default();
-            let factor = column.advice_on_factor().unwrap_or_default();
-            Some(format!("column {letters} ({heading}) {}{words}{factor}", column.problem?))
+            let advice = column.advice_on_currency.clone().or_else(|| column.advice_on_factor());
+            let advice = advice.unwrap_or_default();
+            Some(format!("column {letters} ({heading}) {}{words}{advice}", column.problem?))
         });
         let note = |note: &Unread| format!("{note} {}", ColumnProblem::Unread);
         columns.chain(self.notes.iter().map(note)).collect()
@@ -174,6 +189,16 @@ impl Table<'_> {
                 if report.problem == Some(ColumnProblem::UnknownWords) {
                     report.unknown_words = Some(column.meaning.unknown.join(", "));
                 }
+
+                if report.example.is_some()
+                    && let Some(doubt) = self
+                        .doubtful_code(column, rows)
+                        .or_else(|| self.doubtful_sign(column, rows))
+                {
+                    report.problem = Some(ColumnProblem::UnknownWords);
+                    report.unknown_words = Some(doubt.word);
+                    report.advice_on_currency = Some(doubt.advice);
+                }
             } else if self.is_unread(heading.at)
                 && !self.ignores_note(&report.cell, &heading.text)
                 && applied.lacks_column(heading)
@@ -218,6 +243,7 @@ impl Table<'_> {
                     .or(self.is_id_part(heading.at).then_some(Field::Id.name())),
                 problem: None,
                 unknown_words: None,
+                advice_on_currency: None,
                 suggestion: suggestion.map(|suggestion| SuggestionReport {
                     field: suggestion.field.name(),
                     needs_review: suggestion.needs_review,
@@ -245,6 +271,57 @@ impl Table<'_> {
             // Shops strike out the original price as a matter of style.
             (strike.is_some() && field != Field::OriginalPrice).then_some(ColumnProblem::StruckOut)
         }
+    }
+
+    /// A code that is also a word, as in `Sale price (KGS)`, if it would overrule the user's
+    /// currency or that of a sale. In an assignment, it is the user's own.
+    fn doubtful_code(&self, column: &Column, rows: &[Row]) -> Option<CurrencyDoubt> {
+        let meaning = &column.meaning;
+        let code = meaning.unit.currencies.iter().find_map(|sign| sign.code_like_word())?;
+        let is_assigned = meaning.assigned.as_ref().is_some_and(|field| field.contains(code));
+        if meaning.field != Field::Price || is_assigned {
+            return None;
+        }
+
+        let stated = self.options.currency.as_deref();
+        let of_sale =
+            |row: &Row| self.existing(row.promotion_id.as_deref()?)?["price"]["currency"].as_str();
+        let mut currencies = rows.iter().filter_map(|row| stated.or_else(|| of_sale(row)));
+        let other = currencies.find(|other| *other != code)?;
+
+        let advice = format!(
+            ". If the prices are in {code}, add --currency {code}. If they are in {other}, add {}",
+            flag_for(column, other)
+        );
+        Some(CurrencyDoubt { word: code.to_owned(), advice })
+    }
+
+    /// A letter that looks like a factor but is the sign of the prices' currency, as in
+    /// `Sale price (K)` in MMK. Not even an assignment makes it a factor.
+    fn doubtful_sign(&self, column: &Column, rows: &[Row]) -> Option<CurrencyDoubt> {
+        let meaning = &column.meaning;
+        if meaning.field.measure() != Some(Measure::Money) {
+            return None;
+        }
+
+        let word = match &meaning.assigned {
+            Some(field) => doubtful_factor(field)?,
+            None => {
+                meaning.unknown.iter().find(|word| with_letter_as_factor(word).is_some())?.clone()
+            }
+        };
+        let sign = Sign::of(without_introduction(&word))?;
+        let code = rows
+            .iter()
+            .filter_map(|row| row.term("price")["currency"].as_str())
+            .chain(self.options.currency.as_deref())
+            .find(|code| sign.can_mean(code))?;
+
+        let advice = format!(
+            ". If that is the sign of {code}, add {}. Otherwise write the prices in full",
+            flag_for(column, code)
+        );
+        Some(CurrencyDoubt { word, advice })
     }
 
     /// Lists the notes, each with its row and column. A note is any text outside the promotion

@@ -95,7 +95,7 @@ fn a_code_in_capitals_sets_a_currency_and_a_local_sign_only_confirms_one() {
         ("", "id,qty,price|cairo,5,9 LE", "EGP?"),
         ("SEK", "id,qty,price,currency|a,5,9,kr|b,5,9,zł|c,5,9,huf", "SEK? refused HUF"),
         ("EUR", "id,qty,price (HUF)|a,5,9", "HUF"),
-        ("EUR", "id,qty,price (MAD)|a,5,9", "MAD"),
+        ("", "id,qty,price (MAD)|a,5,9", "MAD"),
         ("EUR", "id,qty,price (per cup)|a,5,9", "EUR?"),
         ("EUR", "ALL PRICES|ID,QTY,PRICE (PER CUP),SIZE,REGION|a,5,9,L,ALL", "EUR?"),
         ("PLN", "Prices in zł|id,qty,price (zł)|a,5,9", "PLN?"),
@@ -107,6 +107,63 @@ fn a_code_in_capitals_sets_a_currency_and_a_local_sign_only_confirms_one() {
     let strict = SheetOptions { currency: Some("HUF".to_owned()), strict: true, ..options(&[]) };
     let read = sheet_with("id,qty,price (Ft)\na,5,990", &strict).unwrap();
     assert_eq!(read.rows[0].outcome, Outcome::Valid);
+}
+
+#[test]
+fn a_code_that_is_also_a_word_overrules_no_currency() {
+    check(&[
+        ("USD", "id,qty,Sale price (KGS)|a,5,9", "stops"),
+        ("USD", "id,qty,Sale price (ALL)|a,5,9", "stops"),
+        ("", "id,qty,Sale price (CUP)|a,5,9|old,5,9", "stops"),
+        ("KGS", "id,qty,Sale price (KGS)|a,5,9|old,5,9", "KGS KGS"),
+        ("USD", "id,qty,price,currency|a,5,9,all|b,5,9,ALL", "refused ALL"),
+        ("", "id,qty,price,currency|a,5,9,all|old,5,9,Top", "refused refused"),
+        ("MAD", "id,qty,price,currency|a,5,9,mad", "MAD?"),
+    ]);
+
+    let file = "id,qty,Sale price (KGS)\na,5,9";
+    let error = sheet(file, &["promotion_price=C"]).unwrap_err().to_string();
+    assert!(
+        error.contains("--currency KGS") && error.contains("'promotion_price(CNY)=C'"),
+        "{error}"
+    );
+    for code in ["CNY", "KGS"] {
+        let read = first(file, &[&format!("promotion_price({code})=C")]);
+        assert_eq!(read["price"]["currency"], code);
+    }
+}
+
+#[test]
+fn cents_and_pence_are_never_read_as_dollars_and_pounds() {
+    check(&[
+        ("USD", "id,qty,Sale price (¢)|a,5,99", "stops"),
+        ("USD", "id,qty,Sale price ¢|a,5,99", "stops"),
+        ("USD", "id,qty,Sale price (US¢)|a,5,99", "stops"),
+        ("USD", "Prices in ¢|id,qty,price|a,5,99", "stops"),
+        ("GBP", "id,qty,Sale price (GBp)|a,5,99", "stops"),
+        ("GBP", "id,qty,Sale price (p)|a,5,99", "stops"),
+        ("GBP", "id,qty,price|a,5,99 GBp|b,5,GBp 99|c,5,99 gbp", "refused refused GBP"),
+        ("GBP", "id,qty,price,currency|a,5,99,GBp", "refused"),
+    ]);
+}
+
+#[test]
+fn a_currencys_own_sign_is_never_a_factor() {
+    check(&[("KRW", "id,qty,price|a,5,\"12,000W\"|b,5,1w|c,5,W900", "refused refused KRW?")]);
+
+    let read = |flags: &[&str]| {
+        let kyat = SheetOptions { currency: Some("MMK".to_owned()), ..options(flags) };
+        sheet_with("id,qty,Sale price (K)\na,5,900", &kyat)
+    };
+    for flags in [&[][..], &["promotion_price(k)=C"]] {
+        let error = read(flags).unwrap_err().to_string();
+        assert!(
+            error.ends_with("'promotion_price(MMK)=C'. Otherwise write the prices in full"),
+            "{error}"
+        );
+    }
+    let answered = read(&["promotion_price(MMK)=C"]).unwrap();
+    assert_eq!(answered.rows[0].term("price")["promotion_cents"], 90_000);
 }
 
 #[test]

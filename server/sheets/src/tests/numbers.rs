@@ -35,20 +35,59 @@ fn the_numbers_that_are_read_prove_the_mark() {
     for (currency, rows, expected) in [
         ("EUR", "12,000;18,90", "12@1890"),
         ("EUR", "1.200;1.234,50", "1200@123450"),
-        ("EUR", "7;4,500|7;0,990", "7@450 7@99"),
+        ("EUR", "7,000;4,5|7;0,990", "7@450 7@99"),
         ("EUR", "1,200;18.90|12.000;5", "1200@1890 12@500"),
-        ("EUR", r#""12,000","18,90""#, "12@1890"),
+        ("EUR", r#"1.200,"18,90""#, "1200@1890"),
         ("VND", "1.200;1.200.000", "1200@1200000"),
         ("INR", "1,200;1,20,000", "1200@12000000"),
         ("CHF", "1’200;1’234.50", "1200@123450"),
         ("TND", "5;12,500|5;1 234,500", "5@12500 5@1234500"),
-        ("KWD", "5;1.200|5;0,5", "5@1200000 5@500"),
+        ("KWD", "5;1,200|5;0,5", "5@1200 5@500"),
     ] {
         assert_eq!(numbers(currency, None, rows), expected, "{rows}");
     }
 
     let unread = "id;qty;weight\na;1.200;0,45";
     assert_eq!(first(unread, &[]), "unclear_number");
+}
+
+#[test]
+fn a_proof_never_changes_a_number_that_is_read_without_it() {
+    for (currency, rows, expected, stated) in [
+        ("USD", r#"10,"2,500"|5,"2,50""#, "unclear_number 5@250", "10@250 5@250"),
+        ("USD", r#""1,000",5|5,"2,50""#, "unclear_number 5@250", "1@500 5@250"),
+        ("USD", r#""10,0000",5|5,"2,50""#, "unclear_number 5@250", "10@500 5@250"),
+        ("KWD", "5;1.200|5;0,5", "unclear_number 5@500", "5@1200000 5@500"),
+    ] {
+        assert_eq!(numbers(currency, None, rows), expected, "{rows}");
+        assert_eq!(numbers(currency, Some(Comma), rows), stated, "{rows}");
+    }
+}
+
+#[test]
+fn only_a_stated_mark_gives_an_ambiguous_price_more_decimals_than_its_currency_has() {
+    for (currency, rows, expected) in [
+        ("VND", "1.5k;99.000", "unclear_number"),
+        ("CLP", "100.0;15.000", "unclear_number"),
+        ("VND", "5;99.000|5;1,299,000", "unclear_number 5@1299000"),
+        ("EUR", "5;1,000 JPY|5;9,90", "unclear_number 5@990"),
+        ("EUR", "7;4,500|7;0,990", "unclear_number 7@99"),
+    ] {
+        assert_eq!(numbers(currency, None, rows), expected, "{rows}");
+    }
+    assert_eq!(
+        first("id;qty;price (IDR);Payment timeout\na;5;15.000;1.5 h", &[]),
+        "unclear_number"
+    );
+    assert_eq!(numbers("EUR", Some(Comma), "7;4,500|7;0,990"), "7@450 7@99");
+}
+
+#[test]
+fn a_refusal_names_the_mark_that_another_number_proves() {
+    for file in ["id,qty,price\na,5,\"1,299\"\nb,5,\"9,90\"", "id;qty;price\na;1,200;9,90"] {
+        let detail = &sheet(file, &[]).unwrap().rows[0].problems[0].detail;
+        assert!(detail.contains("decimal comma") && detail.contains("--decimal-mark"), "{detail}");
+    }
 }
 
 #[test]
