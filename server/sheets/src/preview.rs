@@ -21,6 +21,7 @@ use super::warnings::{Warning, is_changed};
 
 /// A row and the result of importing it.
 #[derive(Debug, Clone, Default, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a separate finding")]
 pub struct Row {
     /// The row number that the spreadsheet shows. The time slots of one row have the same number.
     #[serde(rename = "row")]
@@ -68,6 +69,9 @@ pub struct Row {
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
+    /// The start has a date from a column of dates, but no time of day.
+    #[serde(skip)]
+    pub lacks_start_time: bool,
     /// The terms whose cells have more decimals than they show.
     #[serde(skip)]
     pub rounded_terms: Vec<&'static str>,
@@ -77,6 +81,9 @@ pub struct Row {
     /// In an export: the version that the promotion had.
     #[serde(skip)]
     pub exported_version: Option<u64>,
+    /// In an export: the warnings about empty cells, which apply only if the row is a copy.
+    #[serde(skip)]
+    pub exported_omissions: Vec<Warning>,
     /// The terms that a literal reading of the cells would give, by JSON pointer: an original price
     /// of 0, a SKU with its apostrophe, an end as its day begins. Promotions that older versions
     /// have imported have these.

@@ -18,6 +18,9 @@ use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
 /// Promotions in the API's format, by id.
 type Promotions = HashMap<String, Value>;
 
+/// The fields that decide whether two sales overlap.
+const OVERLAP_FIELDS: [&str; 4] = ["starts_at", "ends_at", "sku_ids", "pools"];
+
 /// One question about one sale.
 #[derive(Debug, Clone, Serialize)]
 pub struct Question {
@@ -72,15 +75,23 @@ impl Sale {
 
 /// What the rows of a sheet are compared with.
 struct Surroundings<'a> {
-    now: Timestamp,
     related: &'a Promotions,
     /// The sales that the import discards.
     pruned: HashSet<&'a str>,
     /// The sales that have a row.
     in_file: HashSet<String>,
-    applies_export: bool,
+    /// Those of them that a changing row overlaps, unless they are stopped.
+    neighbours: HashMap<String, Neighbour>,
+    options: &'a SheetOptions,
+    is_export: bool,
     /// Some row's promotion exists. An export that is loaded into another cluster has no such row.
     has_existing: bool,
+}
+
+/// A sale that has a row, as it would be after the import.
+struct Neighbour {
+    sale: Sale,
+    differs_from_row: bool,
 }
 
 impl Sheet {
@@ -92,9 +103,10 @@ impl Sheet {
         let mut ids: BTreeSet<String> =
             others.chain(&self.filtered_ids).filter(|id| !in_file.contains(*id)).cloned().collect();
 
-        if self.applies_export(options) {
+        if self.is_export {
             let changed = changing().filter(|row| row.outcome == Outcome::Changed);
-            ids.extend(changed.map(|row| row.id().to_owned()));
+            let checked = changed.filter(|row| row.has_version_checked(options));
+            ids.extend(checked.map(|row| row.id().to_owned()));
         }
         ids
     }
@@ -111,17 +123,19 @@ impl Sheet {
             .collect();
         let has_effect = !prunable.is_empty() || self.rows.iter().any(Row::has_effect);
 
-        let exists = |row: &Row| matches!(row.outcome, Outcome::Exists | Outcome::Changed);
+        let exists =
+            |row: &Row| matches!(row.outcome, Outcome::Exists | Outcome::Changed | Outcome::Ended);
         let surroundings = Surroundings {
-            now: options.now,
             related,
             pruned: if prunes { prunable } else { HashSet::new() },
             in_file: self.ids_in_file(),
-            applies_export: self.applies_export(options),
+            neighbours: self.neighbours(),
+            options,
+            is_export: self.is_export,
             has_existing: self.rows.iter().any(exists),
         };
 
-        let mut questions = self.ask_about_filtered(options, &surroundings);
+        let mut questions = self.ask_about_filtered(&surroundings);
         for row in &mut self.rows {
             if row.has_effect() {
                 row.compare(&surroundings);
@@ -137,24 +151,25 @@ impl Sheet {
     }
 
     fn ids_in_file(&self) -> HashSet<String> {
+        self.rows.iter().filter(|row| row.is_in_file()).map(|row| row.id().to_owned()).collect()
+    }
+
+    fn neighbours(&self) -> HashMap<String, Neighbour> {
+        let changing = self.rows.iter().filter(|row| row.has_effect());
+        let overlapped: HashSet<&str> =
+            changing.flat_map(|row| &row.overlaps).map(String::as_str).collect();
+
+        let is_stopped = |row: &Row| row.live.as_ref().is_some_and(|live| live.state == "stopped");
+        let neighbour =
+            |row: &Row| Neighbour { sale: row.after(), differs_from_row: row.differs_from_sale() };
         self.rows
             .iter()
-            .filter(|row| !matches!(row.outcome, Outcome::Refused | Outcome::Past))
-            .map(|row| row.id().to_owned())
+            .filter(|row| row.is_in_file() && overlapped.contains(row.id()) && !is_stopped(row))
+            .map(|row| (row.id().to_owned(), neighbour(row)))
             .collect()
     }
 
-    /// Whether the versions of an export count. An export that has become a plan's sheet is
-    /// corrected many times, so its versions count only on request.
-    fn applies_export(&self, options: &SheetOptions) -> bool {
-        self.is_export && options.update
-    }
-
-    fn ask_about_filtered(
-        &self,
-        options: &SheetOptions,
-        found: &Surroundings<'_>,
-    ) -> Vec<Question> {
+    fn ask_about_filtered(&self, found: &Surroundings<'_>) -> Vec<Question> {
         let in_plan = self.plan.iter().flat_map(|plan| &plan.filtered_sales);
         let without_plan = self
             .filtered_ids
@@ -163,7 +178,7 @@ impl Sheet {
             .filter_map(|id| found.selling(id));
 
         in_plan
-            .map(|id| Sale::planned(&options.planned[id]))
+            .map(|id| Sale::planned(&found.options.planned[id]))
             .chain(without_plan)
             .map(|sale| Question {
                 code: Warning::FilteredOut,
@@ -194,7 +209,14 @@ impl Row {
         let is_update = self.outcome == Outcome::Changed;
         let version = found.related.get(self.id()).and_then(|live| live["version"].as_u64());
         let is_outdated = is_update && self.exported_version != version;
-        let is_gone = !is_update && self.exported_version.is_some() && found.has_existing;
+        let is_checked = found.is_export && self.has_version_checked(found.options);
+
+        // The file has other sales of this cluster, so this one was discarded or is a copy.
+        let is_added = !is_update && found.has_existing;
+        if is_added {
+            self.warnings.append(&mut self.exported_omissions);
+        }
+        let is_gone = is_added && self.exported_version.is_some();
 
         let checks = [
             (Warning::Overlaps, !self.overlaps.is_empty()),
@@ -205,24 +227,54 @@ impl Row {
             (Warning::Adopts, self.plan.adopts && is_update),
             (Warning::Unplanned, !self.plan.unplanned.is_empty()),
             (Warning::OtherSales, !self.plan.other_sales.is_empty()),
-            (Warning::ChangedSinceExport, found.applies_export && is_outdated),
-            (Warning::GoneSinceExport, found.applies_export && is_gone),
+            (Warning::ChangedSinceExport, is_checked && is_outdated),
+            (Warning::GoneSinceExport, is_checked && is_gone),
         ];
         let applying = checks.into_iter().filter(|(_, applies)| *applies);
         self.warnings.extend(applying.map(|(warning, _)| warning));
     }
 
-    /// The sales outside the file that the row's sale overlaps only because of this import.
+    fn is_in_file(&self) -> bool {
+        !matches!(self.outcome, Outcome::Refused | Outcome::Past)
+    }
+
+    /// Whether a row of an export must have its promotion's version. A plan keeps edits by hand, so
+    /// there a row needs none.
+    fn has_version_checked(&self, options: &SheetOptions) -> bool {
+        options.update || options.plan().is_some() && self.exported_version.is_some()
+    }
+
+    /// Whether an edit by hand lets the sale overlap others than the row shows.
+    fn differs_from_sale(&self) -> bool {
+        let mut differences = self.live.iter().flat_map(|live| &live.differences);
+        differences.any(|difference| OVERLAP_FIELDS.contains(&difference.field.as_str()))
+    }
+
+    fn leaves_pool(&self) -> bool {
+        let Some(change) = self.changes.iter().find(|change| change["field"] == "pools") else {
+            return false;
+        };
+        let pools = |side: &str| change[side].as_array().into_iter().flatten();
+        pools("old").any(|old| pools("new").all(|new| new != old))
+    }
+
+    /// The sales that the row's sale overlaps only because of this import, unless two rows plainly
+    /// show that overlap.
     fn new_overlaps(&self, found: &Surroundings<'_>) -> Vec<Sale> {
+        let is_plain = !self.differs_from_sale() && !self.leaves_pool();
+        let unseen = |id: &String| {
+            if !found.in_file.contains(id) {
+                return found.selling(id);
+            }
+            let other = found.neighbours.get(id)?;
+            (!is_plain || other.differs_from_row).then(|| other.sale.clone())
+        };
+
         let has_other_stock =
             ["sku_ids", "pools"].iter().any(|path| is_changed(path, &self.changes));
-        let is_new = |other: &Sale| has_other_stock || !self.before().overlaps(other, found.now);
-        self.overlaps
-            .iter()
-            .filter(|id| !found.in_file.contains(*id))
-            .filter_map(|id| found.selling(id))
-            .filter(is_new)
-            .collect()
+        let is_new =
+            |other: &Sale| has_other_stock || !self.before().overlaps(other, found.options.now);
+        self.overlaps.iter().filter_map(unseen).filter(is_new).collect()
     }
 
     fn after(&self) -> Sale {

@@ -74,7 +74,7 @@ pub enum Warning {
     NoPrice,
     #[error("has no SKU, so no product page finds it")]
     NoSku,
-    #[error("has one SKU with a space between two long numbers (separate two SKUs with a comma)")]
+    #[error("has one SKU that looks like two (separate two SKUs with a comma)")]
     SpaceInSku,
     #[error(
         "may mean one night fewer, because its last slot starts on its end date (give each night a \
@@ -91,7 +91,7 @@ pub enum Warning {
     GuessedEncoding,
     #[error("has a payment timeout or a limit period under a second")]
     ShortDuration,
-    #[error("goes on sale at once, because its start is empty although other rows have one")]
+    #[error("starts at once or at 0:00, because its start is empty although other rows have one")]
     NoStart,
     #[error("moves to another start")]
     Moves,
@@ -99,7 +99,7 @@ pub enum Warning {
     EndsNow,
     #[error("has ended, and goes on sale again")]
     Reopens,
-    #[error("sells its SKU beside a sale that is not in the file, from separate stock")]
+    #[error("sells its SKU beside another sale, from separate stock")]
     NewOverlap,
     #[error("may be an earlier sale with a corrected SKU, whose stock would double")]
     CorrectedSku,
@@ -117,7 +117,7 @@ pub enum Warning {
     OtherSales,
     #[error("does not have the version in the export, so it may lose a later edit")]
     ChangedSinceExport,
-    #[error("is in the export but no longer exists, and is created again")]
+    #[error("is created, although its exported row is a copy or its sale was discarded")]
     GoneSinceExport,
     // Only the response to a write has the following.
     #[error(
@@ -137,6 +137,8 @@ pub enum Rule {
     /// The import asks before it creates the promotion, or changes one of these fields. Any other
     /// change does not bring the mistake about.
     AskAbout(&'static [&'static str]),
+    /// The import asks only before it changes this field of a promotion that exists.
+    AskAboutChange(&'static str),
 }
 
 impl Warning {
@@ -156,11 +158,13 @@ impl Warning {
             | Self::LimitAboveQuantity
             | Self::StrictWithoutPerOrder
             | Self::NoIpv6Prefix => Rule::Harmless("No more than the quantity is sold"),
-            Self::NoSku => Rule::Harmless("A shop can find the sale by its id"),
-            Self::Overlaps => Rule::Harmless("`new_overlap` asks about a sale outside the file"),
+            Self::Overlaps => Rule::Harmless("`new_overlap` asks unless both rows show it"),
             Self::UnreadRemark | Self::UnreadNote | Self::UnreadComment | Self::UnreadSheet => {
                 Rule::Harmless("`unread_content` asks about all but a title in the first row")
             }
+
+            // A shop can find a new sale by its id, but may be finding an existing one by its SKU.
+            Self::NoSku => Rule::AskAboutChange("sku_ids"),
 
             Self::NoStart | Self::LooksLikeTotal => Rule::AskAbout(&[]),
             Self::GuessedEncoding => Rule::AskAbout(&["title"]),
@@ -202,6 +206,7 @@ impl Warning {
             Rule::AskAbout(fields) => {
                 changes.is_empty() || fields.iter().any(|path| is_changed(path, changes))
             }
+            Rule::AskAboutChange(path) => !changes.is_empty() && is_changed(path, changes),
         }
     }
 

@@ -9,7 +9,7 @@ use qiang_api::fields::{Field, Form, Measure};
 use serde_json::{Value, json};
 
 use super::cell::time::{time_of, written};
-use super::cell::{guarded, has_two_numbers, ids, money, protected_sku};
+use super::cell::{guarded, ids, looks_like_two_skus, money, protected_sku};
 use super::file::BYTE_ORDER_MARK;
 
 use Source::{Item, ItemMoney, Missing, Own, Term, Time, Totals};
@@ -272,7 +272,7 @@ fn text(value: &Value) -> Option<String> {
 
         Value::Array(items) => {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
-            let is_plain = |id: &&str| protected_sku(id).is_none() && !has_two_numbers(id);
+            let is_plain = |id: &&str| protected_sku(id).is_none() && !looks_like_two_skus(id);
             if items.iter().all(is_plain) {
                 let list = guarded(&items.join(", "));
                 if ids(&list, items.len()).is_ok_and(|read| read == items) {

@@ -37,6 +37,12 @@ const MANGLED_DIGITS: usize = 12;
 /// Shorter numbers in a SKU are usually a size, a year or a group of digits.
 const LONG_NUMBER_DIGITS: usize = 5;
 
+/// Shorter parts of a SKU are usually sizes, such as `W32 L34`.
+const SKU_CHARS_MIN: usize = 4;
+
+/// Besides spaces, these may stand between two SKUs, or within one.
+const SKU_JOINERS: [char; 3] = ['/', '／', '|'];
+
 /// Labels of total rows, without spaces.
 const TOTALS: &str = "合计|总计|小计|共计|累计|汇总|总合计|总和|合計|總計|小計|共計|匯總|\
     total|totals|subtotal|grandtotal|sum";
@@ -262,10 +268,32 @@ pub(super) fn protected_sku(cell: &str) -> Option<&str> {
     trimmed(cell).strip_prefix('\'').filter(|digits| is_digits(digits))
 }
 
-/// Whether a SKU looks like two, as `100012043978 100012043979` does.
-pub(super) fn has_two_numbers(sku: &str) -> bool {
+/// Whether a SKU looks like two. It then has two long numbers, or all its parts are codes of one
+/// shape, as in `MILK-1 MILK-2`.
+pub(super) fn looks_like_two_skus(sku: &str) -> bool {
     let is_long = |word: &&str| is_digits(word) && word.len() >= LONG_NUMBER_DIGITS;
+    let is_code = |part: &&str| part.len() >= SKU_CHARS_MIN && part.contains(char::is_numeric);
+    let are_alike = |parts: Vec<&str>| {
+        parts.len() > 1
+            && parts.iter().all(is_code)
+            && parts.array_windows().all(|[one, next]| shape(one) == shape(next))
+    };
+
     sku.split_whitespace().filter(is_long).count() > 1
+        || are_alike(sku.split_whitespace().collect())
+        || are_alike(sku.split(SKU_JOINERS).map(trimmed).collect())
+}
+
+/// The order of a code's words, numbers and signs: `MILK-12` gives `A-0`.
+fn shape(code: &str) -> Vec<char> {
+    let kind = |sign: char| match sign {
+        _ if sign.is_numeric() => '0',
+        _ if sign.is_alphabetic() => 'A',
+        _ => sign,
+    };
+    let mut kinds: Vec<char> = code.chars().map(kind).collect();
+    kinds.dedup();
+    kinds
 }
 
 /// Parses a list of at most `max` ids, separated by any of the [`COMMAS`]. The list can also be a

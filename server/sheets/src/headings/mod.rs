@@ -51,6 +51,10 @@ use suggest::{Suggestion, is_shop_heading, key};
 /// has at most 2,048 variants and 250 images.
 const FILL_ROWS_MAX: usize = 2500;
 
+/// The headings of two columns of an export.
+const REMAINING: &str = "remaining|剩余数";
+const VERSION: &str = "version|版本";
+
 /// A column that is read.
 #[derive(Debug, Clone)]
 pub(super) struct Column {
@@ -124,7 +128,7 @@ impl<'a> Table<'a> {
         }
 
         // An export of promotions has counter columns such as `remaining`. An import ignores them.
-        let is_export = has("added|追加数") && has("remaining|剩余数");
+        let is_export = has("added|追加数") && has(REMAINING);
         let is_report =
             |heading: &&Heading| heading.meaning.is_none() && write::is_report(&heading.text);
         let reports = headings.iter().filter(|heading| is_export && is_report(heading));
@@ -230,34 +234,34 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// Whether the row is that of a deleted promotion in an export.
-    pub(super) fn is_deleted(&self, row: u32) -> bool {
-        let says_deleted = |heading: &Heading| {
-            is_one_of(&heading.text, "state|状态") && self.grid.at(row, heading.at) == "deleted"
-        };
-        self.is_export && self.headings.iter().any(says_deleted)
-    }
-
-    /// The cell of an export that has the promotion's version. `None` without such a column.
-    fn version_cell(&self, row: u32) -> Option<&'a str> {
-        let is_version = |heading: &&Heading| is_one_of(&heading.text, "version|版本");
-        let heading = self.headings.iter().rfind(is_version)?;
+    /// A row's cell in the column that an export has under one of these names, if there is one.
+    fn exported_cell(&self, row: u32, names: &str) -> Option<&'a str> {
+        if !self.is_export {
+            return None;
+        }
+        let heading = self.headings.iter().rfind(|heading| is_one_of(&heading.text, names))?;
         Some(trimmed(self.grid.at(row, heading.at)))
     }
 
+    /// The state that a row's promotion had when it was exported.
+    pub(super) fn exported_state(&self, row: u32) -> Option<&'a str> {
+        self.exported_cell(row, "state|状态")
+    }
+
     pub(super) fn exported_version(&self, row: u32) -> Option<u64> {
-        if self.is_export { self.version_cell(row)?.parse().ok() } else { None }
+        self.exported_cell(row, VERSION)?.parse().ok()
     }
 
-    /// Whether an export has written the row, so that its empty cells are meant. A row that the
-    /// user has added has no version.
+    /// Whether an export has written the row, or the row that it is a copy of. A row that the user
+    /// has typed has neither counters nor a version.
     pub(super) fn is_exported(&self, row: u32) -> bool {
-        self.is_export && self.version_cell(row) != Some("")
+        self.is_export
+            && [REMAINING, VERSION].iter().all(|name| self.exported_cell(row, name) != Some(""))
     }
 
-    /// Whether an empty start may be an oversight, because another row has a start. WooCommerce
-    /// leaves the start empty for a sale that is on now.
-    pub(super) fn expects_starts(&self) -> bool {
+    /// Whether an empty cell of a start's `field` may be an oversight, because another row fills
+    /// it. WooCommerce leaves the start empty for a sale that is on now.
+    pub(super) fn expects(&self, field: Field) -> bool {
         let has_value = |column: &Column| {
             let mut rows = self.rows.iter().chain(&self.filtered_rows);
             rows.any(|row| {
@@ -265,11 +269,9 @@ impl<'a> Table<'a> {
                 !trimmed(text).is_empty() && !is_none(text)
             })
         };
-        [Field::Start, Field::StartDay]
-            .into_iter()
-            .filter_map(|field| self.column(field))
+        self.column(field)
             .filter(|column| !is_same("Date sale price starts", &self.heading(column.at).text))
-            .any(has_value)
+            .is_some_and(has_value)
     }
 
     pub(super) fn slots(&self) -> Option<SlotQuantity> {

@@ -12,13 +12,10 @@ use qiang_api::reply::time::Time;
 use serde::Serialize;
 use serde_json::json;
 
-use super::corrected_skus::{NewSales, SkuCorrection};
+use super::corrected_skus::{NewSales, SUSPECTS_MAX, SkuCorrection};
 use crate::questions::Sale;
 use crate::row::{Mention, without_start};
 use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
-
-/// The most new sales that are asked about for one sale that they may repeat.
-const SUSPECTS_MAX: usize = 20;
 
 /// A coming or running sale without a row.
 #[derive(Debug, Serialize)]
@@ -244,7 +241,7 @@ impl Sheet {
         let mut repeated: HashMap<String, Vec<Sale>> = HashMap::new();
         let mut find_repetition = |sale, obstacle| {
             let (correction, ids) = new_sales.repetition(sale, obstacle, &options.planned)?;
-            for id in ids.iter().take(SUSPECTS_MAX) {
+            for id in &ids {
                 let sales = repeated.entry((*id).to_owned()).or_default();
                 if sales.len() < SUSPECTS_MAX {
                     sales.push(Sale::planned(sale));

@@ -128,7 +128,8 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
     }
 
     omissions::check(&mut result.rows, table);
-    for row in result.rows.iter_mut().filter(|row| table.is_deleted(row.number)) {
+    let is_deleted = |row: &&mut Row| table.exported_state(row.number) == Some("deleted");
+    for row in result.rows.iter_mut().filter(is_deleted) {
         row.outcome = Outcome::Removed;
         row.problems.clear();
     }

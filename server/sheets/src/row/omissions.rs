@@ -17,15 +17,19 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     let pools: HashSet<String> =
         rows.iter().flat_map(|row| row.texts("pools")).map(str::to_owned).collect();
     let has_prices = rows.iter().any(|row| !row.term("price").is_null());
-    let expects_starts = table.expects_starts();
+    let expects_times = table.expects(Field::Start);
+    let expects_starts = expects_times || table.expects(Field::StartDay);
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
 
     // A pool that has a SKU is on sale itself.
-    for row in rows.iter_mut().filter(|row| expects_starts && !table.is_exported(row.number)) {
+    for row in rows.iter_mut().filter(|_| expects_starts) {
         let is_offered = is_sale(&row) || row.texts("sku_ids").next().is_some();
-        if is_offered && row.time("starts_at").is_none() {
-            row.warn(Warning::NoStart);
+        let lacks_start = row.time("starts_at").is_none() || expects_times && row.lacks_start_time;
+        if is_offered && lacks_start {
+            // A scheduled sale had a start when it was exported.
+            let was_scheduled = table.exported_state(row.number) == Some("scheduled");
+            row.note_omission(Warning::NoStart, table.is_exported(row.number) && !was_scheduled);
         }
     }
 
@@ -42,8 +46,8 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
             if is_plan {
                 let error = CellError::new("no_price", Warning::NoPrice.to_string());
                 row.refuse_cell(table.heading(column.at), "", &error);
-            } else if !table.is_exported(row.number) {
-                row.warn(Warning::NoPrice);
+            } else {
+                row.note_omission(Warning::NoPrice, table.is_exported(row.number));
             }
         }
 
@@ -61,6 +65,17 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     for pool in rows.iter_mut().filter(|row| row.is_pool) {
         if refused_rows.contains(&pool.number) {
             pool.refuse("doubtful", "the slots of this pool are refused");
+        }
+    }
+}
+
+impl Row {
+    /// Only the cluster shows whether an exported row is a copy, so its warning is held back.
+    fn note_omission(&mut self, warning: Warning, is_exported: bool) {
+        if is_exported {
+            self.exported_omissions.push(warning);
+        } else {
+            self.warn(warning);
         }
     }
 }

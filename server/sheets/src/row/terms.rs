@@ -126,7 +126,7 @@ impl RowReader<'_> {
 
         // A JSON array leaves no doubt where a SKU ends.
         let is_array = trimmed(text).starts_with('[');
-        if !is_array && skus.iter().flatten().any(|sku| cell::has_two_numbers(sku)) {
+        if !is_array && skus.iter().flatten().any(|sku| cell::looks_like_two_skus(sku)) {
             self.row.warn(Warning::SpaceInSku);
         }
 

@@ -123,6 +123,8 @@ impl RowReader<'_> {
         let (start, period_end) = self.written(Field::Start, !has_end_time && !has_end_day);
         let mut end = period_end.or_else(|| self.written(Field::End, false).0);
         let starts_at = self.moment(start, None);
+        self.row.lacks_start_time =
+            start.is_some_and(|(field, day)| field == Field::StartDay && day.clock.is_none());
 
         if let (Some((_, end)), Some((_, start)), Some(at)) = (&mut end, &start, &starts_at) {
             end.follow(start, at.date());

@@ -4,10 +4,12 @@
 mod cells;
 mod currencies;
 mod encodings;
+mod exports;
 mod formatting;
 mod mappings;
 mod notes;
 mod numbers;
+mod overlaps;
 mod plans;
 mod questions;
 mod schedules;

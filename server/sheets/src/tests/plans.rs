@@ -238,10 +238,52 @@ fn a_new_sku_in_the_slot_of_a_sale_that_stays_gets_advice() {
 
     options.planned.get_mut("M1-21271111-1000").unwrap().has_orders = true;
     assert_eq!(advice(corrected, &options), "update");
-    assert_eq!(advice("M01,5,9,2127/11/11,,14:00,y", &options), Value::Null);
+    assert_eq!(advice("M01,5,9,2127/11/18,,10:00,y", &options), Value::Null);
     assert_eq!(advice("M01,5,9,2127/11/11,,10:00,n", &options), Value::Null);
 
     let mut options = imported(old, SlotQuantity::Shared);
     options.planned.get_mut("M1-21271111-1000-pool").unwrap().has_orders = true;
     assert_eq!(advice(corrected, &options), "update_and_restore");
+}
+
+#[test]
+fn a_corrected_sku_is_found_although_its_start_or_quantity_changes_too() {
+    let advice = |old: &str, new: &str| {
+        let mut options = imported(old, SlotQuantity::Each);
+        for sale in options.planned.values_mut() {
+            sale.has_orders = true;
+        }
+        json!(read_rows(new, &options).plan.unwrap().leftovers[0].sku_correction)
+    };
+
+    let old = "M1,5,9,2127/11/11,,10:00-14:00,y";
+    for (new, expected) in [
+        ("M01,6,8,2127/11/11,,10:10-14:00,y", json!("update_and_restore")),
+        ("M01,6,9,2127/11/11,,10:10-15:00,y", json!("update_and_restore")),
+        ("M01,5,8,2127/11/11,,10:10-15:00,y", Value::Null),
+        ("M01,5,9,2127/11/11,,14:00-16:00,y", Value::Null),
+        ("M01,5,9,2127/11/11,,8:00-10:00,y", Value::Null),
+        ("M1,5,9,2127/11/11,,10:10-14:00,y", Value::Null),
+    ] {
+        assert_eq!(advice(old, new), expected, "{new}");
+    }
+}
+
+#[test]
+fn without_dates_the_same_price_suggests_a_corrected_sku() {
+    let mut options = options(&[]);
+    options.mapping.plan = Some("weekly".parse().unwrap());
+    let sale = PlannedJson {
+        promotion_id: "M1".to_owned(),
+        state: "active".to_owned(),
+        planned_sku_ids: vec!["M1".to_owned()],
+        planned_quantity: 5,
+        planned_promotion_cents: Some(900),
+        ..PlannedJson::default()
+    };
+    options.planned.insert("M1".to_owned(), sale);
+
+    let suspect = |row| read_rows(row, &options).plan.unwrap().leftovers.remove(0).corrected_id;
+    assert_eq!(suspect("M01,6,9,,,,").as_deref(), Some("M01"));
+    assert_eq!(suspect("M01,5,8,,,,"), None);
 }

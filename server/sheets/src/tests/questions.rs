@@ -35,6 +35,12 @@ fn a_new_sale_is_asked_about_only_if_the_sheet_may_mean_another() {
         ("id,qty,start\na,5,\nb,5,", json!([])),
         ("id,qty,start\na,1 200,6月2日\nb,5,2020/1/1", json!([])),
         ("id,qty,start\na,5,2127/11/11\nb,5,", json!(["no_start"])),
+        (
+            "id,qty,Start date,Start time\na,5,2127/11/11,20:00\nb,5,2127/11/11,",
+            json!(["no_start"]),
+        ),
+        ("id,qty,Start date,Start time\na,5,2127/11/11,20:00\nb,5,2127/11/11,0:00", json!([])),
+        ("id,qty,Start date,Start time\na,5,2127/11/11,\nb,5,2127/11/11,", json!([])),
         ("id,qty,price\na,5,9\nb,5,", json!(["no_price"])),
         ("id,qty,price\na,5,9\nb,5,none", json!([])),
         ("id,qty,SKU\na,5,1000120 1000121", json!(["space_in_sku"])),
@@ -43,6 +49,39 @@ fn a_new_sale_is_asked_about_only_if_the_sheet_may_mean_another() {
     ] {
         assert_eq!(questions(file, &options(&[])), expected, "{file}");
     }
+}
+
+#[test]
+fn a_sku_is_asked_about_if_its_parts_look_like_skus() {
+    let is_asked = |sku: &&str| {
+        questions(&format!("id,qty,SKU\na,5,{sku}"), &options(&[])) == json!(["space_in_sku"])
+    };
+    let two = [
+        "MILK-1 MILK-2",
+        "MILK-9 TEA-10 RICE-1",
+        "AB1001 AB1002",
+        "AB1001 / AB1002",
+        "AB-12/34 AB-12/36",
+        "1001 1002",
+        "100012043978/100012043979",
+        "1000120 and 1000121",
+    ];
+    let one = ["TEE 2024 XL", "AB-12/34", "2027 500", "32/34", "W32 L34", "BLUE MUGS", "AB1001"];
+    assert_eq!(two.into_iter().chain(one).filter(is_asked).collect::<Vec<_>>(), two);
+}
+
+#[test]
+fn an_emptied_sku_is_asked_about() {
+    let asked = |outcome, changes: &[Value]| {
+        let options = SheetOptions { update: true, ..options(&[]) };
+        json!(reviewed(b"id,qty,SKU\na,5,", &options, outcome, changes).rows[0].questions)
+    };
+    let emptied = json!({"field": "sku_ids", "old": ["M"], "new": []});
+    assert_eq!(asked(Outcome::Changed, &[emptied]), json!(["no_sku"]));
+
+    let restocked = json!({"field": "quantity", "old": 4, "new": 5});
+    assert_eq!(asked(Outcome::Changed, &[restocked]), json!([]));
+    assert_eq!(asked(Outcome::Valid, &[]), json!([]));
 }
 
 #[test]

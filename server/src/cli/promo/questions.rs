@@ -150,9 +150,16 @@ fn describe(question: &Question, zone: &TimeZone) -> String {
 fn alternative(question: &Question, sheet: &Sheet) -> Option<String> {
     let other = || Some(&question.others.first()?.promotion_id);
     match question.code {
-        Warning::Moves => Some(MOVE_ADVICE.to_owned()),
-        Warning::ChangedSinceExport | Warning::GoneSinceExport => {
+        Warning::Moves => {
+            let has_new_start =
+                |own: &Question| own.code == Warning::Moves && !own.sale.starts_at.is_null();
+            sheet.questions.iter().any(has_new_start).then(|| MOVE_ADVICE.to_owned())
+        }
+        Warning::ChangedSinceExport => {
             Some("to keep the later changes, edit a new export".to_owned())
+        }
+        Warning::GoneSinceExport => {
+            Some("if the row is a copy, empty its version; otherwise edit a new export".to_owned())
         }
         Warning::NewOverlap => {
             Some(format!("if it replaces the other sale, run qiang promo stop {}", other()?))

@@ -107,7 +107,7 @@ fn an_export_corrects_its_sales_and_asks_before_it_undoes_a_later_change() {
 
     node.cli(&["promo", "discard", "B", "--yes"]).ok();
     let questions =
-        ["A does not have the version in the export", "B is in the export but no longer"];
+        ["A does not have the version in the export", "B is created, although its exported row"];
     import(&node, &export).fails_naming(2, &questions);
     assert_eq!(sale.view()["price"]["promotion_cents"], 600);
 }

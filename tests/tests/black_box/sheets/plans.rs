@@ -336,7 +336,7 @@ fn a_corrected_sku_is_asked_about_after_its_sale_was_kept() {
 }
 
 #[test]
-fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
+fn without_a_start_only_the_same_price_suggests_a_corrected_sku() {
     let node = Node::start();
     import(&node, "SKU,qty,price\nA,5,9\nB,6,9\nC,7,8\n", "--plan weekly").ok();
     let warnings = |rows: &str| -> Vec<String> {
@@ -347,9 +347,10 @@ fn without_a_start_only_the_same_quantity_and_price_suggest_a_corrected_sku() {
         details.map(|line| line.replace("at once without an end", "…")).collect()
     };
 
-    assert_eq!(warnings("X,5,8\n"), [""; 0]);
-    assert_eq!(warnings("X,6,9\n"), ["  X: …, beside B (…)"]);
-    assert_eq!(warnings("X,6,9\nY,6,9\n"), ["  X: …, beside B (…)", "  Y: …, beside B (…)"]);
+    assert_eq!(warnings("X,5,7\n"), [""; 0]);
+    assert_eq!(warnings("X,5,8\n"), ["  X: …, beside C (…)"]);
+    assert_eq!(warnings("X,6,9\n"), ["  X: …, beside A (…), beside B (…)"]);
+    assert_eq!(warnings("X,7,8\nY,7,8\n"), ["  X: …, beside C (…)", "  Y: …, beside C (…)"]);
 }
 
 #[test]

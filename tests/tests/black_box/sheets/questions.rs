@@ -47,7 +47,9 @@ fn a_question_names_its_sales_with_their_dates_and_is_printed_once() {
     assert_eq!(asked.stderr.matches("question:").count(), 1);
 
     let line = r#"{"promotion_id":"P0","quantity":5,"starts_at":null}"#;
-    import(&node, line, "--update").fails_naming(2, &["promotion P0 moves", "P0: at once"]);
+    let emptied = import(&node, line, "--update");
+    emptied.fails_naming(2, &["promotion P0 moves", "P0: at once"]);
+    assert!(asked.stderr.contains("--id-from") && !emptied.stderr.contains("--id-from"));
 }
 
 #[test]
@@ -99,7 +101,7 @@ fn an_older_export_is_asked_about_with_and_without_a_plan() {
     import(&node, &older, "--update").ok();
 
     import(&node, &sheet(7), "--plan weekly").ok();
-    for flags in ["--update", "--update --plan weekly"] {
+    for flags in ["--update", "--update --plan weekly", "--plan weekly"] {
         import(&node, &older, flags).fails_naming(2, &["A does not have the version"]);
     }
 

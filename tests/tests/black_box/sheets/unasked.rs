@@ -106,7 +106,8 @@ impl Shop<'_> {
         sales.iter().map(|sale| (id(sale), Terms::of_sale(sale))).collect()
     }
 
-    /// A new row that is running or coming. No two running ones have the same start.
+    /// A new row that is running or coming. No two running ones have the same start, and no two
+    /// rows have the same end or price. So it does not look like a corrected SKU.
     fn new_row(&mut self) -> Terms {
         self.serial += 1;
         let start = *self.random.pick(&[-10 * self.serial, -10 * self.serial, DAY, 7 * DAY]);
@@ -114,9 +115,9 @@ impl Shop<'_> {
             sku: format!("{}{}", self.name, self.serial),
             title: "Kettle, £5 off".to_owned(),
             units: 100 * self.serial,
-            cents: 1000,
+            cents: 1000 * self.serial,
             start: Some(in_minutes(start)),
-            end: in_minutes(start + 2 * DAY),
+            end: in_minutes(start + 2 * DAY + self.serial),
             is_on: true,
         }
     }
