@@ -67,13 +67,7 @@ impl Shard {
         let number = self.number(promotion_id)?;
         self.mark_dirty(number);
 
-        let promotion = &mut self.promotions[number];
-        change(&mut promotion.revenue);
-
-        let after = digest::revenue_term(promotion);
-        let derived = self.promotions.derived_mut(number);
-        let before = std::mem::replace(&mut derived.revenue_digest, after);
-        self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
+        change(&mut self.promotions[number].revenue);
         Ok(())
     }
 

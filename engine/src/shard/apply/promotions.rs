@@ -9,7 +9,6 @@ use super::direction::Direction;
 use crate::ids::{PromotionId, UnixMs};
 use crate::log::record::{CallOff, PromotionChanged};
 use crate::model::promotion::{CloseReason, Limits, Promotion};
-use crate::shard::read::digest;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{ApplyError, Shard};
 
@@ -21,12 +20,6 @@ impl Shard {
         }
 
         let number = self.promotions.insert(promotion.clone());
-        let derived = self.promotions.derived_mut(number);
-        derived.digest = digest::promotion_term(promotion);
-        derived.revenue_digest = digest::revenue_term(promotion);
-        let digest_term = derived.digest.wrapping_add(derived.revenue_digest);
-        self.digest = self.digest.wrapping_add(digest_term);
-
         self.promotions.update_price(number);
         self.promotions.attempts(number).reset();
         self.watch_refunds(number);
@@ -49,10 +42,6 @@ impl Shard {
         }
 
         self.mark_dirty(number);
-        let derived = self.promotions.derived(number);
-        let digest_term = derived.digest.wrapping_add(derived.revenue_digest);
-        self.digest = self.digest.wrapping_sub(digest_term);
-
         self.promotions.remove(number);
         self.buyers.remove_promotion(number, &mut self.discards);
         Ok(())
@@ -64,7 +53,7 @@ impl Shard {
             .ok_or_else(|| ApplyError::NoPromotion(promotion_id.clone()))
     }
 
-    /// Changes a promotion and updates the digest. `change` returns whether the change was valid.
+    /// Changes a promotion. `change` returns whether the change was valid.
     fn change_promotion(
         &mut self,
         promotion_id: &PromotionId,
@@ -87,10 +76,6 @@ impl Shard {
         self.mark_dirty(number);
         let promotion = &mut self.promotions[number];
         let is_valid = change(promotion) && promotion.counters.balanced();
-
-        let term = digest::promotion_term(promotion);
-        let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
-        self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
 
         if self.waiting.get(number).is_some() {
             let promotion = &self.promotions[number];

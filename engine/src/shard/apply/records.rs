@@ -108,7 +108,7 @@ impl Shard {
     }
 
     pub(crate) fn check_digest(&self, recorded: u64) -> Result<(), ApplyError> {
-        let here = self.digest;
+        let here = self.digest();
         if here == recorded { Ok(()) } else { Err(ApplyError::Diverged { here, recorded }) }
     }
 

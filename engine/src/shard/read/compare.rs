@@ -32,7 +32,7 @@ impl Shard {
             orders.into_iter()
         };
 
-        self.digest == other.digest
+        self.digest() == other.digest()
             && self.has_same_promotions(other)
             && self.plans == other.plans
             && self.erased_pins.iter().eq(other.erased_pins.iter())

@@ -1,6 +1,9 @@
 //! A running hash over promotions and orders that does not depend on their sequence. Each promotion
 //! and order adds one hash to a wrapping sum. `apply` updates the sum by subtracting the old hash
 //! and adding the new one.
+//!
+//! A hot promotion changes with every record. So it leaves the sum when it becomes dirty, and is
+//! hashed again only when its change is collected, or when the digest is read before that.
 
 use crate::ids::PromotionId;
 use crate::model::money::{Cents, Currency, Refund, Revenue};
@@ -8,9 +11,38 @@ use crate::model::order::OrderState;
 use crate::model::plan::Statement;
 use crate::model::promotion::{CloseReason, Promotion};
 use crate::routing::murmur_hash_64a;
+use crate::shard::Shard;
+use crate::shard::state::numbers::PromotionNumber;
+
+impl Shard {
+    /// The running hash over promotions and orders.
+    pub fn digest(&self) -> u64 {
+        let dirty_terms = self.dirty.iter().map(|dirty| self.term_at(dirty.number));
+        dirty_terms.fold(self.digest, u64::wrapping_add)
+    }
+
+    /// Takes a promotion out of the sum, because it has become dirty.
+    pub(super) fn unhash_promotion(&mut self, number: PromotionNumber) {
+        let term = std::mem::take(&mut self.promotions.derived_mut(number).digest);
+        self.digest = self.digest.wrapping_sub(term);
+    }
+
+    /// Adds a promotion to the sum, because it is no longer dirty.
+    pub(super) fn hash_promotion(&mut self, number: PromotionNumber) {
+        let term = self.term_at(number);
+        self.promotions.derived_mut(number).digest = term;
+        self.digest = self.digest.wrapping_add(term);
+    }
+
+    /// What a promotion and its revenue add to the digest, or 0 if it was purged.
+    fn term_at(&self, number: PromotionNumber) -> u64 {
+        let term = |promotion| promotion_term(promotion).wrapping_add(revenue_term(promotion));
+        self.promotions.get(number).map_or(0, term)
+    }
+}
 
 /// What a promotion adds to the digest: a hash of its id, counters and lifecycle state.
-pub(crate) fn promotion_term(promotion: &Promotion) -> u64 {
+fn promotion_term(promotion: &Promotion) -> u64 {
     let counters = &promotion.counters;
     let closed = match promotion.closed {
         None => 0,
@@ -54,7 +86,7 @@ pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
 
 /// What a promotion's revenue adds to the digest. This is 0 until there is a booking or the revenue
 /// is counted, so nodes of older versions compute the same digest. Grabs do not change the value.
-pub(crate) fn revenue_term(promotion: &Promotion) -> u64 {
+fn revenue_term(promotion: &Promotion) -> u64 {
     let revenue = &promotion.revenue;
     if *revenue == Revenue::default() {
         return 0;

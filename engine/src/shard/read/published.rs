@@ -296,6 +296,8 @@ impl Shard {
     /// Notes that a promotion is about to be changed, or was just created.
     pub(crate) fn mark_dirty(&mut self, number: PromotionNumber) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
+            self.unhash_promotion(number);
+
             let kept_max = self.waiting.get(number).and_then(|orders| {
                 let strict =
                     self.promotions.get(number).filter(|promotion| promotion.has_strict_list())?;
@@ -310,13 +312,19 @@ impl Shard {
         }
     }
 
+    /// Call this for each promotion that leaves `dirty`.
+    fn mark_clean(&mut self, number: PromotionNumber) {
+        self.promotions.derived_mut(number).is_dirty = false;
+        self.hash_promotion(number);
+    }
+
     /// Adds an update for each promotion that has changed since the last call. Each must later be
     /// published or [withdrawn](Shard::withdraw).
     pub(crate) fn take_dirty(&mut self, updates: &mut Vec<ViewUpdate>) {
         let mut dirty = std::mem::take(&mut self.dirty);
         updates.reserve(dirty.len());
         for Dirty { number, before, .. } in dirty.drain(..) {
-            self.promotions.derived_mut(number).is_dirty = false;
+            self.mark_clean(number);
             let affects_refusals = RefusalBasis::of(&self.promotions, number) != before;
             self.update_view(number, affects_refusals, updates);
         }
@@ -374,8 +382,8 @@ impl Shard {
 
     /// Clears the list of changed promotions.
     pub fn clear_dirty(&mut self) {
-        for Dirty { number, .. } in self.dirty.drain(..) {
-            self.promotions.derived_mut(number).is_dirty = false;
+        while let Some(Dirty { number, .. }) = self.dirty.pop() {
+            self.mark_clean(number);
         }
     }
 

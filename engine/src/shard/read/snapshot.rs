@@ -151,7 +151,7 @@ impl Shard {
             let statements: Vec<_> = self.plans.iter().collect();
             let statement_count = Some(statements.len() as u64).filter(|count| *count > 0);
             let first: FirstBlock =
-                (counts, self.digest, Since(erased_count), Since(statement_count));
+                (counts, self.digest(), Since(erased_count), Since(statement_count));
             write_block(out, &codec::encode(&first))?;
 
             let promotions: Vec<&Promotion> = self.promotions().collect();
@@ -230,9 +230,9 @@ impl Shard {
             SavedBlock::Nonces(bytes) => drop(codec::decode::<Vec<(TryId, UnixMs)>>(bytes)?),
 
             SavedBlock::End(digest) => {
-                self.check_digest(*digest)?;
                 // Loading a promotion does not count as changing it.
                 self.clear_dirty();
+                self.check_digest(*digest)?;
             }
         }
 

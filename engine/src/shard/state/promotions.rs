@@ -104,10 +104,8 @@ struct Slot {
 /// What the shard keeps for each promotion number. It remains after the promotion is purged.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Derived {
-    /// What the promotion adds to the digest, without its revenue.
+    /// What the promotion has added to `Shard::digest`. It is 0 while the promotion is dirty.
     pub(crate) digest: u64,
-    /// What its revenue adds to the digest.
-    pub(crate) revenue_digest: u64,
     /// The number of its current price. See `prices`.
     pub(crate) price: PriceNumber,
     /// Whether the promotion is in `Shard::dirty`.
