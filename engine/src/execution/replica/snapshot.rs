@@ -37,6 +37,9 @@ const HEAD_VERSION_SITES: u8 = 4;
 /// shard takes several waves. Unit tests use a small size, so that they also need several waves.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
+/// The buffer size of a wave that saves at most one large shard, in bytes. It fits the CPU's cache.
+const SERIAL_WAVE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
+
 /// The most shards that one wave loads. A node's memory budget has room for only so many buffers.
 const WAVE_SHARDS_MAX: usize = 4;
 
@@ -87,11 +90,15 @@ impl Replica {
         let progress: Arc<[Mutex<Saving>; SHARDS as usize]> = Arc::default();
         let end = self.first_shard() + self.actors.len();
         let mut next = self.first_shard();
-        let bytes_per_shard = wave_bytes_max(executor) / executor.threads();
+
+        // The shards of a wave are consecutive, so they can take turns with one buffer per thread.
+        let threads = executor.threads();
+        let slot_of = move |shard: usize| shard % threads;
 
         while next < end {
             // Encode the next shards in parallel, up to `bytes_per_shard` each.
-            let wave = next..end.min(next + executor.threads());
+            let wave = next..end.min(next + threads);
+            let bytes_per_shard = self.save_bytes_per_shard(wave.clone(), executor);
             let load = |actor: &ShardActor| {
                 let is_in_wave = wave.contains(&actor.index.index());
                 usize::from(is_in_wave) * (1 + actor.shard.order_count())
@@ -99,7 +106,7 @@ impl Replica {
 
             let shared = progress.clone();
             let encode = move |actor: &mut ShardActor| {
-                let Saving { cursor, bytes } = &mut *lock(&shared[actor.index.index()]);
+                let Saving { cursor, bytes } = &mut *lock(&shared[slot_of(actor.index.index())]);
                 actor.shard.save_blocks(cursor, bytes, bytes_per_shard)
             };
             for_each(&mut self.actors, executor, load, ORDERS_PER_THREAD_MIN, encode)
@@ -109,16 +116,30 @@ impl Replica {
             // Write the shards in order. An unfinished shard holds back the later ones, and the
             // next wave starts with it.
             for shard in wave {
-                let mut saving = lock(&progress[shard]);
-                out.write_all(&std::mem::take(&mut saving.bytes))?;
+                let mut saving = lock(&progress[slot_of(shard)]);
+                out.write_all(&saving.bytes)?;
+                saving.bytes.clear();
                 if saving.cursor != SaveCursor::Done {
                     break;
                 }
+
+                saving.cursor = SaveCursor::Start;
                 next += 1;
             }
         }
 
         Ok(())
+    }
+
+    /// How many bytes of each shard a wave buffers. Large buffers only let large shards be encoded
+    /// in parallel.
+    fn save_bytes_per_shard(&self, wave: Range<usize>, executor: &dyn Executor) -> usize {
+        let order_counts =
+            wave.map(|shard| self.shard(ShardIndex::from_index(shard)).order_count());
+        match order_counts.filter(|count| *count >= ORDERS_PER_THREAD_MIN).count() {
+            0 | 1 => SERIAL_WAVE_BYTES,
+            _ => wave_bytes_max(executor) / executor.threads(),
+        }
     }
 
     /// Reads what [`Replica::save`] wrote.

@@ -12,6 +12,7 @@
 mod growth;
 mod meta_on_disk;
 mod shard_copy;
+mod spans;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -139,11 +140,25 @@ pub fn replay(
     to: u64,
     executor: &dyn Executor,
 ) -> io::Result<u64> {
+    replay_observed(state, log, from, to, executor, |_, _| ())
+}
+
+/// Like [`replay`], and passes all change sets to `on_applied`, a few at a time.
+fn replay_observed(
+    state: &mut ReplayState,
+    log: &GroupLog,
+    from: u64,
+    to: u64,
+    executor: &dyn Executor,
+    mut on_applied: impl FnMut(&Replica, &[(u64, Bytes)]),
+) -> io::Result<u64> {
     let read_bytes = capacity(REPLAY_READ_BYTES);
-    let apply = |replica: &mut Replica, change_sets: &[(u64, Bytes)]| {
+    let mut apply = |replica: &mut Replica, change_sets: &[(u64, Bytes)]| -> io::Result<()> {
         replica
             .apply_entries(change_sets, executor)
-            .map_err(|error| io::Error::other(format!("log {error}")))
+            .map_err(|error| io::Error::other(format!("log {error}")))?;
+        on_applied(replica, change_sets);
+        Ok(())
     };
 
     let mut next = from;

@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - Each *pass* holds [`SHARDS_AT_ONCE`] shards, which is what the memory budget has room for.
-//! - Every pass replays the same committed entries, so all passes end at the same change set.
+//! - The first pass reads and checks every entry. A later pass replays only the entries with its
+//!   shards, which gives those shards the same state.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -14,7 +15,8 @@ use qiang_engine::replica::Head;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotReader};
 
-use super::{BuildError, ReplayState, in_file, read_meta, replay};
+use super::spans::{PASSES, PassSpans};
+use super::{BuildError, ReplayState, in_file, read_meta, replay, replay_observed};
 use crate::base::memory::SHARDS_AT_ONCE;
 use crate::base::runtime::random_u64;
 use crate::replication::log::types::StoredMembership;
@@ -31,7 +33,8 @@ pub struct ShardReplay {
 }
 
 impl ShardReplay {
-    /// The result of each pass, in the order of the shards. Drop each before you take the next.
+    /// The result of each pass, in the order of the shards. Drop each before you take the next,
+    /// and stop at an error. Only the first has the right membership, audit trail and header.
     pub fn passes(
         &mut self,
         executor: &dyn Executor,
@@ -42,11 +45,20 @@ impl ShardReplay {
             None => BaseState::empty(),
         };
 
-        let first_shards = (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE);
-        Ok(first_shards.map(move |first| {
+        let mut spans = PassSpans::default();
+        Ok((0..PASSES).map(move |pass| {
+            let first = pass * SHARDS_AT_ONCE;
             let mut state = base.shard_range(first..first + SHARDS_AT_ONCE, executor)?;
-            if let Some(to) = *to {
-                replay(&mut state, log, *from, to, executor)?;
+
+            if pass > 0 {
+                for span in spans.of(pass) {
+                    state.replica.last_change_set = span.previous;
+                    replay(&mut state, log, span.from, span.to, executor)?;
+                }
+            } else if let Some(to) = *to {
+                replay_observed(&mut state, log, *from, to, executor, |replica, change_sets| {
+                    spans.note(replica, change_sets);
+                })?;
             }
             Ok(state)
         }))

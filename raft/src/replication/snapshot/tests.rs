@@ -1,5 +1,6 @@
 //! Tests of building and repairing snapshots, and of the log truncation when one is installed.
 
+use std::io::Read;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ use qiang_engine::money::Revenue;
 use qiang_engine::promotion::{Counters, Promotion, Terms};
 use qiang_engine::{ChangeSet, ChangeSetId, FlowRecord, PromotionId, ShardIndex, UnixMs};
 use qiang_storage::{GroupId, Store};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::*;
@@ -81,6 +84,11 @@ fn change_set_id(index: u64) -> ChangeSetId {
 
 /// An entry that creates the promotion `P<index>`.
 fn entry(index: u64) -> Bytes {
+    entry_on(ShardIndex(0), index, index.checked_sub(1))
+}
+
+/// The same on any shard, with the change set of the entry `previous` as its predecessor.
+fn entry_on(shard: ShardIndex, index: u64, previous: Option<u64>) -> Bytes {
     let terms = Arc::new(Terms::default());
     let promotion = Promotion {
         id: PromotionId::new(&format!("P{index}")).expect("an id"),
@@ -95,10 +103,66 @@ fn entry(index: u64) -> Bytes {
         called_off_at: None,
     };
     let record = FlowRecord::PromotionCreated { promotion: Box::new(promotion) };
-    let before = index.checked_sub(1).map_or(ChangeSetId::default(), change_set_id);
-    let change_set =
-        ChangeSet::of(change_set_id(index), before, &[(ShardIndex(0), record)]).encode();
+    let before = previous.map_or(ChangeSetId::default(), change_set_id);
+    let change_set = ChangeSet::of(change_set_id(index), before, &[(shard, record)]).encode();
     encode_entry(&Entry::new_normal(log_id(index), Payload(change_set)))
+}
+
+/// A log with one entry for each shard index. Replicas skip an entry if its flag is set.
+fn log_on(shards: &[(u8, bool)]) -> LogWithSnapshots {
+    let mut previous = None;
+    let mut entries = Vec::new();
+    for (index, &(shard, is_skipped)) in (0..).zip(shards) {
+        let predecessor = if is_skipped { Some(u64::MAX) } else { previous.replace(index) };
+        entries.push(entry_on(ShardIndex(shard), index, predecessor));
+    }
+
+    let test_log = LogWithSnapshots::new();
+    let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
+    test_log.log.append(0, entries, written);
+    test_log
+}
+
+#[test]
+fn passes_that_skip_entries_write_the_bytes_of_one_replay_of_all_shards() {
+    for seed in 0..8 {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let shards: Vec<_> =
+            (0..80).map(|_| (random.random_range(0..16), random.random_bool(0.2))).collect();
+        let test_log = log_on(&shards);
+
+        let mut whole = ReplayState::new(16);
+        replay(&mut whole, &test_log.log, 0, 79, &SingleThread).expect("all is there");
+        let mut expected = Vec::new();
+        whole.replica.save(&mut expected, &SingleThread).expect("it is in memory");
+
+        // The second snapshot starts from the first.
+        test_log.build(20).expect("all is there");
+        test_log.build(79).expect("all is there");
+        let mut written = Vec::new();
+        let mut reader = test_log.snapshots.open(79).expect("a snapshot");
+        reader.read_to_end(&mut written).expect("it is intact");
+        assert!(written == expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_later_pass_reads_only_the_entries_with_its_shards() {
+    let mut shards = [(0, false); 40];
+    shards[10] = (5, false);
+    shards[12] = (6, false);
+    shards[20] = (9, true);
+    shards[30] = (5, false);
+    let test_log = log_on(&shards);
+
+    let mut spans = spans::PassSpans::default();
+    let note = |replica: &Replica, change_sets: &[(u64, Bytes)]| spans.note(replica, change_sets);
+    replay_observed(&mut ReplayState::new(16), &test_log.log, 0, 39, &SingleThread, note)
+        .expect("all is there");
+
+    let entries_of = |pass| spans.of(pass).iter().map(|span| (span.from, span.to)).collect();
+    let entries: [Vec<_>; 3] = [1, 2, 3].map(entries_of);
+    assert_eq!(entries, [vec![(10, 12), (30, 30)], vec![], vec![]]);
 }
 
 #[test]
