@@ -230,7 +230,9 @@ impl Sale {
             _ if grabs > 0 && may_fail_fast && self.service.fails_fast() => {
                 std::iter::repeat_n(Err(Refusal::Unavailable), commands.len()).collect()
             }
-            SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),
+            SaleList::Mixed if grabs < commands.len() => {
+                self.execute_mixed(commands.into_vec()).await.into()
+            }
             SaleList::Transaction => node.execute(ListKind::Transaction, commands, deadline).await,
             _ => node.execute(ListKind::Batch, commands, deadline).await,
         };
@@ -244,7 +246,7 @@ impl Sale {
         if list == SaleList::Mixed {
             let positions = rounds::independent_of_grabs(commands);
             let others: Vec<_> = positions.iter().map(|at| commands[*at].clone()).collect();
-            for (position, result) in zip(positions, self.execute_mixed(&others).await) {
+            for (position, result) in zip(positions, self.execute_mixed(others).await) {
                 results[position] = result;
             }
         }

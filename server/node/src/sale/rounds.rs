@@ -29,7 +29,7 @@ pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 
 impl Sale {
     /// Executes the admitted requests of a mixed batch, and returns one result for each.
-    pub(super) async fn execute_mixed(&self, requests: &[Command]) -> Vec<CommandResult> {
+    pub(super) async fn execute_mixed(&self, requests: Vec<Command>) -> Vec<CommandResult> {
         let node = self.service.node();
         let deadline = self.service.deadline();
         let send = |commands: Vec<Command>| async move {
@@ -74,11 +74,17 @@ type Unresolved<'a> = HashMap<&'a OrderId, Refusal>;
 
 /// Executes the requests. `send` executes a list of commands, possibly out of order.
 async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
-    requests: &[Command],
+    requests: Vec<Command>,
     send: impl Fn(Vec<Command>) -> F,
 ) -> Vec<CommandResult> {
+    // If no request depends on another, none is sent again. So they need not be kept.
+    let round = first_round(&requests);
+    if round.len() == requests.len() && !round.is_empty() && !round.iter().any(is_grab) {
+        return send(requests).await;
+    }
+
     let mut unresolved = Unresolved::new();
-    let mut results = execute_round(first_round(requests), &mut unresolved, &send).await;
+    let mut results = execute_round(round, &mut unresolved, &send).await;
     while results.len() < requests.len() {
         let round = first_round(&requests[results.len()..]);
         results.extend(execute_round(round, &mut unresolved, &send).await);

@@ -15,8 +15,12 @@ use crate::frontend::connection::stream::ClientStream;
 /// has read some responses.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// The capacity that an empty write buffer keeps.
-const WRITE_BUFFER_BYTES_KEPT: usize = 16 << 10;
+/// The largest write buffer that is kept once it is empty. It holds the response to a batch of
+/// about 100 settles.
+const WRITE_BUFFER_BYTES_KEPT: usize = 64 << 10;
+
+/// The capacity of the buffer that replaces a larger one.
+const WRITE_BUFFER_BYTES_NEW: usize = 16 << 10;
 
 /// Whether the socket has data to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +113,7 @@ impl BufferedSocket {
             self.write_buffer.clear();
             if self.write_buffer.capacity() > WRITE_BUFFER_BYTES_KEPT {
                 // `shrink_to` would copy the old bytes.
-                self.write_buffer = Vec::with_capacity(WRITE_BUFFER_BYTES_KEPT);
+                self.write_buffer = Vec::with_capacity(WRITE_BUFFER_BYTES_NEW);
             }
         }
     }

@@ -66,7 +66,7 @@ fn run(requests: &[Command], script: &[(&[usize], &[CommandResult])]) -> Vec<Com
         assert_eq!(commands, expected.collect::<Vec<_>>());
         ready(results.to_vec())
     };
-    let results = execute_in_rounds(requests, send).now_or_never().unwrap();
+    let results = execute_in_rounds(requests.to_vec(), send).now_or_never().unwrap();
     assert_eq!(script.borrow().len(), 0, "a list was not sent");
     results
 }
