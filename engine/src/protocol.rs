@@ -122,3 +122,6 @@ pub const RECOVERY: u16 = 21;
 
 /// A promotion's view describes its pools, and a refused create names the members of its id.
 pub const POOL_DETAILS: u16 = 21;
+
+/// The records of a purchase and their order details have a short encoding.
+pub const SHORT_PURCHASES: u16 = 21;

@@ -9,6 +9,9 @@
 //! The records of each shard are stored together, so a reader of one shard can skip the others.
 //! Order details and audit marks are in separate sections. Replicas append the marks to the audit
 //! trail. They skip the details, which only the change feed needs.
+//!
+//! The records of a purchase and their details have a long and a short [`Encoding`]. Both decode to
+//! the same values at the same positions.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +22,9 @@ use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::log::audit::{AuditMark, MarkContent};
-use crate::log::details::{NewDetails, OrderDetails};
-use crate::log::record::{ByteReader, FlowRecord, PurchaseRecord};
+use crate::log::details::{DetailsWriter, NewDetails, OrderDetails, decode_details};
+use crate::log::record::{ByteReader, FlowRecord, PurchaseReader, ShortWriter};
+use crate::protocol;
 
 /// Identifies one change set. Each write session has a random id, so a change set id never repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -79,13 +83,33 @@ pub struct ShardRecords {
     pub records: Vec<FlowRecord>,
 }
 
+/// How the records of purchases and their order details are written.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// Each has all its fields. Every node can read them.
+    #[default]
+    Long,
+    /// Each leaves out the fields that repeat those of its predecessor.
+    Short,
+}
+
+impl Encoding {
+    /// The encoding that a cluster writes while it uses this protocol.
+    pub(crate) fn of(protocol_version: u16) -> Self {
+        if protocol_version >= protocol::SHORT_PURCHASES { Encoding::Short } else { Encoding::Long }
+    }
+}
+
 /// The records of one shard. Its actor encodes each record when it accepts the change.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedRecords {
+    pub(crate) encoding: Encoding,
     count: usize,
     bytes: Vec<u8>,
+    short_writer: ShortWriter,
     /// Pairs of a record's position and its order details.
     details: Vec<u8>,
+    details_writer: DetailsWriter,
     audit: Vec<u8>,
 }
 
@@ -99,12 +123,18 @@ impl EncodedRecords {
 
     pub(crate) fn push(&mut self, record: &FlowRecord) {
         self.count += 1;
-        codec::put(record, &mut self.bytes);
+        if self.encoding == Encoding::Long || !self.short_writer.put(record, &mut self.bytes) {
+            codec::put(record, &mut self.bytes);
+        }
     }
 
     /// Adds the details of a decision. The decision wrote the last `records` records of this shard.
     pub(crate) fn push_details(&mut self, records: usize, details: &NewDetails<'_>) {
-        codec::put(&(self.count - records, details), &mut self.details);
+        let out = &mut self.details;
+        codec::put(&(self.count - records), out);
+        if self.encoding == Encoding::Long || !self.details_writer.put_short(details, out) {
+            self.details_writer.put_long(details, out);
+        }
     }
 
     /// Adds the audit mark of a decision, and returns the mark's size in bytes. The decision wrote
@@ -122,8 +152,19 @@ impl EncodedRecords {
         self.audit.len() - start
     }
 
+    /// How much larger the long encoding would be, in bytes.
+    fn omitted_bytes(&self) -> usize {
+        self.short_writer.omitted_bytes + self.details_writer.omitted_bytes
+    }
+
     pub(crate) fn clear(&mut self) {
+        if self.is_empty() {
+            return;
+        }
+
         self.count = 0;
+        self.short_writer = ShortWriter::default();
+        self.details_writer = DetailsWriter::default();
         for buffer in [&mut self.bytes, &mut self.details, &mut self.audit] {
             buffer.clear();
             buffer.shrink_to(Self::KEPT_BYTES_MAX);
@@ -131,7 +172,7 @@ impl EncodedRecords {
     }
 }
 
-/// The maximum encoded size of a section's record count, in bytes.
+/// The maximum encoded size of a count of records or bytes in a change set, in bytes.
 const COUNT_BYTES_MAX: usize = 5;
 
 /// The encoding without details: a version byte, both change set ids, then each section as its
@@ -141,6 +182,10 @@ const VERSION: u8 = 2;
 /// Like [`VERSION`], but up to two more sections may follow a shard's records: one with order
 /// details, and one with audit marks.
 const VERSION_DETAILS: u8 = 3;
+
+/// Like [`VERSION_DETAILS`], but some records or details are [short](Encoding::Short). After the
+/// ids, the header says how many bytes those omit.
+const VERSION_SHORT: u8 = 4;
 
 /// Set in a section's shard index if the section holds order details.
 const DETAILS_BIT: u8 = 0x80;
@@ -152,27 +197,32 @@ const AUDIT_BIT: u8 = 0x40;
 /// records.
 const VERSION_ONE_SHARD: u8 = 1;
 
-/// Size of the change set header: the version and both change set ids, little-endian.
+/// Size of the start of every header: the version and both change set ids, little-endian.
 const HEADER_BYTES: usize = 1 + 32;
 
 /// Size of a section's header: its shard index and the byte length of its records, little-endian.
 const SECTION_HEADER_BYTES: usize = 1 + 4;
 
 impl ChangeSet {
+    /// Encodes the records in the long encoding.
     pub fn encode(&self) -> Bytes {
-        self.encode_with(&[])
+        self.encode_with(Encoding::Long, &[])
     }
 
     /// Encodes this change set with the matching audit marks from `whole`, another encoded change
     /// set. On each shard, this change set's records must be a prefix of the records in `whole`.
     pub fn encode_as_part_of(&self, whole: &[u8]) -> Result<Bytes, DecodeError> {
         Self::peek(whole)?;
-        Ok(self.encode_with(&marks_in(whole)?))
+        Ok(self.encode_with(Encoding::Long, &marks_in(whole)?))
     }
 
-    fn encode_with(&self, marks: &[(ShardIndex, AuditMark)]) -> Bytes {
+    pub(super) fn encode_with(
+        &self,
+        encoding: Encoding,
+        marks: &[(ShardIndex, AuditMark)],
+    ) -> Bytes {
         let encode = |section: &ShardRecords| {
-            let mut encoded = EncodedRecords::default();
+            let mut encoded = EncodedRecords { encoding, ..EncodedRecords::default() };
             section.records.iter().for_each(|record| encoded.push(record));
             for (shard, mark) in marks {
                 if *shard == section.shard_index && mark.records.start < encoded.count {
@@ -212,18 +262,24 @@ impl ChangeSet {
         sections: impl Iterator<Item = (ShardIndex, &'a EncodedRecords)> + Clone,
     ) -> Bytes {
         let sections = sections.filter(|(_, records)| !records.is_empty());
-        let section_bytes = |(_, records): (_, &EncodedRecords)| {
-            let other_bytes = records.details.len() + records.audit.len();
-            3 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + other_bytes
-        };
-        let mut out =
-            Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
+        let mut bytes_max = HEADER_BYTES + COUNT_BYTES_MAX;
+        let mut omitted_bytes = 0;
+        for (_, records) in sections.clone() {
+            bytes_max += 3 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX;
+            bytes_max += records.bytes.len() + records.details.len() + records.audit.len();
+            omitted_bytes += records.omitted_bytes();
+        }
 
+        let mut out = Vec::with_capacity(bytes_max);
         out.push(VERSION);
         for number in
             [change_set_id.write_session, change_set_id.seq, prev_id.write_session, prev_id.seq]
         {
             out.extend_from_slice(&number.to_le_bytes());
+        }
+        if omitted_bytes > 0 {
+            out[0] = VERSION_SHORT;
+            codec::put(&omitted_bytes, &mut out);
         }
 
         for (shard, records) in sections {
@@ -235,7 +291,7 @@ impl ChangeSet {
 
             for (bit, bytes) in [(DETAILS_BIT, &records.details), (AUDIT_BIT, &records.audit)] {
                 if !bytes.is_empty() {
-                    out[0] = VERSION_DETAILS;
+                    out[0] = out[0].max(VERSION_DETAILS);
                     put_section(shard.0 | bit, &mut out, |out| out.extend_from_slice(bytes));
                 }
             }
@@ -302,23 +358,45 @@ impl ChangeSet {
             .map(|(shard_index, _)| shard_index)
     }
 
+    /// The size that an encoded change set has, or would have, in the long encoding. Unlike its
+    /// length, this measures the work of a replay and the growth of a snapshot.
+    pub fn long_bytes(bytes: &[u8]) -> u64 {
+        match split_header(bytes) {
+            Ok((omitted_bytes, sections)) => {
+                (HEADER_BYTES + sections.len()) as u64 + u64::from(omitted_bytes)
+            }
+            Err(_) => bytes.len() as u64,
+        }
+    }
+
     /// Reads the id of an encoded change set and the id of its predecessor, without decoding its
     /// records.
     pub fn peek(bytes: &[u8]) -> Result<(ChangeSetId, ChangeSetId), DecodeError> {
-        match bytes.first() {
-            None => return Err(DecodeError::Empty),
-            Some(&(VERSION | VERSION_DETAILS | VERSION_ONE_SHARD)) => {}
-            Some(&found) => return Err(DecodeError::Newer { found }),
-        }
-        let Some((head, _)) = bytes.split_at_checked(HEADER_BYTES) else {
-            return Err(truncated(HEADER_BYTES - bytes.len()));
-        };
+        split_header(bytes)?;
 
         let number =
-            |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
+            |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         let change_set_id = |at| ChangeSetId { write_session: number(at), seq: number(at + 8) };
         Ok((change_set_id(1), change_set_id(17)))
     }
+}
+
+/// Checks the header of a change set. Returns the number of omitted bytes, and the sections.
+fn split_header(bytes: &[u8]) -> Result<(u32, &[u8]), DecodeError> {
+    let version = match bytes.first() {
+        None => return Err(DecodeError::Empty),
+        Some(&version @ VERSION_ONE_SHARD..=VERSION_SHORT) => version,
+        Some(&found) => return Err(DecodeError::Newer { found }),
+    };
+    let Some(mut rest) = bytes.get(HEADER_BYTES..) else {
+        return Err(truncated(HEADER_BYTES - bytes.len()));
+    };
+
+    let omitted_bytes = match version {
+        VERSION_SHORT => ByteReader::attempt(&mut rest, ByteReader::take_u32),
+        _ => Some(0),
+    };
+    Ok((omitted_bytes.ok_or_else(|| truncated(1))?, rest))
 }
 
 /// Appends one section: its header, then the bytes that `put` appends.
@@ -337,7 +415,7 @@ fn put_section(shard: u8, out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
 pub(crate) fn sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
-    let has_details = bytes[0] == VERSION_DETAILS;
+    let has_details = bytes[0] >= VERSION_DETAILS;
     let is_details =
         move |shard: ShardIndex| has_details && shard.0 & (DETAILS_BIT | AUDIT_BIT) != 0;
     all_sections_in(bytes)
@@ -350,12 +428,7 @@ pub(crate) fn details_of(
     shard: ShardIndex,
     bytes: &[u8],
 ) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
-    let mut bytes = encoded_details_of(shard, bytes)?;
-    let mut details = Vec::new();
-    while !bytes.is_empty() {
-        details.push(codec::take(&mut bytes)?);
-    }
-    Ok(details)
+    decode_details(encoded_details_of(shard, bytes)?)
 }
 
 /// The same, still encoded.
@@ -385,7 +458,7 @@ pub(crate) fn marks_in(change_set: &[u8]) -> Result<Vec<(ShardIndex, AuditMark)>
 fn audit_sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
-    (bytes[0] == VERSION_DETAILS)
+    (bytes[0] >= VERSION_DETAILS)
         .then(|| all_sections_in(bytes))
         .into_iter()
         .flatten()
@@ -396,7 +469,7 @@ fn audit_sections_in(
 /// The sections of a change set, whether they hold records, details or audit marks.
 fn all_sections_in(bytes: &[u8]) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
     let of_one_shard = bytes[0] == VERSION_ONE_SHARD;
-    let mut rest = &bytes[HEADER_BYTES..];
+    let (_, mut rest) = split_header(bytes).expect("the header is intact");
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
@@ -436,6 +509,7 @@ pub(crate) struct SectionReader<'a> {
     bytes: &'a [u8],
     records_left: usize,
     records: Vec<FlowRecord>,
+    purchases: PurchaseReader<'a>,
     last_promotion: Option<PromotionId>,
 }
 
@@ -445,6 +519,7 @@ impl<'a> SectionReader<'a> {
             records_left: codec::take(&mut bytes)?,
             bytes,
             records: Vec::new(),
+            purchases: PurchaseReader::default(),
             last_promotion: None,
         })
     }
@@ -459,7 +534,7 @@ impl<'a> SectionReader<'a> {
         self.records.reserve(count.min(BATCH_RECORDS_MAX));
         for _ in 0..count {
             let pushed = ByteReader::attempt(&mut self.bytes, |reader| {
-                let record = PurchaseRecord::take(reader)?.validate(&mut self.last_promotion)?;
+                let record = self.purchases.take(reader)?.validate(&mut self.last_promotion)?;
                 self.records.push(record);
                 Some(())
             });
@@ -480,21 +555,4 @@ fn truncated(additional: usize) -> DecodeError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_count_of_client_changes_continues_in_the_next_session() {
-        let id = ChangeSetId::default().next(7, 3).next(7, 0);
-        assert_eq!((id.position(), id.client_changes()), (2, 3));
-        let id = id.next(8, 2);
-        assert_eq!((id.position(), id.client_changes()), (1, 5));
-        assert_eq!(id.seq, 0x50_0001, "the stored layout");
-    }
-
-    #[test]
-    fn an_id_does_not_repeat_when_its_position_overflows() {
-        let last = ChangeSetId { write_session: 7, seq: (1 << POSITION_BITS) - 1 };
-        assert!(last.next(7, 0).seq > last.seq);
-    }
-}
+mod tests;

@@ -7,8 +7,8 @@
 use crate::codec::{self, DecodeError};
 use crate::ids::UnixMs;
 use crate::log::change_set::{ChangeSet, encoded_details_of, sections_in};
-use crate::log::details::OrderDetails;
-use crate::log::record::{ByteReader, FlowRecord, PurchaseRecord, PurchaseStep};
+use crate::log::details::{OrderDetails, SHORT_WITH_PIN, SHORT_WITHOUT_PIN};
+use crate::log::record::{ByteReader, FlowRecord, PurchaseReader, PurchaseStep};
 
 /// The marker in the last field of order details that says that a release and extras follow.
 const WITH_EXTRAS: u8 = 2;
@@ -42,15 +42,28 @@ pub fn scan_change_set(
     for section in sections_in(change_set) {
         let (shard, mut bytes) = section?;
         let mut needs_details = false;
-        let mut records_left = codec::take::<usize>(&mut bytes)?;
-        while records_left > 0 {
-            if let Some((record, times)) = take_run(&mut bytes, &mut records_left) {
-                needs_details |= matches!(record, ScannedRecord::Payment { .. });
-                visit(record, times);
+        let mut purchases = PurchaseReader::default();
+        let mut run: Option<(Step<'_>, u64)> = None;
+
+        for _ in 0..codec::take::<usize>(&mut bytes)? {
+            if let Some(record) = ByteReader::attempt(&mut bytes, |reader| purchases.take(reader)) {
+                let (is_grant, quantity) = match record.step {
+                    PurchaseStep::Grant { quantity, .. } => (true, quantity),
+                    PurchaseStep::Payment { quantity } => (false, quantity),
+                    PurchaseStep::Booking(_) => continue,
+                };
+                needs_details |= !is_grant;
+
+                let step =
+                    Step { is_grant, quantity, at: record.at, promotion_id: record.promotion_id };
+                match &mut run {
+                    Some((first, times)) if *first == step => *times += 1,
+                    _ => report(run.replace((step, 1)), &mut visit)?,
+                }
                 continue;
             }
 
-            records_left -= 1;
+            report(run.take(), &mut visit)?;
             let record = codec::take(&mut bytes)?;
             match &record {
                 FlowRecord::Placed(placed) => has_pools |= !placed.pools.is_empty(),
@@ -62,6 +75,7 @@ pub fn scan_change_set(
             }
             visit(ScannedRecord::Record(&record), 1);
         }
+        report(run, &mut visit)?;
 
         if needs_details && !has_pools {
             has_pools = have_pools(encoded_details_of(shard, change_set)?)?;
@@ -70,47 +84,33 @@ pub fn scan_change_set(
     Ok(has_pools)
 }
 
-/// Takes a grant or a payment, and the equal ones that follow it, with their bookings. Returns the
-/// first, and their number.
-fn take_run<'a>(
-    bytes: &mut &'a [u8],
-    records_left: &mut usize,
-) -> Option<(ScannedRecord<'a>, u64)> {
-    let mut first = None;
-    let mut times = 0;
-    let mut extend_run = |reader: &mut ByteReader<'a>| {
-        let record = PurchaseRecord::take(reader)?;
-        let (is_grant, quantity) = match record.step {
-            PurchaseStep::Grant { quantity, .. } => (true, quantity),
-            PurchaseStep::Payment { quantity } => (false, quantity),
-            PurchaseStep::Booking(_) => return first.map(drop),
-        };
+/// A grant or a payment, without its order and its buyer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Step<'a> {
+    is_grant: bool,
+    quantity: u32,
+    at: UnixMs,
+    promotion_id: &'a [u8],
+}
 
-        let next = (is_grant, quantity, record.at, record.promotion_id);
-        if *first.get_or_insert(next) != next {
-            return None;
-        }
-        times += 1;
-        Some(())
+/// Passes a run of equal steps to `visit`, if there is one.
+fn report(
+    run: Option<(Step<'_>, u64)>,
+    visit: &mut impl FnMut(ScannedRecord<'_>, u64),
+) -> Result<(), DecodeError> {
+    let Some((Step { is_grant, quantity, at, promotion_id }, times)) = run else {
+        return Ok(());
     };
-
-    let mut rest = *bytes;
-    let mut left = *records_left;
-    while left > 0 && ByteReader::attempt(&mut rest, &mut extend_run).is_some() {
-        left -= 1;
-    }
-
-    let (is_grant, quantity, at, promotion_id) = first?;
-    let promotion_id = str::from_utf8(promotion_id).ok()?;
-    *bytes = rest;
-    *records_left = left;
+    let promotion_id = str::from_utf8(promotion_id)
+        .map_err(|inner| bincode::error::DecodeError::Utf8 { inner })?;
 
     let record = if is_grant {
         ScannedRecord::Grant { promotion_id, quantity, at }
     } else {
         ScannedRecord::Payment { promotion_id, quantity, at }
     };
-    Some((record, times))
+    visit(record, times);
+    Ok(())
 }
 
 /// Whether any of these encoded order details has pools.
@@ -129,8 +129,12 @@ fn have_pools(mut bytes: &[u8]) -> Result<bool, DecodeError> {
 /// Skips a record's position and its [`OrderDetails`].
 fn skip_details_without_pools(reader: &mut ByteReader<'_>) -> Option<()> {
     let _position = reader.take_u64()?;
-    if reader.take_small()? == 1 {
+    let marker = reader.take_small()?;
+    if matches!(marker, 1 | SHORT_WITH_PIN) {
         let _pin = reader.take_text()?;
+    }
+    if matches!(marker, SHORT_WITHOUT_PIN | SHORT_WITH_PIN) {
+        return Some(());
     }
 
     for _item in 0..reader.take_small()? {

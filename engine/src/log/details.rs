@@ -2,23 +2,31 @@
 //! order. The leader copies the details from the command's response into the log entry, beside the
 //! records.
 //!
+//! A shard's details are stored one after the other, each after the position of its record. *Short*
+//! details have only a marker and the buyer. Their prices are those of the details before them.
+//!
 //! Invariant: details never affect the state. Replicas skip them without decoding them.
 
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, DecodeError};
 use crate::ids::{Pin, PromotionId};
-use crate::log::record::FlowRecord;
+use crate::log::record::{FlowRecord, LastValue};
 use crate::model::command::{Answer, Command};
 use crate::model::order::{
-    Items, OrderExtras, OrderLine, Prices, ReturnReason, list_of, listed_prices,
+    Item, Items, OrderExtras, OrderLine, Prices, ReturnReason, list_of, listed_prices,
 };
+
+// The markers of short details. Long details start with 0 or 1 instead, the marker of their pin.
+pub(super) const SHORT_WITHOUT_PIN: u8 = 2;
+pub(super) const SHORT_WITH_PIN: u8 = 3;
 
 /// The details of one decision about an order. They belong to the decision's first record.
 ///
 /// The order of the fields is the stored format (see [`crate::codec`]).
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 pub(crate) struct OrderDetails<Extras = Box<OrderExtras>> {
     /// The buyer after the decision. `None` for a grant, whose record has the buyer.
     pub(crate) pin: Option<Pin>,
@@ -114,9 +122,20 @@ impl<'a> NewDetails<'a> {
             Answer::Order(order) => {
                 let is_change =
                     matches!(first, FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_));
-                let record_lists_all = order.extras.is_none()
-                    && matches!(first, FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. }
-                        if lines.len() == order.items.len());
+                let closed_lines = match first {
+                    FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. } => {
+                        Some(lines)
+                    }
+                    _ => None,
+                };
+
+                // The event of a payment or a return does not show the checkout.
+                let extras = order
+                    .extras
+                    .as_deref()
+                    .filter(|extras| closed_lines.is_none() || !extras.has_only_checkout());
+                let record_lists_all = extras.is_none()
+                    && closed_lines.is_some_and(|lines| are_same(lines, &order.items));
                 let items = if record_lists_all { &[] } else { &order.items[..] };
                 let release = if is_change { command.and_then(release_of) } else { None };
 
@@ -124,7 +143,7 @@ impl<'a> NewDetails<'a> {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
                     items: list_of(items.iter().map(OrderLine::to_item)),
                     prices: listed_prices(order.items.iter().map(|item| item.price)),
-                    more: match order.extras.as_deref() {
+                    more: match extras {
                         Some(extras) => MoreDetails::WithExtras(release, extras),
                         None => release.map_or(MoreDetails::Nothing, MoreDetails::Release),
                     },
@@ -136,6 +155,12 @@ impl<'a> NewDetails<'a> {
     }
 }
 
+/// Whether a record's lines are the items of the whole order, in the same sequence.
+fn are_same(lines: &[Item], items: &[OrderLine]) -> bool {
+    let lines = lines.iter().map(|line| (&line.promotion_id, line.quantity));
+    lines.eq(items.iter().map(|item| (&item.promotion_id, item.quantity)))
+}
+
 fn release_of(command: &Command) -> Option<Release> {
     let Command::ChangeOrder(change) = command else {
         return command
@@ -143,4 +168,64 @@ fn release_of(command: &Command) -> Option<Release> {
             .then_some(Release { reason: ReturnReason::User, restocked: true });
     };
     Some(Release { reason: change.reason, restocked: change.restock })
+}
+
+/// Writes the details of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct DetailsWriter {
+    prices: LastValue<Prices>,
+    /// How much larger the details would be if none were short, in bytes.
+    pub(crate) omitted_bytes: usize,
+}
+
+impl DetailsWriter {
+    /// Appends long details.
+    pub(crate) fn put_long(&mut self, details: &NewDetails<'_>, out: &mut Vec<u8>) {
+        let OrderDetails { pin, items, prices, more } = details;
+        codec::put(&(pin, items), out);
+        self.prices.put(prices, out);
+        codec::put(more, out);
+    }
+
+    /// Appends short details, if these have a short encoding. Returns whether they have.
+    pub(crate) fn put_short(&mut self, details: &NewDetails<'_>, out: &mut Vec<u8>) -> bool {
+        let OrderDetails { pin, items, prices, more: MoreDetails::Nothing } = details else {
+            return false;
+        };
+        let ([], Some(prices_bytes)) = (&items[..], self.prices.repeated_bytes(prices)) else {
+            return false;
+        };
+
+        match pin {
+            Some(pin) => codec::put(&(SHORT_WITH_PIN, pin), out),
+            None => out.push(SHORT_WITHOUT_PIN),
+        }
+
+        // Long details also count their items, and have a marker for their last field.
+        self.omitted_bytes += prices_bytes + 2;
+        true
+    }
+}
+
+/// Decodes the details of one shard, each with the position of its record.
+pub(crate) fn decode_details(mut bytes: &[u8]) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
+    let mut all: Vec<(usize, OrderDetails)> = Vec::new();
+    while !bytes.is_empty() {
+        let position = codec::take(&mut bytes)?;
+        let details = match (bytes, all.last()) {
+            ([marker @ (SHORT_WITHOUT_PIN | SHORT_WITH_PIN), rest @ ..], Some((_, previous))) => {
+                bytes = rest;
+                let has_pin = *marker == SHORT_WITH_PIN;
+                OrderDetails {
+                    pin: has_pin.then(|| codec::take(&mut bytes)).transpose()?,
+                    items: Items::new(),
+                    prices: previous.prices.clone(),
+                    more: MoreDetails::Nothing,
+                }
+            }
+            _ => codec::take(&mut bytes)?,
+        };
+        all.push((position, details));
+    }
+    Ok(all)
 }

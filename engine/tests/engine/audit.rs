@@ -14,6 +14,7 @@ use qiang_testkit::golden;
 use crate::changes::{Leader, change, confirm, grab_of, refund};
 use crate::driver::Driver;
 use crate::old_logs::{replayed, stored, stored_entry};
+use crate::short_encoding::LONG_PROTOCOL;
 use crate::support::{RECORDS, promotion_id};
 
 const BY: Option<&str> = Some("li.lei");
@@ -129,6 +130,7 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
 fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
     let mut leader = Leader::with_promotions();
     let mut follower = leader.driver.replica().clone();
+    leader.context.protocol_version = LONG_PROTOCOL;
     let change_set = leader.decide(&commands()).unwrap();
     assert_eq!(golden(RECORDS, "change_set_with_audit_and_bookings", &change_set), change_set);
     // The second copy does not follow the last change set, so it is skipped.

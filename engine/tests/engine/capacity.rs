@@ -9,9 +9,9 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use qiang_engine::Shard;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::shard_of;
+use qiang_engine::{ChangeSet, Shard};
 use qiang_testkit::has_run_in_own_process;
 
 use crate::sale_script::SaleScript;
@@ -152,7 +152,8 @@ fn measure(terms: &str, carts: &[&str]) -> [usize; 4] {
     [resident, estimate, snapshot.len() / orders, flows / orders]
 }
 
-/// Returns the bytes of the log entries. Order ids and pins are as long as UUIDs.
+/// Returns the long bytes of the log entries, because a request that is alone in its entry repeats
+/// no field. Order ids and pins are as long as UUIDs.
 fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
     let paid = carts.last().unwrap().trim_end_matches(OTHER_CARD);
     let paid = paid.replace(' ', ",");
@@ -161,7 +162,7 @@ fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
         let mut send = |line: &dyn Fn(u32) -> String| {
             let lines: Vec<_> = (first..first + BATCH_ORDERS).map(line).collect();
             sale.now = sale.now.plus_ms(1);
-            bytes += sale.accepts(&lines.join(";")).len();
+            bytes += ChangeSet::long_bytes(&sale.accepts(&lines.join(";"))) as usize;
             sale.driver.sequencer.rebuild_filters();
             drop(sale.driver.sequencer.take_discarded());
         };

@@ -10,6 +10,7 @@ use crate::fair_sale_records::check_entry;
 use crate::limits::sale::code;
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
+use crate::short_encoding::LONG_PROTOCOL;
 use crate::support::RECORDS;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -59,6 +60,7 @@ fn a_late_payment_has_the_old_price_and_passes_the_end_and_the_limits_on_attempt
     sale.refuses("confirm o", Code::OrderReturned);
     sale.refuses("confirm o paid=A:3", Code::NotHeld);
     sale.refuses("confirm o paid=A:1 totals=99", Code::PriceChanged);
+    sale.protocol_version = LONG_PROTOCOL;
     let entry = sale.accepts("confirm o paid=A:1 totals=10");
     let events = events_in(&entry).unwrap();
     let [ChangeEvent::Order(granted), ChangeEvent::Order(paid)] = &events[..] else {

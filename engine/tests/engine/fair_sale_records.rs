@@ -10,6 +10,7 @@ use qiang_testkit::golden;
 use crate::old_logs::{replayed, stored, stored_entry};
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
+use crate::short_encoding::LONG_PROTOCOL;
 use crate::support::RECORDS;
 
 /// One batch with every term, record and order field that these features add.
@@ -77,8 +78,13 @@ fn every_tag_is_encoded_as_it_was_written() {
     assert_eq!(codec::encode(&terms), stored);
 }
 
+/// Checks a batch against its golden files: `name` in the long encoding, and one in the short.
 pub fn check_entry(name: &str, batch: &str) {
-    let mut sale = SaleScript::new();
+    check_entry_of(SaleScript::with_protocol(LONG_PROTOCOL), name, batch);
+    check_entry_of(SaleScript::new(), &format!("{name}_short"), batch);
+}
+
+fn check_entry_of(mut sale: SaleScript, name: &str, batch: &str) {
     let commands = batch.split(';').map(|line| ScriptLine::of(line).command());
     let (results, entry) = sale.batch(commands.collect());
     assert!(results.iter().all(Result::is_ok), "{results:?}");

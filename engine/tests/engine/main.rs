@@ -45,6 +45,7 @@ mod sequencer_script;
 mod settle;
 mod settle_loop;
 mod shard_script;
+mod short_encoding;
 mod support;
 mod take_over;
 mod terms_size;

@@ -6,7 +6,7 @@ use crate::execution::actor::{ShardActor, for_each};
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
-use crate::log::change_set::ChangeSet;
+use crate::log::change_set::{ChangeSet, Encoding};
 use crate::log::details::NewDetails;
 use crate::log::record::FlowRecord;
 use crate::model::command::{ChangeSetSize, Refusal};
@@ -47,6 +47,11 @@ impl<R> Sequencer<R> {
 
         let log_index = self.applied_index + self.pending.len() as u64;
         self.batch.context = DecisionContext { now, log_index, ..context };
+
+        let encoding = Encoding::of(context.protocol_version);
+        for actor in &mut self.replica.actors {
+            actor.records.encoding = encoding;
+        }
     }
 
     /// The time and the settings of the current batch.

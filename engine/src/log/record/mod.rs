@@ -7,6 +7,7 @@ mod flows;
 mod grant;
 mod properties;
 mod purchase;
+mod short;
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -18,6 +19,7 @@ pub(crate) use self::byte_reader::ByteReader;
 pub use self::flows::with_bookings;
 pub use self::grant::{Grant, GrantKind};
 pub(crate) use self::purchase::{PurchaseRecord, PurchaseStep};
+pub(crate) use self::short::{LastValue, PurchaseReader, ShortWriter};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::log::erasure::{OrdersErased, PinErased};
 use crate::model::keys::OrderKey;

@@ -1,8 +1,8 @@
 //! A fast decoder for the records of a purchase of one item: its grant, its payment and the
 //! payment's booking. They are nearly all records of a sale, and every replica reads them.
 //!
-//! Invariant: serde decodes the same record from the same bytes. Anything else, valid or not, is
-//! left to serde, which also reports the errors.
+//! Invariant: serde decodes the same record from the same long encoding. Anything else, valid or
+//! not, is left to serde, which also reports the errors. `short` has the other encoding.
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -31,7 +31,7 @@ const REVISION: u8 = 2;
 /// A record whose ids are borrowed and not validated yet. The ids cost the most to decode, and a
 /// reader that only counts needs few of them.
 pub(crate) struct PurchaseRecord<'a> {
-    order_id: &'a [u8],
+    pub(super) order_id: &'a [u8],
     pub(crate) promotion_id: &'a [u8],
     pub(crate) step: PurchaseStep<'a>,
     pub(crate) at: UnixMs,
@@ -57,9 +57,9 @@ pub(crate) enum PurchaseStep<'a> {
     reason = "only inlining keeps the record in registers, and drops the fields that a caller ignores"
 )]
 impl<'a> PurchaseRecord<'a> {
+    /// Takes the rest of a long record, whose variant index was just read.
     #[inline(always)]
-    pub(crate) fn take(reader: &mut ByteReader<'a>) -> Option<Self> {
-        let variant = reader.take_small()?;
+    pub(super) fn take_long(variant: u8, reader: &mut ByteReader<'a>) -> Option<Self> {
         let order_id = reader.take_text()?;
 
         let (promotion_id, at);
@@ -157,7 +157,7 @@ impl<'a> PurchaseRecord<'a> {
 }
 
 #[inline]
-fn take_ip(reader: &mut ByteReader<'_>) -> Option<IpAddr> {
+pub(super) fn take_ip(reader: &mut ByteReader<'_>) -> Option<IpAddr> {
     match reader.take_small()? {
         0 => reader.take::<4>().map(IpAddr::from),
         1 => reader.take::<16>().map(IpAddr::from),
@@ -166,7 +166,7 @@ fn take_ip(reader: &mut ByteReader<'_>) -> Option<IpAddr> {
 }
 
 #[inline]
-fn take_channel(reader: &mut ByteReader<'_>) -> Option<Channel> {
+pub(super) fn take_channel(reader: &mut ByteReader<'_>) -> Option<Channel> {
     match reader.take_small()? {
         DECLARED_CHANNEL => parse(reader.take_text()?).filter(Channel::is_declared),
         built_in => Channel::ALL.get(usize::from(built_in)).copied(),
@@ -181,7 +181,7 @@ fn take_only_promotion<'a>(reader: &mut ByteReader<'a>) -> Option<&'a [u8]> {
 }
 
 #[inline]
-fn take_total(reader: &mut ByteReader<'_>) -> Option<Total> {
+pub(super) fn take_total(reader: &mut ByteReader<'_>) -> Option<Total> {
     Some(Total {
         currency: Currency(reader.take()?),
         paid: reader.take_u64()?.into(),
@@ -200,6 +200,7 @@ mod tests {
 
     use super::*;
     use crate::codec;
+    use crate::log::record::PurchaseReader;
 
     /// The three records of a purchase, with numbers of every stored size.
     fn purchases() -> impl Strategy<Value = [FlowRecord; 3]> {
@@ -256,7 +257,8 @@ mod tests {
 
     /// The record, and how many bytes follow it.
     fn decoded(mut bytes: &[u8], last: &mut Option<PromotionId>) -> Option<(FlowRecord, usize)> {
-        let record = ByteReader::attempt(&mut bytes, PurchaseRecord::take)?;
+        let record =
+            ByteReader::attempt(&mut bytes, |reader| PurchaseReader::default().take(reader))?;
         Some((record.validate(last)?, bytes.len()))
     }
 

@@ -66,9 +66,33 @@ impl OrderExtras {
         (!self.is_empty()).then(|| Box::new(self))
     }
 
-    /// Whether nothing is set. Most extras have a checkout, which saves the full comparison.
+    /// Whether nothing is set.
     pub(super) fn is_empty(&self) -> bool {
-        self.checkout.is_none() && *self == NO_EXTRAS
+        self.checkout.is_none() && self.has_only_checkout()
+    }
+
+    /// Whether nothing is set, except perhaps the checkout.
+    pub(crate) fn has_only_checkout(&self) -> bool {
+        let OrderExtras {
+            listing,
+            position,
+            pools,
+            keys,
+            additions,
+            abandoned,
+            missing,
+            checkout: _,
+            earlier_unpaid,
+        } = self;
+
+        listing.is_none()
+            && position.is_none()
+            && pools.is_empty()
+            && keys.is_empty()
+            && additions.is_empty()
+            && abandoned.is_empty()
+            && missing.is_empty()
+            && earlier_unpaid.is_empty()
     }
 
     /// Whether the order was served as an [offer](Listing::is_offer).

@@ -4,6 +4,9 @@
 //! A snapshot is due when it would shorten a restart, or when a tight disk needs a smaller reserve.
 //! It is also due when expired flows cannot be deleted without a new snapshot. So flows expire on
 //! time even in an idle cluster.
+//!
+//! The growth of the log is counted in [long bytes](qiang_engine::ChangeSet::long_bytes), so that
+//! neither a snapshot's time nor its estimated size depends on the encoding.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -285,7 +288,7 @@ fn next_snapshot_bytes(groups: &Groups) -> u64 {
 }
 
 /// An upper estimate of a snapshot's size after more log. An order with short ids takes up to half
-/// as much again in a snapshot as its grab takes in the log.
+/// as much again in a snapshot as its grab takes in the long encoding.
 fn snapshot_bytes_after(snapshot_bytes: u64, log_bytes: u64) -> u64 {
     snapshot_bytes + log_bytes + log_bytes / 2
 }

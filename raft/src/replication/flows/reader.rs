@@ -33,10 +33,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A scan ends after this many bytes of entries. Scanning them takes less than a second.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 
-/// A page ends after this many bytes of entries, even if it has fewer flows than requested. The
-/// limit is needed because a page is held in memory and sent between nodes as one message. Pages
-/// use the same connection as heartbeats. The heartbeats keep that connection from looking dead
-/// during a long poll.
+/// A page ends after this many long bytes of entries, even if it has fewer flows than requested.
+/// The limit is needed because a page is held in memory and sent between nodes as one message.
+/// Pages use the same connection as heartbeats. The heartbeats keep that connection from looking
+/// dead during a long poll.
 const PAGE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(PAGE_BYTES < FRAME_BYTES_MAX / 4);
@@ -160,7 +160,7 @@ impl FlowReader {
                 let count_before = page.flows.len();
                 page.flows.extend(new_flows);
                 if page.flows.len() > count_before {
-                    page.bytes += change_set.len();
+                    page.bytes += ChangeSet::long_bytes(&change_set) as usize;
                 }
             }
         }

@@ -13,6 +13,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{PayloadOf, SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend};
+use qiang_engine::ChangeSet;
 use qiang_engine::executor::Executor;
 use qiang_engine::sites::SiteSwitch;
 use qiang_storage::{GroupLog, SnapshotDir};
@@ -77,7 +78,7 @@ impl ToSequencer {
     }
 
     fn normal_event(&self, index: u64, bytes: Bytes) -> io::Result<LogEvent> {
-        self.growth.on_applied(bytes.len() as u64);
+        self.growth.on_applied(ChangeSet::long_bytes(&bytes));
 
         let to_error = |error| io::Error::other(format!("sales log entry {index}: {error}"));
         let switch = SiteSwitch::decode(&bytes).map_err(to_error)?;

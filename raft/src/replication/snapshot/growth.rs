@@ -1,6 +1,9 @@
 //! Counts how much the sales log and the shards have grown since the last snapshot. The compactor
 //! decides from that when the next one is due, and how much disk space it needs.
 //!
+//! The log is counted in [long bytes](qiang_engine::ChangeSet::long_bytes). A short record takes
+//! as much space in a snapshot as a long one, and nearly as long to replay.
+//!
 //! Invariant: the counts start at the newest snapshot, whether this node has built it, loaded it at
 //! a start, or received it.
 
@@ -18,7 +21,7 @@ pub struct SizeMark {
 /// The growth since the last snapshot.
 #[derive(Debug, Default)]
 pub struct SnapshotGrowth {
-    /// Bytes of entries applied since the process started.
+    /// Long bytes of entries applied since the process started.
     log_bytes: AtomicU64,
     last_snapshot: Mutex<SizeMark>,
     /// The snapshot that this node began last. Its file exists before Raft has adopted it.

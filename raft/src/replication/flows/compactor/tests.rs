@@ -3,10 +3,16 @@
 use std::io::Write;
 
 use openraft::entry::RaftEntry;
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::promotion::Channel;
+use qiang_engine::routing::shard_of;
+use qiang_engine::{Command, PromotionId, protocol};
 
 use super::*;
+use crate::replication::commands::messages::ListKind;
 use crate::replication::log::types::{Entry, encode_entry};
-use crate::testing::{groups, log_id};
+use crate::testing::{groups, log_id, start_node};
 
 const MIB: u64 = 1 << 20;
 
@@ -108,4 +114,76 @@ async fn a_third_snapshot_file_does_not_change_the_need() {
     snapshots.keep_newest(SNAPSHOTS_KEPT).unwrap();
 
     assert_eq!(with_three_bytes, disk_need(&groups).snapshots_bytes);
+}
+
+/// A node's sizes after grabs, in bytes.
+#[derive(Debug)]
+#[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
+struct SizesAfterGrabs {
+    stored_bytes: u64,
+    /// The growth that counts towards the next snapshot.
+    counted_bytes: u64,
+    estimated_bytes: u64,
+    snapshot_bytes: u64,
+}
+
+/// Grants 1,000 orders whose promotion has a long id. The short encoding saves most on those.
+async fn sizes_after_grabs(protocol: u16) -> SizesAfterGrabs {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(&dir, protocol).await;
+    let deadline = Instant::now() + Duration::from_mins(1);
+
+    let promotion_id = PromotionId::new(&"p".repeat(64)).unwrap();
+    let create = Command::CreatePromotion {
+        promotion_id: promotion_id.clone(),
+        quantity: 1_000,
+        terms: Box::default(),
+    };
+    let created = node.execute(ListKind::Shard(shard_of(&promotion_id)), [create], deadline).await;
+    assert!(created[0].is_ok(), "{created:?}");
+
+    let grab = |number: u32| {
+        Command::Grab(Grab {
+            order_id: number.to_string().parse().unwrap(),
+            pin: number.to_string().parse().unwrap(),
+            ip: [192, 0, 2, 1].into(),
+            channel: Channel::App,
+            items: sum_items([(promotion_id.clone(), 1)]).unwrap(),
+            caller_limits: CallerLimits::default(),
+            options: Since(None),
+            flags: Since(None),
+        })
+    };
+    let grabs: Vec<_> = (0..1_000).map(grab).collect();
+    assert!(node.execute(ListKind::Batch, grabs, deadline).await.iter().all(Result::is_ok));
+
+    let groups = node.groups();
+    let log = groups.store.log(SALES_GROUP).unwrap();
+    let indexes: Vec<u64> = log.runs().into_iter().flatten().collect();
+    let entry_bytes = |index: &u64| log.read(*index, index + 1, usize::MAX).unwrap()[0].len();
+    let stored_bytes = indexes.iter().map(entry_bytes).sum::<usize>() as u64;
+    let counted_bytes = bytes_since_snapshot(groups, SALES_GROUP);
+    let estimated_bytes = next_snapshot_bytes(groups);
+
+    let last = LogStore::new(log).id_at(indexes[indexes.len() - 1]);
+    write_snapshot(groups, SALES_GROUP, last.unwrap(), 0).await.unwrap();
+    let snapshot_bytes = newest(&groups.store.snapshots(SALES_GROUP)).unwrap().bytes;
+
+    node.stop().await;
+    SizesAfterGrabs { stored_bytes, counted_bytes, estimated_bytes, snapshot_bytes }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_grabs_count_like_long_ones_towards_the_next_snapshot_and_its_reserve() {
+    let long = sizes_after_grabs(protocol::SHORT_PURCHASES - 1).await;
+    let short = sizes_after_grabs(protocol::SHORT_PURCHASES).await;
+
+    assert!(short.snapshot_bytes > 3 * short.stored_bytes, "{short:?}");
+    for sizes in [&long, &short] {
+        assert!(sizes.estimated_bytes >= sizes.snapshot_bytes, "{sizes:?}");
+    }
+
+    // The grabs may be divided into other entries, whose headers count too.
+    let difference = long.counted_bytes.abs_diff(short.counted_bytes);
+    assert!(difference < long.counted_bytes / 20, "{long:?}, {short:?}");
 }
