@@ -22,9 +22,14 @@ pub const HOW_TO_INSTALL: &str = "Valgrind is not installed, so no instructions 
 /// A node's timeline reads the log twice a second.
 const IDLE_TIME: Duration = Duration::from_secs(2);
 
-/// Raft's timers are most of an idle node's work, and a busy node skips some of them. Subtracting
-/// the idle work would then remove too much. A long election timeout makes them rare.
-const RARE_TIMERS: (&str, &str) = ("QIANG_PEER__ELECTION_TIMEOUT_MS", "5000");
+/// The settings of every node in a cluster that is counted.
+pub const SETTINGS: [(&str, &str); 2] = [
+    // Raft's timers are most of an idle node's work, and a busy node skips some of them. Subtracting
+    // the idle work would then remove too much. A long election timeout makes them rare.
+    ("QIANG_PEER__ELECTION_TIMEOUT_MS", "5000"),
+    // A request that times out would be sent, and counted, again.
+    ("QIANG_HTTP__REQUEST_TIMEOUT_MS", "30000"),
+];
 
 /// Whether Valgrind is installed.
 pub fn is_installed() -> bool {
@@ -36,7 +41,7 @@ pub fn is_installed() -> bool {
 pub fn command(program: &Path, directory: &Path) -> Command {
     let mut command = Command::new("valgrind");
     command
-        .envs([RARE_TIMERS])
+        .envs(SETTINGS)
         .args(["--tool=callgrind", "--quiet", "--instr-atstart=no"])
         .arg(option("--callgrind-out-file=", directory, "callgrind"))
         .arg(option("--vgdb-prefix=", directory, "vgdb"))
@@ -78,6 +83,11 @@ impl<'a> InstructionCounter<'a> {
         }
     }
 
+    /// Gives the server time to finish its background work.
+    pub fn wait_until_idle(&self) {
+        sleep(self.idle_time);
+    }
+
     fn send(&self, words: &[&str]) -> Result<(), LoadTestError> {
         let mut command = Command::new("vgdb");
         command
@@ -91,7 +101,7 @@ impl<'a> InstructionCounter<'a> {
     /// Waits, and then writes dump number `number`. Returns the instructions and the time since the
     /// last dump.
     fn dump(&mut self, number: u8) -> Result<(f64, Duration), LoadTestError> {
-        sleep(self.idle_time);
+        self.wait_until_idle();
         let took = self.started_at.elapsed();
         self.send(&["dump"])?;
         self.started_at = Instant::now();

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 use tokio::runtime::Runtime;
 
-use super::node::{redis_of_demo, start_demo, start_in_two_sites, start_one};
+use super::node::{redis_of_demo, start_demo, start_in_two_sites, start_one, start_two};
 use super::peer::PeerProgram;
 use super::postgres::{Postgres, SqlDesign};
 use super::process::{Servers, first_output_line};
@@ -29,6 +29,13 @@ pub enum Contender {
     OneNode,
     /// qiang on one node, in Valgrind's callgrind.
     OneNodeInCallgrind,
+    /// qiang on two voters, so that every entry waits for the follower.
+    TwoNodes {
+        /// The node whose work is counted.
+        measured: Role,
+        /// Whether that node runs in Valgrind's callgrind.
+        is_in_callgrind: bool,
+    },
     /// qiang on three nodes. The leader gets all connections.
     ThreeNodes,
     /// qiang on four nodes.
@@ -55,6 +62,13 @@ pub enum Contender {
     },
     /// A bare HTTP server.
     Bare,
+}
+
+/// One of [`Contender::TwoNodes`]. Its value is its position among the nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    Follower,
 }
 
 /// The environment shared by all measurements.
@@ -94,6 +108,14 @@ impl Contender {
     /// Whether the contender is qiang.
     pub fn is_qiang(self) -> bool {
         !self.is_peer() && self != Contender::Bare
+    }
+
+    /// The position of the node whose instructions and metrics are read.
+    pub(super) fn measured_node(self) -> usize {
+        match self {
+            Contender::TwoNodes { measured, .. } => measured as usize,
+            _ => 0,
+        }
     }
 
     /// Starts the contender's servers. `qiang` is the binary to use if the contender is qiang.
@@ -160,6 +182,12 @@ impl Contender {
                         redis_at(redis)
                     }
                 }
+            }
+
+            Contender::TwoNodes { measured, is_in_callgrind } => {
+                let in_callgrind = is_in_callgrind.then_some(measured as usize);
+                nodes = start_two(&mut servers, env, qiang, in_callgrind, &secrets)?;
+                vec![nodes[0].address().clone()]
             }
 
             Contender::TwoSites => {

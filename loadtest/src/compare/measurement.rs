@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::contender::{BenchEnv, Contender};
+use super::contender::{BenchEnv, Contender, Role};
 use super::cores::Cores;
 use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::RunningContender;
 use super::snapshots::SnapshotWatch;
-use super::{CompareObserver, ComparisonPlan, Effort, disk, postgres, restart, whole_sale};
+use super::{
+    CompareObserver, ComparisonPlan, Effort, callgrind, disk, postgres, restart, snapshot_count,
+    whole_sale,
+};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
@@ -58,6 +61,14 @@ pub(super) fn take(
             Err(error) if env.stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => observer.on_note(&format!("error: {}: {error}", case.name())),
         }
+    }
+
+    if row.method == MeasureMethod::SnapshotInstructions {
+        figures.value =
+            snapshot_count::measure(env, &mut running)? / counted_orders(comparison) as f64;
+    }
+    if row.method.counts_instructions() {
+        keep_profile(comparison, row, case, &running)?;
     }
 
     if comparison.preload.is_some() && row.method.is_timed() {
@@ -139,8 +150,12 @@ fn measure(
             Ok(figures)
         }
         MeasureMethod::Instructions => {
-            measure_instructions(env, comparison, row, case, running, plan)
+            measure_instructions(env, running, plan, counted_orders(comparison))
         }
+        MeasureMethod::SnapshotInstructions => {
+            Ok(Figures::of(&running.sample(env, &by_orders(plan, counted_orders(comparison)))?))
+        }
+        MeasureMethod::LogBytes => measure_log_bytes(env, running, plan, effort.orders),
     }
 }
 
@@ -185,29 +200,63 @@ fn measure_writes(
     Ok(figures)
 }
 
-/// Counts the instructions per response, and keeps the profile if the user has asked for it.
+/// Measures the bytes that each of `orders` orders adds to the log of qiang's measured node.
+fn measure_log_bytes(
+    env: &BenchEnv,
+    running: &RunningContender,
+    plan: LoadPlan,
+    orders: u64,
+) -> Result<Figures, LoadTestError> {
+    let before = running.metric(env, RECORD_BYTES)?;
+    let mut figures = Figures::of(&running.sample(env, &by_orders(plan, orders))?);
+    figures.value = (running.metric(env, RECORD_BYTES)? - before) / orders as f64;
+    Ok(figures)
+}
+
+fn counted_orders(comparison: &ComparisonPlan) -> u64 {
+    comparison.effort.orders.min(COUNTED_ORDERS_MAX)
+}
+
+/// Counts the instructions per purchase, or else per response.
 fn measure_instructions(
     env: &BenchEnv,
+    running: &RunningContender,
+    plan: LoadPlan,
+    orders: u64,
+) -> Result<Figures, LoadTestError> {
+    let (sample, instructions) = running.count_instructions(env, &by_orders(plan, orders))?;
+    let count = match sample.plan.workload.name {
+        WorkloadKind::Purchase => orders,
+        _ => sample.load.record.responses_total,
+    };
+
+    let mut figures = Figures::of(&sample);
+    figures.value = instructions / count as f64;
+    Ok(figures)
+}
+
+/// Keeps callgrind's profile, if the user has asked for it.
+fn keep_profile(
     comparison: &ComparisonPlan,
     row: &ComparisonRow,
     case: &Case,
     running: &RunningContender,
-    plan: LoadPlan,
-) -> Result<Figures, LoadTestError> {
-    let plan = by_orders(plan, comparison.effort.orders.min(COUNTED_ORDERS_MAX));
-    let (sample, instructions, profile) = running.count_instructions(env, &plan)?;
+) -> Result<(), LoadTestError> {
+    let Some(directory) = &comparison.profile_dir else {
+        return Ok(());
+    };
 
-    if let Some(directory) = &comparison.profile_dir {
-        let suffix = if case.is_baseline { "-baseline" } else { "" };
-        let destination = directory.join(format!("{}{suffix}.callgrind", row.name));
-        std::fs::copy(profile, &destination).map_err(|error| {
-            LoadTestError::Server(format!("cannot write {}: {error}", destination.display()))
-        })?;
-    }
+    let role = match case.contender {
+        Contender::TwoNodes { measured: Role::Follower, .. } => "-follower",
+        _ => "",
+    };
+    let binary = if case.is_baseline { "-baseline" } else { "" };
+    let destination = directory.join(format!("{}{role}{binary}.callgrind", row.name));
 
-    let mut figures = Figures::of(&sample);
-    figures.value = instructions / sample.load.record.responses_total as f64;
-    Ok(figures)
+    let profile = callgrind::profile_in(running.servers.dir());
+    std::fs::copy(profile, &destination).map(drop).map_err(|error| {
+        LoadTestError::Server(format!("cannot write {}: {error}", destination.display()))
+    })
 }
 
 /// The number of connections with the highest rate in short trials. Unlike qiang and Redis, a

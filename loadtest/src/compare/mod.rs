@@ -8,6 +8,7 @@ mod bare;
 mod callgrind;
 mod contender;
 mod cores;
+mod count_rows;
 mod cpu_rows;
 mod disk;
 mod figures;
@@ -31,6 +32,7 @@ mod sale_rows;
 mod security;
 mod shop_rows;
 mod sites;
+mod snapshot_count;
 mod snapshots;
 mod tigerbeetle;
 mod tigerbeetle_rows;
@@ -142,8 +144,7 @@ pub fn compare(
     }
     let installed = installed_peers(&plan, observer);
 
-    let counts_instructions =
-        |row: &ComparisonRow| row.cases[0].contender == Contender::OneNodeInCallgrind;
+    let counts_instructions = |row: &ComparisonRow| row.method.counts_instructions();
     if plan.rows.iter().any(counts_instructions) && !callgrind::is_installed() {
         observer.on_note(callgrind::HOW_TO_INSTALL);
         plan.rows.retain(|row| !counts_instructions(row));
@@ -222,7 +223,7 @@ fn compare_row(
                 error => error,
             })?;
 
-            if case.workload == WorkloadKind::Purchase {
+            if case.workload == WorkloadKind::Purchase && row.method.is_timed() {
                 observer.on_note(&print::purchase_round(&figures));
             }
             samples[index].push(figures);
@@ -294,7 +295,9 @@ mod tests {
                     Contender::OneNode | Contender::OneNodeInCallgrind => true,
                     Contender::Postgres(_) => case.workload == Hot && is_plain,
                     Contender::OneNodeViaCommands => is_sale,
-                    Contender::ThreeNodes | Contender::FourNodes { .. } => is_plain,
+                    Contender::TwoNodes { .. }
+                    | Contender::ThreeNodes
+                    | Contender::FourNodes { .. } => is_plain,
                     Contender::TigerBeetle { .. } => {
                         case.workload == Purchase && is_plain && row.method == MeasureMethod::Rate
                     }

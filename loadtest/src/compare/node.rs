@@ -6,6 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::callgrind;
 use super::contender::BenchEnv;
 use super::process::{Servers, first_json_line, free_ports};
 use super::security::ServerSecrets;
@@ -123,26 +124,69 @@ pub fn start_in_two_sites(
     secrets: &ServerSecrets,
 ) -> Result<Vec<AdminClient>, LoadTestError> {
     let slow_sync = build_slow_sync(servers.dir())?;
-    let first_port = free_ports(8);
+    let mut members = Vec::new();
+    for dc in ["a", "a", "b", "b"] {
+        let mut command = Command::new(binary);
+        command.env("LD_PRELOAD", &slow_sync);
+        members.push(Member { command, dc, is_distant: dc == "b" });
+    }
+    start_voters(servers, env, binary, members, secrets)
+}
+
+/// Starts a leader and a follower, which are both voters. The node at the position `in_callgrind`
+/// runs in callgrind.
+pub fn start_two(
+    servers: &mut Servers,
+    env: &BenchEnv,
+    binary: &Path,
+    in_callgrind: Option<usize>,
+    secrets: &ServerSecrets,
+) -> Result<Vec<AdminClient>, LoadTestError> {
+    let mut members = Vec::new();
+    for (position, dc) in ["a", "b"].into_iter().enumerate() {
+        let mut command = Command::new(binary);
+        if in_callgrind == Some(position) {
+            command = callgrind::command(binary, servers.dir());
+        }
+        command.envs(callgrind::SETTINGS);
+        members.push(Member { command, dc, is_distant: false });
+    }
+    start_voters(servers, env, binary, members, secrets)
+}
+
+/// A node that is about to start.
+struct Member {
+    /// A command that runs qiang, without arguments.
+    command: Command,
+    dc: &'static str,
+    /// Whether the other nodes reach it through a long link.
+    is_distant: bool,
+}
+
+/// Starts a cluster, and waits until all members are voters and the first one leads.
+fn start_voters(
+    servers: &mut Servers,
+    env: &BenchEnv,
+    binary: &Path,
+    members: Vec<Member>,
+    secrets: &ServerSecrets,
+) -> Result<Vec<AdminClient>, LoadTestError> {
+    let ids: Vec<u16> = (1..).take(members.len()).collect();
+    let first_port = free_ports(2 * ids.len() as u16);
     let address = |offset: u16| SocketAddr::from(([127, 0, 0, 1], first_port + offset));
 
     let mut nodes: Vec<AdminClient> = Vec::new();
-    for (id, dc) in (1..).zip(["a", "a", "b", "b"]) {
+    for (&id, Member { mut command, dc, is_distant }) in ids.iter().zip(members) {
         let http = address(2 * id - 2);
         let peer = address(2 * id - 1);
-        let advertised = match dc {
-            "a" => peer.to_string(),
-            _ => servers.long_link_to(peer)?.to_string(),
-        };
+        let advertised = if is_distant { servers.long_link_to(peer)? } else { peer }.to_string();
 
-        let mut command = Command::new(binary);
         command
             .args(["serve", "--dc", dc, "--node-id", &id.to_string()])
             .args(["--listen", &http.to_string()])
             .args(["--peer-listen", &peer.to_string(), "--data-dir"])
             .arg(servers.dir().join(format!("node-{id}")))
-            .env("QIANG_PEER__ADVERTISE", &advertised)
-            .env("LD_PRELOAD", &slow_sync);
+            .env("QIANG_PEER__ADVERTISE", &advertised);
         protect(&mut command, binary, secrets);
         if let Some(tls) = &secrets.tls {
             command.env("QIANG_PEER__TLS_CERTIFICATE", &tls.certificate);
@@ -164,10 +208,10 @@ pub fn start_in_two_sites(
         nodes.push(node);
     }
 
-    servers.wait("the cluster of four voters", || {
+    servers.wait("the cluster of voters", || {
         let cluster = env.runtime.block_on(nodes[0].get_json("/v1/cluster")).ok()?;
         let sales = &cluster["shards"][0];
-        let has_voters = sales["voters"] == json!([1, 2, 3, 4]) && sales["changing"] == false;
+        let has_voters = sales["voters"] == json!(ids) && sales["changing"] == false;
         (has_voters && sales["leader"] == 1).then_some(())
     })?;
 

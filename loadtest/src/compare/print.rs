@@ -108,6 +108,9 @@ impl ComparedRow {
             title: row.title,
             unit: match row.cases[0].workload {
                 WorkloadKind::Purchase if row.method.is_rate() => "purchases/s",
+                WorkloadKind::Purchase if row.method.counts_instructions() => {
+                    "instructions/purchase"
+                }
                 _ => row.method.unit(),
             },
             fastest_peer: find(0).zip(fastest).map(|(first, peer)| FastestPeer {

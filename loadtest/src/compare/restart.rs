@@ -93,9 +93,7 @@ fn restart(
     settings: &[(&str, &str)],
 ) -> Result<Instant, LoadTestError> {
     let pid = running.pids[0];
-    let mut command = command_of(pid).map_err(|error| {
-        LoadTestError::Server(format!("cannot read a server's command line: {error}"))
-    })?;
+    let mut command = command_of(pid)?;
     command.envs(settings.iter().copied());
 
     kill(pid)?;
@@ -115,7 +113,13 @@ fn cpu_seconds(pid: u32) -> f64 {
 }
 
 /// The command that has started a process. The nodes of a demo are not children of this one.
-fn command_of(pid: u32) -> io::Result<Command> {
+pub(super) fn command_of(pid: u32) -> Result<Command, LoadTestError> {
+    read_command(pid).map_err(|error| {
+        LoadTestError::Server(format!("cannot read a server's command line: {error}"))
+    })
+}
+
+fn read_command(pid: u32) -> io::Result<Command> {
     let command_line = fs::read(format!("/proc/{pid}/cmdline"))?;
     let mut arguments = words(&command_line).map(OsStr::from_bytes);
     let mut command = Command::new(arguments.next().unwrap_or_default());

@@ -35,8 +35,12 @@ pub enum MeasureMethod {
     Written,
     /// Milliseconds from the start of a sale until its last unit is granted.
     SellOut,
-    /// The server's instructions per request.
+    /// The server's instructions per request, or per purchase.
     Instructions,
+    /// The instructions of a snapshot, per purchase in the log that it replays.
+    SnapshotInstructions,
+    /// The bytes of a node's log entries per purchase.
+    LogBytes,
 }
 
 impl MeasureMethod {
@@ -48,6 +52,11 @@ impl MeasureMethod {
     /// Whether the result is a rate. For every other result, less is better.
     pub(super) fn is_rate(self) -> bool {
         matches!(self, Self::Rate | Self::SustainedRate | Self::WholeSale)
+    }
+
+    /// Whether the method needs Valgrind.
+    pub(super) fn counts_instructions(self) -> bool {
+        matches!(self, Self::Instructions | Self::SnapshotInstructions)
     }
 
     /// The unit of the figure.
@@ -62,6 +71,8 @@ impl MeasureMethod {
             MeasureMethod::Written => "bytes/grab",
             MeasureMethod::SellOut => "ms to sell out",
             MeasureMethod::Instructions => "instructions/request",
+            MeasureMethod::SnapshotInstructions => "instructions/purchase",
+            MeasureMethod::LogBytes => "log bytes/purchase",
         }
     }
 }
@@ -181,6 +192,7 @@ impl ComparisonRow {
 pub fn rows() -> Vec<ComparisonRow> {
     let mut rows = super::sale_rows::rows();
     rows.extend(super::shop_rows::rows());
+    rows.extend(super::count_rows::rows());
     rows.extend(super::grab_rows::rows());
     rows.extend(super::rush_rows::rows());
     rows.extend(super::cpu_rows::rows());

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use rustix::process::Signal;
 
-use super::callgrind::{self, InstructionCounter};
+use super::callgrind::InstructionCounter;
 use super::contender::{BenchEnv, Contender};
 use super::disk::{self, DiskLatency};
 use super::postgres::Postgres;
@@ -123,8 +123,7 @@ impl RunningContender {
         self.observed_sample(env, plan, &mut RunProgress::hidden(plan.limit))
     }
 
-    /// Like [`Self::sample`], for a node in callgrind. Also returns its instructions, and the file
-    /// with its profile.
+    /// Like [`Self::sample`], for a node in callgrind. Also returns its instructions.
     ///
     /// # Errors
     /// As [`Self::sample`], or callgrind failed.
@@ -132,11 +131,12 @@ impl RunningContender {
         &self,
         env: &BenchEnv,
         plan: &LoadPlan,
-    ) -> Result<(Sample, f64, PathBuf), LoadTestError> {
+    ) -> Result<(Sample, f64), LoadTestError> {
         let directory = self.servers.dir();
-        let mut counter = InstructionCounter::new(self.pids[0], directory);
+        let mut counter =
+            InstructionCounter::new(self.pids[self.contender.measured_node()], directory);
         let sample = self.observed_sample(env, plan, &mut counter)?;
-        Ok((sample, counter.result?, callgrind::profile_in(directory)))
+        Ok((sample, counter.result?))
     }
 
     /// The plan with this contender's targets.
@@ -276,12 +276,12 @@ impl RunningContender {
         Ok((result.load, result.client_cpu_seconds, result.server))
     }
 
-    /// Reads a metric from qiang's first node.
+    /// Reads a metric from qiang's measured node.
     ///
     /// # Errors
     /// The request failed, or the node has no such metric.
     pub fn metric(&self, env: &BenchEnv, name: &str) -> Result<f64, LoadTestError> {
-        let node = &self.nodes[0];
+        let node = &self.nodes[self.contender.measured_node()];
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
 

@@ -1,4 +1,4 @@
-//! The rows for the opening of a sale, for a SQL database, and for instruction counts.
+//! The rows for the opening of a sale, and for a SQL database.
 
 use super::contender::Contender;
 use super::postgres::SqlDesign;
@@ -12,24 +12,6 @@ pub fn rows() -> Vec<ComparisonRow> {
         opening(),
         sql("sql-hot", "Synced grabs of one promotion, one per request, against PostgreSQL", 1),
         sql("sql-hot-x16", "Synced grabs of one promotion, 16 pipelined, against PostgreSQL", 16),
-        instructions(
-            "instructions-checkout",
-            "Instructions per request of a checkout with TLS and a token",
-            WorkloadKind::Checkout,
-            Protection::TlsAndToken,
-        ),
-        instructions(
-            "instructions-grab",
-            "Instructions per plain grab",
-            WorkloadKind::Spread,
-            Protection::None,
-        ),
-        instructions(
-            "instructions-rush",
-            "Instructions per request of a rush",
-            WorkloadKind::Rush,
-            Protection::None,
-        ),
     ]
 }
 
@@ -60,26 +42,6 @@ fn sql(name: &'static str, title: &'static str, pipeline: usize) -> ComparisonRo
             hot("PostgreSQL, SKIP LOCKED", Contender::Postgres(SqlDesign::SkipLocked)),
             hot("PostgreSQL, UPDATE", Contender::Postgres(SqlDesign::Update)),
         ],
-        goals: Vec::new(),
-    }
-}
-
-fn instructions(
-    name: &'static str,
-    title: &'static str,
-    workload: WorkloadKind,
-    protection: Protection,
-) -> ComparisonRow {
-    ComparisonRow {
-        name,
-        title,
-        method: MeasureMethod::Instructions,
-        cases: vec![Case {
-            // The client libraries do not pipeline.
-            pipeline: if workload.imitates_libraries() { 1 } else { 16 },
-            protection,
-            ..case("qiang, HTTP", Contender::OneNodeInCallgrind, workload, 64)
-        }],
         goals: Vec::new(),
     }
 }

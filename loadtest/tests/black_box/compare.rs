@@ -69,6 +69,15 @@ fn one_node_is_measured_and_audited() {
 }
 
 #[test]
+fn a_batched_purchase_adds_at_most_100_bytes_to_the_log_of_each_node() {
+    let (row, _) = compare("log-purchase", &["--count", "3200"]);
+    assert_eq!(labels(&row), ["qiang, leader", "qiang, follower"]);
+    for case in row["cases"].as_array().expect("cases") {
+        assert!(case["figure"]["median"].as_f64() <= Some(100.0), "{case}");
+    }
+}
+
+#[test]
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn a_whole_sale_waits_for_the_snapshots_that_are_due_at_its_end() {
     // A few entries make a snapshot due. A node checks that only every 2 s, so this short load
