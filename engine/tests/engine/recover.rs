@@ -97,13 +97,9 @@ fn book(sale: &mut SaleScript, id: &str, lines: &Lines) {
     };
     assert_eq!(bookable.is_known, before.is_some());
 
-    // A waiting order needs a unit of its own item for a moment, even if only others were paid.
     let fits = bookable.stock.iter().all(|it| it.taken <= it.remaining.cast_signed());
-    let left_its_list = before.as_ref().is_some_and(|order| {
-        order.state.is_waiting() && !lines.contains_key(order.first_promotion().as_str())
-    });
     let Some(order) = after.clone().filter(|order| order.confirmed_at().is_some()) else {
-        assert!(!fits || left_its_list, "{bookable:?}");
+        assert!(!fits, "{bookable:?}");
         return assert_eq!(after, before);
     };
     assert!(fits, "{bookable:?}");
@@ -113,7 +109,12 @@ fn book(sale: &mut SaleScript, id: &str, lines: &Lines) {
         held.map(|item| (item.promotion_id.as_str(), item.quantity)).collect();
     assert_eq!(units, lines.iter().map(|(id, (units, _))| (*id, *units)).collect());
     if let Some(buyer) = before.and_then(|order| order.buyer) {
-        assert_eq!(order.buyer.unwrap().pin, buyer.pin);
+        // Nothing of the payer is stored under another owner, where no erasure would find it.
+        let owner = order.buyer.as_ref().unwrap();
+        assert_eq!(owner.pin, buyer.pin);
+        if owner.pin.as_str() != "buyer" {
+            assert!(owner.ip == buyer.ip || owner.ip.is_unspecified(), "{owner:?}");
+        }
     }
 
     for ((id, before), after) in PROMOTIONS.iter().zip(figures_before).zip(figures(sale)) {

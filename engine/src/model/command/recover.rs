@@ -19,7 +19,7 @@ pub enum Recover {
     /// response is confirmed, which takes at most [`Recover::BOOKING_STEPS_MAX`] steps.
     Book(PaidOrder),
     /// Expires an order now, if it is held and the cluster waits for its take-over. Unlike a
-    /// cancel, it allows a late payment.
+    /// cancel, it lets a reusable order be paid late.
     Expire(OrderId),
 }
 

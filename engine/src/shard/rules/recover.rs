@@ -7,6 +7,7 @@
 //! Invariants: a booking takes only units that remain, also in pools. It never changes a promotion
 //! or a paid order, and never revives a refunded order.
 
+use std::net::Ipv4Addr;
 use std::num::NonZeroU64;
 
 use super::checks::{check_capacity, check_room, check_totals, known_promotion, reject};
@@ -231,7 +232,7 @@ impl ShardSet<'_> {
     }
 
     /// The first step for a waiting order: it is served, after it has shrunk to the paid units. If
-    /// only other items were paid, it is served one unit, which the second step releases.
+    /// only other items were paid, it leaves its list, and the next step holds those items.
     fn serve_paid(
         &self,
         first: SubOrderRef,
@@ -241,7 +242,13 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let wanted = &order.items[0];
         let id = &wanted.promotion_id;
-        let units = units_in(&paid.payment.items, id).clamp(1, wanted.quantity);
+        let units = units_in(&paid.payment.items, id).min(wanted.quantity);
+        if units == 0 {
+            let left = Closing::Returned(ReturnReason::User);
+            let records = self.close_sub_orders(&self.sub_orders_of(first), left, context.now);
+            return Ok(Decision::Records(records));
+        }
+
         for line in order.lines() {
             self.check_remaining(&line.promotion_id, units.into())?;
         }
@@ -297,10 +304,12 @@ impl ShardSet<'_> {
         self.replace_and_pay(first, order, paid_at, context)
     }
 
-    /// The order with those of the paid keys that its promotions limit. An erased order gets none.
+    /// The order with those of the paid keys that its promotions limit. An erased order gets none,
+    /// and neither does one of another owner: an erasure of the payer would not find the keys.
     fn with_paid_keys(&self, order: &Order, paid: &PaidOrder) -> Order {
         let mut keys = Vec::new();
-        let owner = order.buyer.as_ref().filter(|buyer| buyer.ip != ERASED_IP);
+        let is_payer = |buyer: &&Buyer| buyer.ip != ERASED_IP && buyer.pin == paid.buyer.pin;
+        let owner = order.buyer.as_ref().filter(is_payer);
         let lines = order.lines().iter().filter(|line| line.quantity > 0);
         let promotions = lines
             .filter_map(|line| self.shard_of(&line.promotion_id).promotion(&line.promotion_id));
@@ -394,7 +403,8 @@ fn revision_of(order: Option<&Order>) -> NonZeroU64 {
 fn buyer_of(before: Option<&Order>, stated: &Buyer) -> Buyer {
     match before.and_then(|order| Some((order.buyer.as_ref()?, order.granted_pin.is_some()))) {
         Some((owner, true)) if owner.ip != ERASED_IP => {
-            Buyer { pin: owner.pin.clone(), ..stated.clone() }
+            let ip = if stated.pin == owner.pin { stated.ip } else { Ipv4Addr::UNSPECIFIED.into() };
+            Buyer { ip, ..owner.clone() }
         }
         Some((owner, _)) => owner.clone(),
         None => stated.clone(),
