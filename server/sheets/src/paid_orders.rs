@@ -18,6 +18,7 @@ use crate::cell::time::{DateOrder, DateOrders, Written};
 use crate::cell::{self, CellError, Parsed, normalized, number, shortened, trimmed};
 use crate::file::{self, Cells, FileBounds, Grid, Guess, Oddity, Opened, cell_name};
 use crate::headings::{Fit, Score};
+use crate::{SheetError, choose_sheet};
 
 /// The columns that every file has.
 const REQUIRED: [&str; 8] =
@@ -56,7 +57,7 @@ pub struct PaidOrder {
     pub paid_at: Option<Time>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 pub struct PaidLine {
     pub promotion_id: PromotionId,
     pub quantity: u64,
@@ -64,7 +65,7 @@ pub struct PaidLine {
     pub total: Option<PaidTotal>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 pub struct PaidTotal {
     pub total_cents: u64,
     pub currency: String,
@@ -79,17 +80,34 @@ pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<Vec<PaidOrder>, Strin
         return Err("it is JSON, and not a table".to_owned());
     };
 
-    let grid = choose_sheet(&grids, options.sheet.as_deref())?;
+    let sheet =
+        choose_sheet(&grids, &score, options.sheet.as_ref()).map_err(|error| match error {
+            SheetError::SeveralSheets(names) => {
+                let names = names.join(", ");
+                format!("several of its sheets have orders ({names}): choose one with --sheet")
+            }
+            error => error.to_string(),
+        })?;
+    let grid = &grids[sheet];
     let table = Table::of(grid, options, guess)?;
 
     let mut orders: Vec<PaidOrder> = Vec::new();
     let mut positions = HashMap::new();
+    let mut rows_of_lines = HashMap::new();
     for (row, cells) in grid.rows.range(table.heading_row + 1..) {
         let Some(order) = table.read_row(*row, cells)? else {
             continue;
         };
 
         let position = *positions.entry(order.order_id.clone()).or_insert(orders.len());
+
+        // Overlapping exports and joins repeat rows, and their sum would book the units twice.
+        if let Some(first) = rows_of_lines.insert((position, order.items[0].clone()), row) {
+            return Err(format!(
+                "row {row} repeats row {first}: delete it, or add its units and total to that row"
+            ));
+        }
+
         match orders.get_mut(position) {
             Some(earlier) => earlier.merge(order).map_err(|why| format!("row {row} {why}"))?,
             None => orders.push(order),
@@ -116,27 +134,6 @@ fn heading_row(grid: &Grid) -> Option<(u32, usize)> {
 fn score(grid: &Grid) -> Score {
     let known = heading_row(grid).map_or(0, |(_, known)| known);
     (if known == REQUIRED.len() { Fit::Complete } else { Fit::Incomplete }, known, 0)
-}
-
-/// The sheet that the user has named, or else the only one that has the headings.
-fn choose_sheet<'a>(grids: &'a [Grid], name: Option<&str>) -> Result<&'a Grid, String> {
-    let names = |grids: &[&Grid]| {
-        grids.iter().filter_map(|grid| grid.name.as_deref()).collect::<Vec<_>>().join(", ")
-    };
-    let all: Vec<&Grid> = grids.iter().collect();
-    if let Some(name) = name {
-        let named = grids.iter().find(|grid| grid.name.as_deref().is_none_or(|own| own == name));
-        return named.ok_or_else(|| format!("it has no sheet {name:?}, only {}", names(&all)));
-    }
-
-    let complete: Vec<&Grid> = grids.iter().filter(|grid| score(grid).0 == Fit::Complete).collect();
-    if complete.len() > 1 {
-        let names = names(&complete);
-        return Err(format!(
-            "several of its sheets have orders ({names}): choose one with --sheet"
-        ));
-    }
-    all.into_iter().max_by_key(|grid| score(grid)).ok_or_else(|| "it is empty".to_owned())
 }
 
 /// The columns of a sheet.

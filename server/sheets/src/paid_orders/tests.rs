@@ -69,6 +69,7 @@ fn a_doubtful_cell_refuses_the_file_and_is_named() {
         ("o-1,ann,::1,web,A,1,99,900,CNY,x", "more cells than"),
         ("o-1,ann,::1,web,A,1", "may be cut off"),
         ("o-1,ann,::1,web,A,1,,,\no-1,bob,::1,web,B,1,,,", "row 3 has another pin"),
+        ("o-1,ann,::1,web,A,1,5,CNY,\no-1,ann,::1,web,A,1,5,CNY,", "row 3 repeats row 2"),
         ("o-1,ann,::1,web,A,1,5,CNY,\no-1,ann,::1,web,A,1,5,EUR,", "row 3 has another currency"),
     ] {
         let error = read(format!("{HEADINGS},paid_at\n{rows}").as_bytes(), &options()).unwrap_err();
