@@ -3,7 +3,7 @@
 //! Invariant: in that sequence, every order finds its units. A hold expires only for an order that
 //! is then booked.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use qiang_api::reply::order_view::OrderJson;
 use qiang_api::reply::time::Time;
@@ -34,6 +34,8 @@ pub(super) struct Plan<'a> {
     /// The orders to book, in their sequence.
     pub(super) orders: Vec<&'a PaidOrder>,
     pub(super) expiring: Vec<Hold>,
+    /// The units of each promotion that the booked orders hold, but did not pay for.
+    pub(super) released: BTreeMap<PromotionId, u64>,
     /// The orders that find no units, each with a promotion that lacks them.
     pub(super) sold_out: Vec<(&'a PaidOrder, PromotionId)>,
 }
@@ -98,7 +100,11 @@ impl<'a> Plan<'a> {
         let mut plan = Plan::default();
         // Holds give way only after every order that fits without them, because those orders may
         // release the missing units.
-        bookings.retain(|booking| !planner.book_if_it_fits(booking, &mut plan));
+        let mut unbooked = usize::MAX;
+        while bookings.len() < unbooked {
+            unbooked = bookings.len();
+            bookings.retain(|booking| !planner.book_if_it_fits(booking, &mut plan));
+        }
         for booking in &bookings {
             planner.book_or_refuse(booking, &mut plan);
         }
@@ -145,6 +151,10 @@ impl Planner {
                 plan.expiring.extend(self.expire(position));
             }
             self.stock(id).remaining -= change.taken;
+            if change.taken < 0 {
+                let released = plan.released.entry(change.promotion_id.clone()).or_default();
+                *released += change.taken.unsigned_abs();
+            }
         }
         plan.orders.push(booking.order);
     }
@@ -163,8 +173,6 @@ impl Planner {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use qiang_engine::UnixMs;
 
     use super::*;
@@ -227,6 +235,18 @@ mod tests {
 
         let plan = Plan::of(bookings, vec![hold("h", 1, "A", 5)]);
         assert_eq!(summary(&plan), ["swapped grown lost", "", ""]);
+        assert_eq!(plan.released, [("A".parse().unwrap(), 2)].into());
+    }
+
+    #[test]
+    fn no_hold_expires_for_units_that_a_chain_of_known_orders_releases() {
+        let [x, y, z] = ["x", "y", "z"].map(order);
+        let bookings = vec![
+            booking(&x, true, &[("A", 1, 0)]),
+            booking(&y, true, &[("B", 1, 0), ("A", -1, 0)]),
+            booking(&z, true, &[("C", 1, 1), ("B", -1, 0)]),
+        ];
+        assert_eq!(summary(&Plan::of(bookings, vec![hold("h", 1, "A", 1)])), ["z y x", "", ""]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use qiang_engine::PromotionId;
 use qiang_programs::program::terminal::printable;
 
 use super::compare::{Difference, Finding};
@@ -20,6 +21,16 @@ struct Sum {
 
 pub(super) fn text(plan: &Plan<'_>, differences: &[Difference]) -> String {
     let mut parts = vec![totals(plan)];
+    if !plan.released.is_empty() {
+        let row =
+            |(id, units): (&PromotionId, &u64)| vec![printable(id.as_str()), units.to_string()];
+        let rows: Vec<_> = plan.released.iter().map(row).collect();
+        let units = table(&["PROMOTION", ">UNITS"], &rows);
+        parts.push(format!(
+            "These units go back on sale, because the orders hold more than the file states:\n{units}"
+        ));
+    }
+
     if !plan.expiring.is_empty() {
         let rows: Vec<_> = plan.expiring.iter().map(hold_row).collect();
         let holds = table(&["ORDER", "ITEMS", "PAY BY"], &rows);
