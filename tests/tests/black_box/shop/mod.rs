@@ -1,4 +1,4 @@
-//! The code that shops copy: the example shops, the code in the guides and the recovery script.
+//! The code that shops copy: the example shops and the code in the guides.
 
 mod example;
 mod guides;
