@@ -153,14 +153,14 @@ pub struct Obstacle<'a> {
 /// Invariant: the order of the fields is part of the peer protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    closed: Option<CloseReason>,
-    is_stopped: bool,
-    starts_at: Option<UnixMs>,
-    ends_at: Option<UnixMs>,
-    has_channel: bool,
-    pending_draw_at: Option<UnixMs>,
-    remaining: u64,
-    free_units: u64,
+    pub closed: Option<CloseReason>,
+    pub is_stopped: bool,
+    pub starts_at: Option<UnixMs>,
+    pub ends_at: Option<UnixMs>,
+    pub has_channel: bool,
+    pub pending_draw_at: Option<UnixMs>,
+    pub remaining: u64,
+    pub free_units: u64,
 }
 
 impl Source {

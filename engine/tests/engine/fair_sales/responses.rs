@@ -44,7 +44,12 @@ fn comparable(mut outcome: Outcome) -> Outcome {
         }
         Ok(Answer::Settled(settled)) => without_layout(&mut settled.order),
         // `availability` compares the kept units with the decisions on grabs.
-        Ok(Answer::Promotion { view, .. }) => view.kept.0 = None,
+        Ok(Answer::Promotion { view, .. }) => {
+            view.kept.0 = None;
+            for pool in view.pools.0.iter_mut().flatten().flatten() {
+                pool.free_units = pool.remaining;
+            }
+        }
         // The model has no log.
         Ok(Answer::Erased(ErasureStep::Complete { through })) => *through = 0,
         Ok(Answer::FoundOrders { orders, state, .. }) => {
