@@ -21,7 +21,7 @@ use qiang_storage::{Identity, OpenError, Options, SnapshotWriter, Store};
 use super::format::{BackupError, Cut, Header, Reader};
 use super::segment::Segment;
 use super::source_history::history_of;
-use super::staging::{StagingDir, check_empty};
+use super::staging::{StagingDir, UNFINISHED, check_empty};
 use super::{Contents, READ_BYTES, archived_log, inspect};
 use crate::base::cluster::desired_state::Cluster;
 use crate::base::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
@@ -83,7 +83,9 @@ pub enum RestoreError {
     )]
     Witness,
     #[error(
-        "{} is not empty, it contains {found}: restore into an absent or empty directory (a `restoring` subdirectory is left over from a killed restore: delete it)", .dir.display()
+        "{} is not empty, it contains {found}: restore into an absent or empty directory{}",
+        .dir.display(),
+        if .found == UNFINISHED { ", or delete that subdirectory, which a killed restore has left" } else { "" }
     )]
     NotEmpty {
         dir: PathBuf,

@@ -18,7 +18,7 @@ use qiang_storage::{FoundingFile, OpenError, chown_to_directory_owner, holds_no_
 use super::restore::RestoreError;
 
 /// The subdirectory in which the data is built.
-const UNFINISHED: &str = "restoring";
+pub(super) const UNFINISHED: &str = "restoring";
 
 /// The file that is moved last. A node accepts a directory only if this file is in it.
 const IDENTITY: &str = "identity.json";

@@ -37,8 +37,8 @@ pub(crate) struct RecoverArgs {
     #[arg(long = "lost-node", value_name = "ID")]
     pub(super) lost_nodes: Vec<u64>,
     /// Recover even if acknowledged grabs are lost: those held by a lost majority, or by a later
-    /// incarnation (epoch) of the cluster that is also lost. Sales then wait for `qiang raft
-    /// take-over`
+    /// incarnation (epoch) of the cluster that is also lost. Sales then wait for
+    /// `qiang raft take-over`
     #[arg(long)]
     pub(super) force: bool,
 }

@@ -145,12 +145,12 @@ fn unfinished(sale: &PromotionJson<'_>, ended: &BTreeSet<&str>) -> Option<String
     let waiting = sale.waiting.unwrap_or(0);
     let has_pending_draw = sale.terms.draw.as_ref().is_some_and(|draw| draw.seed.is_none());
     let has_run_out = sale.state == "ended" && sale.called_off_at.is_none();
-    let loss = if has_pending_draw && (waiting > 0 || has_run_out) {
-        format!("cancels its draw (entrants: {waiting})")
-    } else if waiting > 0 {
-        format!("dismisses its waiting list (orders: {waiting})")
-    } else {
-        return None;
+    let loss = match (has_pending_draw, waiting) {
+        (true, 1..) => format!("cancels its draw (entrants: {waiting})"),
+        (false, 1..) => format!("dismisses its waiting list (orders: {waiting})"),
+        // A view does not say whether this sale was closed before the wait.
+        (true, 0) if has_run_out => "holds no draw for it (entrants: 0)".to_owned(),
+        (_, 0) => return None,
     };
 
     let id = printable(&sale.promotion_id);

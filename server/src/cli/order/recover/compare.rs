@@ -116,8 +116,13 @@ impl Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.order_id)?;
-        match &self.finding {
+        write!(f, "{}: {}", self.order_id, self.finding)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
             Finding::OnlyInQiang => f.write_str("paid only in qiang"),
             Finding::OnlyInShop => f.write_str("paid only in the shop"),
             Finding::OtherLines => f.write_str("paid with other lines"),

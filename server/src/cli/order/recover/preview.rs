@@ -39,13 +39,28 @@ pub(super) fn text(plan: &Plan<'_>, differences: &[Difference]) -> String {
         ));
     }
 
-    let only_in_qiang = differences.iter().filter(|it| it.finding == Finding::OnlyInQiang).count();
-    parts.push(format!(
-        "Orders paid only in qiang, which keep their units: {only_in_qiang}\n\
-         Other orders that cannot be booked: {}",
-        differences.len() - only_in_qiang
-    ));
+    parts.push(unbooked(differences));
     parts.join("\n\n")
+}
+
+/// How many orders the booking leaves as they are, and why.
+fn unbooked(differences: &[Difference]) -> String {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let others = differences.iter().filter(|it| it.finding != Finding::OnlyInQiang);
+    for difference in others {
+        *counts.entry(printable(&difference.finding.to_string())).or_default() += 1;
+    }
+
+    let others: usize = counts.values().sum();
+    let mut lines = vec![
+        format!(
+            "Orders paid only in qiang, which keep their units: {}",
+            differences.len() - others
+        ),
+        format!("Other orders that cannot be booked: {others}"),
+    ];
+    lines.extend(counts.iter().map(|(finding, count)| format!("  {finding}: {count}")));
+    lines.join("\n")
 }
 
 pub(super) fn question(plan: &Plan<'_>) -> String {
