@@ -5,13 +5,11 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
-
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
 use crate::model::command::{Basis, Code, Grab, Rejection};
 use crate::model::promotion::{
-    Channel, CloseReason, Promotion, PromotionState, PromotionView, Terms,
+    Channel, CloseReason, Promotion, PromotionState, PromotionView, Source, Terms,
 };
 use crate::protocol;
 
@@ -145,22 +143,6 @@ pub struct Obstacle<'a> {
     pub cause: Cause,
     /// `None` unless the cause lies in a pool.
     pub pool: Option<&'a PromotionId>,
-}
-
-/// What a grab on one channel finds at its promotion, or at one of its pools. It does not depend on
-/// the time.
-///
-/// Invariant: the order of the fields is part of the peer protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
-    pub closed: Option<CloseReason>,
-    pub is_stopped: bool,
-    pub starts_at: Option<UnixMs>,
-    pub ends_at: Option<UnixMs>,
-    pub has_channel: bool,
-    pub pending_draw_at: Option<UnixMs>,
-    pub remaining: u64,
-    pub free_units: u64,
 }
 
 impl Source {

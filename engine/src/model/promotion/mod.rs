@@ -17,7 +17,6 @@ use crate::limits::{
     IPV6_PREFIX_DEFAULT, PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX,
     TERMS_OVERHEAD_BYTES, WINDOW_MS_DEFAULT,
 };
-use crate::model::availability::Source;
 use crate::model::money::Revenue;
 use crate::model::waiting_list::{Draw, Kept, WaitingList};
 use crate::protocol;
@@ -426,6 +425,22 @@ pub struct PromotionView {
     pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
     /// Its pools in order, if it has any. A purged pool is `None`.
     pub pools: Since<{ protocol::POOL_DETAILS }, Vec<Option<Source>>>,
+}
+
+/// What a grab on one channel finds at its promotion, or at one of its pools. It does not depend on
+/// the time.
+///
+/// Invariant: the order of the fields is part of the peer protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    pub closed: Option<CloseReason>,
+    pub is_stopped: bool,
+    pub starts_at: Option<UnixMs>,
+    pub ends_at: Option<UnixMs>,
+    pub has_channel: bool,
+    pub pending_draw_at: Option<UnixMs>,
+    pub remaining: u64,
+    pub free_units: u64,
 }
 
 impl PromotionView {
