@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName,
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::any_name::AnyNameVerifier;
@@ -69,6 +69,14 @@ pub enum TlsError {
     },
 }
 
+impl TlsError {
+    /// TLS has refused to present the certificate in `path`.
+    pub fn of_own_certificate(path: &Path, error: &rustls::Error) -> Self {
+        let why = explain_refused_certificate(error, CA_SETTING);
+        Self::Certificate { path: path.to_owned(), why: why.unwrap_or_else(|| error.to_string()) }
+    }
+}
+
 /// A node's TLS configuration. Clones share it.
 #[derive(Clone)]
 pub struct Tls {
@@ -97,20 +105,17 @@ impl Tls {
         let key = private_key(&files.key)?;
         let roots = Arc::new(authorities(&files.authority)?);
         let provider = crypto_provider();
-        let to_error = |error: &dyn std::fmt::Display| TlsError::Certificate {
-            path: files.certificate.clone(),
-            why: error.to_string(),
-        };
+        let to_error = |error| TlsError::of_own_certificate(&files.certificate, &error);
 
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(|error| unusable(&files.authority, &error))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| to_error(&error))?
+            .map_err(to_error)?
             .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), key.clone_key())
-            .map_err(|error| to_error(&error))?;
+            .map_err(to_error)?;
 
         let mut unnamed_client = client.clone();
         // A session without a name check must not be resumed by a connection that needs one.
@@ -121,10 +126,10 @@ impl Tls {
 
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| to_error(&error))?
+            .map_err(to_error)?
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key)
-            .map_err(|error| to_error(&error))?;
+            .map_err(to_error)?;
 
         let loaded = LoadedFiles {
             own_authorities: issuers_of(&chain, certificates(&files.authority)?),
@@ -229,7 +234,7 @@ fn explain_certificate(error: io::Error) -> io::Error {
 
 /// Adds the likely mistake to the error of a handshake that this node has begun.
 fn explain_handshake(error: io::Error) -> io::Error {
-    if !matches!(tls_error_in(&error), Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
+    if !matches!(tls_error_in(&error), Some(rustls::Error::InvalidMessage(_))) {
         return explain_certificate(error);
     }
 
@@ -280,9 +285,16 @@ pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// Reads the private key of a PEM file.
+/// Reads the private key of a PEM file. Fails if TLS cannot sign with it.
 pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| unusable(path, &error))
+    let key = PrivateKeyDer::from_pem_file(path).map_err(|error| unusable(path, &error))?;
+
+    if crypto_provider().key_provider.load_private_key(key.clone_key()).is_err() {
+        let why = "the key is damaged, or its type or size is not supported; issue the certificate \
+                   again with an RSA key of 2048 to 4096 bits, or with a key on the curve P-256";
+        return Err(unusable(path, &why));
+    }
+    Ok(key)
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> TlsError {

@@ -31,8 +31,7 @@ pub(crate) fn acceptor(
     path: &Path,
     key: &Path,
 ) -> Result<TlsAcceptor, TlsError> {
-    let certificate_error =
-        |error| TlsError::Certificate { path: path.to_owned(), why: format!("{error}") };
+    let certificate_error = |error| TlsError::of_own_certificate(path, &error);
     let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(certificate_error)?

@@ -135,8 +135,15 @@ fn the_first_expiry_in_the_chain_is_reported() {
 fn an_unusable_certificate_stops_the_start_and_is_named() {
     let authority = TestCa::new();
     let key = authority.file("node.key");
+    let (old, damaged) = (authority.file("old.pem"), authority.file("damaged.key"));
+    std::fs::write(&old, include_str!("version-1.crt")).expect("written");
+    let pem = std::fs::read_to_string(&key).expect("a key");
+    std::fs::write(&damaged, pem.replacen("-\nM", "-\nA", 1)).expect("written");
+
     let cases = [
         ("QIANG_PEER__TLS_KEY", "", "peer.tls_key"),
+        ("QIANG_PEER__TLS_KEY", &*damaged, "RSA key of 2048"),
+        ("QIANG_PEER__TLS_CERTIFICATE", &*old, "again with a subjectAltName"),
         ("QIANG_PEER__TLS_CERTIFICATE", "/no/such/file", "/no/such/file"),
         // A key file is not a certificate.
         ("QIANG_PEER__TLS_AUTHORITY", &*key, "node.key"),
@@ -146,4 +153,8 @@ fn an_unusable_certificate_stops_the_start_and_is_named() {
         let run = node.prepare().serve_and_fail(true);
         run.fails_naming(2, &[named]);
     }
+
+    let node = Node::builder().env("QIANG_HTTP__TLS_CERTIFICATE", &old);
+    let run = node.env("QIANG_HTTP__TLS_KEY", &key).prepare().serve_and_fail(true);
+    run.fails_naming(2, &["again with a subjectAltName"]);
 }
