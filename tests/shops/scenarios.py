@@ -819,6 +819,16 @@ async def a_holder_adds_a_unit_after_the_sale_is_stopped(s: Stage) -> None:
 
 
 @scenario
+async def a_holder_adds_a_unit_at_a_rate_limit_of_zero(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.qiang.merge_promotion(sale, rate={"window_ms": 1000, "attempts": 0})
+    await s.shows("mug", MUG)
+    await ann.choose(mug=2)
+    assert await s.checks_out(ann) == "stopped"
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
 async def a_line_is_reduced_to_her_held_units_and_the_remaining_ones(s: Stage) -> None:
     await s.sale("mug", 2)
     await (ann := await s.reserves(mug=1)).choose(mug=3)

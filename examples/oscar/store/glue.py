@@ -26,7 +26,7 @@ from qiang import ApiError, Client, Granted, Line, QiangError, Refusal
 
 from shop.address import buyer_address
 from shop.sentences import line_notes, refusal_sentence
-from shop.shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales
+from shop.shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales, stopped_if_rate_is_zero
 
 from . import stock
 from .models import Cart, SaleOrder
@@ -253,7 +253,8 @@ class PreviewView(CardPaymentView):
                 return None
             return self.deduct(until=set_deadline(cart, result) - STOCK_LEAD)
 
-        result = as_refusal(result)
+        offers = (offer for it in items for sku in it.sku_ids or () for offer in sales.sales(sku))
+        result = stopped_if_rate_is_zero(as_refusal(result), offers)
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.

@@ -21,7 +21,7 @@ from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
 from .sentences import line_notes, refusal_sentence
-from .shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales
+from .shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales, stopped_if_rate_is_zero
 
 # How long a buyer waits for qiang. After a timeout she tries again, with the same order number.
 RESERVE_TIMEOUT_S = 2.0
@@ -121,6 +121,9 @@ class Checkout:
             return CartRefusal("order_returned" if self.db.cancel(order_id, "refused") else "order_confirmed")
         if not refusal.promotion_id:
             return CartRefusal(refusal.code, held)
+
+        offers = (offer for it in items for sku in it.sku_ids or () for offer in self.view.sales(sku))
+        refusal = stopped_if_rate_is_zero(refusal, offers)
 
         sales = {it.promotion_id for it in items}
         if len(sales) > 1:

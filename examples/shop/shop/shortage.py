@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
-from qiang import ApiError, Line, Promotion, Refusal
+from qiang import ApiError, Availability, Line, Promotion, Refusal
 
 # After these refusals, a buyer can have only the units that she holds, and those that remain.
 SHORTAGES = (
@@ -34,6 +34,13 @@ def as_refusal(result: Refusal | ApiError) -> Refusal:
     else:
         raise result
     return Refusal(problem.status, code, problem.detail, promotion_id=problem.promotion_id, order=problem.order)
+
+
+def stopped_if_rate_is_zero(refusal: Refusal, offers: Iterable[Availability]) -> Refusal:
+    """A rate limit of 0 refuses every retry, as a stop does. Only such a limit is a `reason` in the view."""
+    closed = {offer.promotion_id for offer in offers if offer.reason == "rate_limited"}
+    is_closed = refusal.code == "rate_limited" and refusal.promotion_id in closed
+    return replace(refusal, code="stopped") if is_closed else refusal
 
 
 def refused_sales(promotions: Iterable[Promotion], refusal: Refusal) -> set[str]:

@@ -241,7 +241,10 @@ function isStillLost({ sale, code, remaining, atMs }, { offers }, { now, stale }
 
   const offer = offers.find(({ promotion_id }) => promotion_id === sale);
   if (!offer) return !TEMPORARY.includes(code);
-  return offer.reason ? offer.reason === code : offer.available <= remaining;
+
+  // The shop reports a rate limit of 0 as a stop.
+  const reason = offer.reason === "rate_limited" ? "stopped" : offer.reason;
+  return reason ? reason === code : offer.available <= remaining;
 }
 
 /**
