@@ -159,10 +159,10 @@ case if they name the same zone, or if one machine can match both nodeSelectors.
 {{- $selector := $site.nodeSelector | default dict -}}
 {{- $otherSelector := $other.nodeSelector | default dict -}}
 {{- $zone := get $selector "topology.kubernetes.io/zone" -}}
-{{- $hasSameZone := and $zone (deepEqual $zone (get $otherSelector "topology.kubernetes.io/zone")) -}}
+{{- $hasSameZone := and $zone (eq (toString $zone) (get $otherSelector "topology.kubernetes.io/zone" | toString)) -}}
 {{- $mayShareMachine := true -}}
 {{- range $label, $value := $selector -}}
-{{- if and (hasKey $otherSelector $label) (not (deepEqual $value (get $otherSelector $label))) }}{{ $mayShareMachine = false }}{{ end -}}
+{{- if and (hasKey $otherSelector $label) (ne (toString $value) (get $otherSelector $label | toString)) }}{{ $mayShareMachine = false }}{{ end -}}
 {{- end -}}
 {{- if or $hasSameZone $mayShareMachine -}}
 {{- fail (printf "%q and %q may run in one zone, and lose their data together. Give each data centre and the witness a nodeSelector with a zone of its own, under the same label, as in values-three-zones.yaml. For a test cluster, set allowSharedZone=true. Set it also for an existing release, because new zones could strand its volumes" $name $otherName) -}}
