@@ -64,7 +64,11 @@ export const awaitsRecovery = ({ replacement, generation }) => Boolean(replaceme
 export function adviceIfReplaced(cluster) {
   const reason = cluster.nodes.find(({ id }) => id === cluster.told_by)?.fenced;
   if (!reason || awaitsRecovery(cluster)) return null;
-  return [strong(t("health.replaced")), paragraph(null, t("health.replaced_remedy")), small(reason)];
+
+  // A take-over would stop the cluster that continues, so only `qiang status` offers it.
+  const cause = reason.replace(/ To sell here instead, .*/, "");
+  const remedy = t("health.replaced_remedy", { server: cluster.url });
+  return [strong(t("health.replaced")), paragraph(null, remedy), small(cause)];
 }
 
 /** @param {Cluster} cluster */

@@ -10,6 +10,8 @@ const CHINESE = {
   "split brain: the generation at {} sells instead": "脑裂：正在售卖的是位于 {0} 的那一代集群",
   "Run `qiang status`, which says how to resolve it": "运行 `qiang status`，它会给出解决办法",
   "Run `qiang status` for the cause": "运行 `qiang status` 查看原因",
+  "node {} was replaced or removed, and sells nothing": "节点 {0} 已被取代或移除，不再售卖",
+  "Check a node of the cluster that continues": "请检查继续运行的集群中的节点",
   "another cluster at {} has the same units": "位于 {0} 的另一个集群持有同一批库存",
   "another generation was seen at {}": "在 {0} 发现了另一代集群",
   "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
@@ -140,7 +142,8 @@ const CHINESE = {
   "{} has made no progress for {} s": "{0} 已有 {1} 秒没有进展",
   "Start it, or read its log": "启动它，或查看它的日志",
   "Let it catch up": "等它追上进度",
-  "If the lag grows, speed up its destination": "如果延迟继续增大，请提升目标端的速度",
+  "If the lag grows, read its log: its destination may reject changes, or be too slow":
+    "如果延迟继续增大，请查看它的日志：目标端可能拒绝了变更，或者速度太慢",
   "{} is {} s behind": "{0} 落后 {1} 秒",
   "{} made progress {} s ago": "{0} 在 {1} 秒前有进展",
   "{} made progress {} s ago, with a lag of {} s": "{0} 在 {1} 秒前有进展，延迟 {2} 秒",

@@ -66,7 +66,8 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
         let seconds = sink.seconds_behind()?;
         let name = printable(&sink.name);
         Some(format!(
-            "the sink {name} is {seconds} s behind: if the lag grows, speed up its destination"
+            "the sink {name} is {seconds} s behind: if the lag grows, read its log, because its \
+             destination may reject changes, or be too slow"
         ))
     });
 

@@ -93,8 +93,11 @@ fn a_replaced_node_says_so(page: &Browser, replaced: &mut Node) {
     for view in ["promotions", "cluster"] {
         page.open(replaced, view).reload().sees("This node was replaced");
         page.does_not_see("No quorum is reachable").does_not_see("Restore ");
-        page.does_not_see("until the cluster has a quorum");
+        page.does_not_see("until the cluster has a quorum").does_not_see("take-over");
     }
+
+    let checked = replaced.cli(&["check"]).stdout;
+    assert!(checked.contains("was replaced") && !checked.contains("Start it or"), "{checked}");
 }
 
 #[test]

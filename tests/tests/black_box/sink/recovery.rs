@@ -331,6 +331,7 @@ fn the_status_lists_a_sink_and_warns_of_one_that_has_stalled_or_is_behind() {
     assert!(status.stderr.contains("the sink slow is 600 s behind"));
     let checked = node.cli(&["check"]).stdout;
     assert!(checked.contains("slow is 600 s behind"), "{checked}");
+    assert!(status.stderr.contains("may reject changes") && checked.contains("may reject changes"));
 }
 
 #[test]

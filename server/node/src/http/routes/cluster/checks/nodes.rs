@@ -48,6 +48,16 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         return found.into_check("nodes", "");
     }
 
+    let is_fenced = view.node(view.told_by).is_some_and(|node| node.fenced.is_some());
+    if is_fenced && !view.awaits_recovery() {
+        // The other nodes reject this one, so it cannot tell whether they run or sell.
+        found.fail(
+            format!("node {} was replaced or removed, and sells nothing", view.told_by),
+            "Check a node of the cluster that continues. Run `qiang status` for the cause",
+        );
+        return found.into_check("nodes", "");
+    }
+
     if let Some(voter) = view.awaited_voter {
         // The usual remedies for that node could lose the orders that only it has.
         let detail = format!("the election waits for node {voter}, which must be kept");

@@ -118,7 +118,8 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
         if sink.is_stalled(now) {
             found.fail(quiet, restart);
         } else if let Some(behind) = sink.seconds_behind() {
-            let remedy = "Let it catch up. If the lag grows, speed up its destination";
+            let remedy = "Let it catch up. If the lag grows, read its log: its destination may \
+                          reject changes, or be too slow";
             found.fail(format!("{name} is {behind} s behind"), remedy);
         } else if seconds > QUIET_SECONDS_MAX {
             found.warn(quiet, restart);
