@@ -24,7 +24,7 @@ OMITTED = {
     "Granted": "status outcome",
     "Order": "status",
     "Promotion": "done stale",
-    "Problem": "type title shards other_plan sheets guessed_encoding columns notes missing line outage",
+    "Problem": "type title shards other_plan kept_by sheets guessed_encoding columns notes missing line outage",
     "SettleResult": "status",
     "Terms": "promotion_id quantity kind sku_ids",
     "Waiting": "status outcome",

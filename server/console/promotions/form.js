@@ -123,12 +123,12 @@ async function createOne(promotion) {
 
 /** @type {(promotion: NewPromotion, values: Values) => Promise<Question[]>} */
 async function questionsAboutRepeat(promotion, values) {
-  const { pools, slots } = await repeated(promotion, values);
+  const { pools, slots, skipped } = await repeated(promotion, values);
   const added = await findNew([...pools, ...slots]);
 
   const newSlots = slots.filter((slot) => added.includes(slot));
   if (newSlots.length === 0) throw mistake("promotion_id", t("repeat.all_exist"));
-  return [...questionsAboutSlots(newSlots), ...(await questionsAboutNew(slots, pools))];
+  return [...questionsAboutSlots(newSlots, skipped), ...(await questionsAboutNew(slots, pools))];
 }
 
 /** @type {(promotion: NewPromotion, values: Values) => Promise<string>} */

@@ -48,8 +48,9 @@ function ownSlot(start, end) {
 }
 
 /**
- * One promotion for each day and slot, and their pool if they share one.
- * @type {(promotion: NewPromotion, values: Values) => Promise<{ pools: NewPromotion[], slots: NewPromotion[] }>}
+ * One promotion for each day and slot, their pool if they share one, and the number of slots that the clocks skip.
+ * @type {(promotion: NewPromotion, values: Values) =>
+ *   Promise<{ pools: NewPromotion[], slots: NewPromotion[], skipped: number }>}
  */
 export async function repeated(promotion, values) {
   const { promotion_id: id, quantity, title, starts_at, ends_at, draw } = promotion;
@@ -60,7 +61,7 @@ export async function repeated(promotion, values) {
   const cells = [PLACEHOLDER, quantity, dateOf(starts_at), values.repeat_until, `"${times}"`];
   const file = new Blob([`id,quantity,start_date,end_date,starts_at\n${cells.join(",")}\n`]);
   const query = { time_zone: ZONE, slots: values.repeat_shared ? "shared" : "each" };
-  const { rows } = await api.previewSheet(query, file, AbortSignal.timeout(PREVIEW_WITHIN_MS));
+  const { rows, skipped_slots = 0 } = await api.previewSheet(query, file, AbortSignal.timeout(PREVIEW_WITHIN_MS));
 
   /** @param {string} name */
   const ownId = (name) => id + name.slice(PLACEHOLDER.length);
@@ -80,7 +81,7 @@ export async function repeated(promotion, values) {
   if (hasLaterEnd && !values.repeat_until)
     throw mistake("repeat_until", t("repeat.needs_until", { date: dateOf(ends_at) }));
 
-  return { pools: all.filter((_, at) => rows[at].is_pool), slots };
+  return { pools: all.filter((_, at) => rows[at].is_pool), slots, skipped: skipped_slots };
 }
 
 /** @param {NewPromotion} slot */
@@ -104,9 +105,9 @@ function aboutOvernight({ starts_at, ends_at }) {
 
 /**
  * How many sales a repeat creates, and when. One wrong month makes hundreds of them.
- * @type {(slots: NewPromotion[]) => Question[]}
+ * @type {(slots: NewPromotion[], skipped: number) => Question[]}
  */
-export function questionsAboutSlots(slots) {
+export function questionsAboutSlots(slots, skipped) {
   const starts = slots.map(({ starts_at }) => time(starts_at)).sort();
   const ends = slots.map(({ ends_at }) => time(ends_at)).sort();
   const size = t("repeat.size", { count: slots.length, from: starts[0], to: ends.at(-1) });
@@ -115,8 +116,9 @@ export function questionsAboutSlots(slots) {
   const moved = slots
     .filter(mayBeMoved)
     .map(({ starts_at, ends_at }) => t("repeat.skipped_time", { from: time(starts_at), to: time(ends_at) }));
+  const leftOut = skipped > 0 ? [t("sheet.skipped_slots", { count: skipped })] : [];
 
-  return [size, ...overnight, ...moved].map((text) => strong(text));
+  return [size, ...overnight, ...moved, ...leftOut].map((text) => strong(text));
 }
 
 /** @param {Schemas["SheetProblem"]} problem */

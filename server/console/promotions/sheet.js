@@ -258,14 +258,15 @@ async function readFile(meanings = new Map()) {
     if (isPlanProposed && sheet.is_export && sheet.plan) return usePlan("");
     if (mapping.update(sheet, false)) return readFile();
 
-    const owner = isPlanProposed && ownerOf(sheet);
-    if (owner && owner !== settings.plan) return usePlan(owner);
-    if (owner) isPlanProposed = false;
-
     const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
     const other = mayRepeat
       ? await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal)
       : undefined;
+
+    const owner = isPlanProposed && ownerOf(sheet, other);
+    if (owner && owner !== settings.plan) return usePlan(owner);
+    if (owner) isPlanProposed = false;
+
     read = {
       ...sheet,
       isNameTaken: isPlanProposed && Boolean(sheet.plan) && isTaken(sheet),
@@ -343,6 +344,7 @@ function preview({ rows: all, questions: asked, ids, isOpen }, place) {
     totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
     filtered > 0 && paragraph("notice", t("sheet.filtered_rows", { count: filtered })),
     Boolean(read.past_slots) && paragraph("notice", t("sheet.past_slots", { count: read.past_slots })),
+    Boolean(read.skipped_slots) && paragraph("notice warning", t("sheet.skipped_slots", { count: read.skipped_slots })),
     rowTable(page.rows),
     pages(place, page.next),
   ];

@@ -589,6 +589,7 @@ export const en = {
   "sku_correction.update_and_restore":
     "Instead, edit the SKUs of each sale of that row, and keep the old SKU in the sheet.",
   "sheet.past_slots": "Left out: {count|time slot that is|time slots that are} already over.",
+  "sheet.skipped_slots": "Left out: {count|time slot|time slots} in the hour that the clocks skip.",
   "sheet.pool": "Stock that the slots share",
   "sheet.past": "{count} over",
   "sheet.removed": "{count} removed by staff",
@@ -982,7 +983,8 @@ export const en = {
   "health.second_life":
     "Split brain: node {node_id} {peer_address} is in another cluster with the same stock. Only one of them sells. Stop the other.",
   "health.replaced": "This node was replaced or removed, and sells nothing.",
-  "health.replaced_remedy": "Open the console of a node in the cluster that continues. Do not start a recovery here.",
+  "health.replaced_remedy":
+    "Open the console of a node in the cluster that continues. Do not start a recovery here. If no other cluster sells, run `qiang status --server {server}`.",
   "quorum.lost": "No quorum is reachable from this node. Sales are unavailable without a quorum.",
   "quorum.in_short": "Restore the missing nodes. If a data centre is permanently lost, use qiang raft recover.",
   "quorum.recovering": "A recovery has not finished. If none is running now, run qiang raft recover again.",

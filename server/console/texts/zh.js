@@ -558,6 +558,7 @@ export const zh = {
   "sku_correction.update": "请先修改那场活动的 SKU，再重新选择文件。",
   "sku_correction.update_and_restore": "请直接修改这一行每个场次的 SKU，表格里保留原来的 SKU。",
   "sheet.past_slots": "已跳过 {count} 个已经结束的场次。",
+  "sheet.skipped_slots": "有 {count} 个场次落在夏令时跳过的那一小时内，不会创建。",
   "sheet.pool": "各场次共用的库存",
   "sheet.past": "{count} 个已过期",
   "sheet.removed": "{count} 个已被手动移除",
@@ -929,7 +930,8 @@ export const zh = {
   "health.unready": "当前节点未就绪：{reason}",
   "health.second_life": "节点 {node_id} {peer_address} 属于另一个库存相同的集群，只有一侧在售卖，请停掉另一侧。",
   "health.replaced": "当前节点已被取代或移除，不再售卖。",
-  "health.replaced_remedy": "请打开继续运行的集群中某个节点的控制台。不要在这里执行灾难恢复。",
+  "health.replaced_remedy":
+    "请打开继续运行的集群中某个节点的控制台。不要在这里执行灾难恢复。如果没有其他集群在售卖，请运行 `qiang status --server {server}`。",
   "quorum.lost": "当前节点联系不上多数派。没有多数派就无法抢购。",
   "quorum.in_short": "请先恢复失联的节点；如果整个机房已无法恢复，需执行 qiang raft recover。",
   "quorum.recovering": "灾难恢复尚未完成。如果当前没有正在执行的恢复，请再次执行 qiang raft recover。",

@@ -155,6 +155,9 @@ pub struct Sheet {
     /// The number of time slots that are left out because they are over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub past_slots: Option<NonZero<usize>>,
+    /// The number of time slots that are left out because the clocks skip them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped_slots: Option<NonZero<usize>>,
     /// The rows must be imported with `current_stock=true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub current_stock: bool,
@@ -240,7 +243,8 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
 
     let table = Table::read(&grid, &assignments, options, guess)?;
     let mentions = row::read_mentions(&table)?;
-    let row::Rows { mut rows, total_rows, past_slots } = row::read_all(&table, &mentions)?;
+    let row::Rows { mut rows, total_rows, past_slots, skipped_slots } =
+        row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
 
     let mut shared = layout.skipped_notes.clone();
@@ -295,6 +299,7 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
         ignored_sheets: [other_sheets, hidden].concat(),
         total_rows,
         past_slots: NonZero::new(past_slots),
+        skipped_slots: NonZero::new(skipped_slots),
         current_stock: table.is_current_stock,
         is_export: table.is_export,
         is_identified_by_sku_and_start: table.is_identified_by_sku_and_start(),

@@ -86,6 +86,9 @@ pub struct PlanNotes {
     /// The plan that has the promotion, if that is why the line is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_plan: Option<String>,
+    /// The other plan that has kept the promotion. Any plan may adopt it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_by: Option<String>,
     /// For a new sale in a dry run: some sales of its SKUs that other plans have at nearby times.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_sales: Vec<OtherSale>,

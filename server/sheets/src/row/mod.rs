@@ -57,6 +57,8 @@ pub(super) struct Rows {
     pub total_rows: Vec<u32>,
     /// The number of time slots that are left out because they are over.
     pub past_slots: usize,
+    /// The number of time slots that are left out because the clocks skip them.
+    pub skipped_slots: usize,
 }
 
 /// Reads the rows below the headings.
@@ -112,6 +114,7 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         bounds.check_rows(sales)?;
         check_count(skus, bounds.bytes / SKU_BYTES, "SKUs")?;
 
+        result.skipped_slots += schedule.skipped_slots;
         for mut row in reader.into_rows(schedule, &mut result.past_slots) {
             if !mentions.get(&number).is_some_and(|mention| mention.frees_id) {
                 used_ids.claim(&mut row, table);

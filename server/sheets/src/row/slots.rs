@@ -88,7 +88,7 @@ impl RowReader<'_> {
         }
 
         // A change of the clocks can skip a whole slot.
-        slots.retain(|slot| slot.start < slot.end);
+        let skipped_slots = slots.extract_if(.., |slot| slot.start >= slot.end).count();
         if slots.is_empty() {
             let reason = "is skipped when the clocks change: choose another time";
             self.refuse(Field::Start, &CellError::new("not_a_time", reason));
@@ -96,7 +96,7 @@ impl RowReader<'_> {
 
         let start = slots.first().map(|slot| slot.start.clone());
         let end = slots.iter().map(|slot| &slot.end).max().cloned();
-        Some(Schedule { start, end, slots })
+        Some(Schedule { start, end, slots, skipped_slots })
     }
 
     /// Sorts the slots, and gives each its end. That comes from the slot itself or from the column

@@ -34,6 +34,8 @@ pub(super) struct Schedule {
     pub end: Option<ZonedDateTime>,
     /// Empty if the row is one promotion, or if its times are refused.
     pub slots: Vec<Slot>,
+    /// The number of slots that are left out because the clocks skip them.
+    pub skipped_slots: usize,
 }
 
 impl Schedule {
@@ -146,7 +148,7 @@ impl RowReader<'_> {
 
         self.set(Field::Start, starts_at.as_ref().map(api_time));
         self.set(Field::End, ends_at.as_ref().map(api_time));
-        Schedule { start: starts_at, end: ends_at, slots: Vec::new() }
+        Schedule { start: starts_at, end: ends_at, ..Schedule::default() }
     }
 
     /// The end for a date without a time: the end of that day, unless its cell shows 0:00.

@@ -366,6 +366,9 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) {
     if let Some(count) = sheet.past_slots {
         print_stderr(format_args!("time slots that are over and left out: {count}"));
     }
+    if let Some(count) = sheet.skipped_slots {
+        print_stderr(format_args!("time slots that a change of the clocks skips: {count}"));
+    }
 
     for warning in &warnings {
         print_stderr(printable(warning));

@@ -170,7 +170,9 @@ fn a_correction_moves_the_sale_that_its_row_last_described() {
     page.press("Keep 1 sale").press("Keep").press("Create 1 promotion").press("Create");
     page.sees("1 created");
 
-    upload("week.csv", 17).sees("JAM-20990116-1000 2 2099-01-16 10:00:00 2099-01-17 10:00:00");
+    // The plan has kept the sale with the row's ID, so a file with another name belongs to it too.
+    upload("corrected.csv", 17).press("Use Asia/Shanghai").sees_in("Plan", "week");
+    page.sees("JAM-20990116-1000 2 2099-01-16 10:00:00 2099-01-17 10:00:00");
     page.press("All are corrections").press("Update 1 promotion").press("Update").sees("1 updated");
     let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
     assert_eq!(

@@ -116,7 +116,11 @@ fn a_repeat_states_its_size(page: &Browser, node: &Node) {
     assert_eq!(node.promotion_by_id("day-20990105-2000").response().status, 404);
 
     page.fill("Time slots", "02:30-05:00").fill("Every day until", "2099-03-30").press("Create");
-    page.sees("one sale runs from 2099-03-29 03:00:00 to 2099-03-29 05:00:00");
+    page.sees("one sale runs from 2099-03-29 03:00:00 to 2099-03-29 05:00:00")
+        .does_not_see("Left out");
+
+    page.fill("Time slots", "02:15-02:45").press("Create");
+    page.sees("Left out: 1 time slot in the hour that the clocks skip");
 }
 
 fn a_long_repeat_is_discarded_at_once(page: &Browser, node: &Node) {

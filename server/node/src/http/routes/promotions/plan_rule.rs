@@ -41,11 +41,13 @@ pub(super) fn decide(
 
     if own_statement.is_none()
         && let Some(other) = &found.statement
-        && !other.is_kept
     {
-        notes.other_plan = Some(other.plan.to_string());
-        let reason = format!("{} belongs to the plan {}", found.id, other.plan);
-        return Err(Problem::invalid("plan", &reason));
+        if !other.is_kept {
+            notes.other_plan = Some(other.plan.to_string());
+            let reason = format!("{} belongs to the plan {}", found.id, other.plan);
+            return Err(Problem::invalid("plan", &reason));
+        }
+        notes.kept_by = Some(other.plan.to_string());
     }
 
     let record = |stated: Offer, command| {
