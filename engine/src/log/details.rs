@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::ids::{Pin, PromotionId};
+use crate::limits::ORDER_LINES_MAX;
 use crate::log::record::{FlowRecord, LastValue};
 use crate::model::command::{Answer, Command};
 use crate::model::order::{
@@ -212,7 +213,9 @@ pub(crate) fn decode_details(mut bytes: &[u8]) -> Result<Vec<(usize, OrderDetail
     let mut all: Vec<(usize, OrderDetails)> = Vec::new();
     while !bytes.is_empty() {
         let position = codec::take(&mut bytes)?;
-        let details = match (bytes, all.last()) {
+        // No order has more prices. Each copy of a longer list would take memory for two bytes.
+        let previous = all.last().filter(|(_, previous)| previous.prices.len() <= ORDER_LINES_MAX);
+        let details = match (bytes, previous) {
             ([marker @ (SHORT_WITHOUT_PIN | SHORT_WITH_PIN), rest @ ..], Some((_, previous))) => {
                 bytes = rest;
                 let has_pin = *marker == SHORT_WITH_PIN;
@@ -228,4 +231,23 @@ pub(crate) fn decode_details(mut bytes: &[u8]) -> Result<Vec<(usize, OrderDetail
         all.push((position, details));
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_details_repeat_no_more_prices_than_an_order_has() {
+        let long_then_short = |lines: usize| {
+            let prices: Prices = (0..lines).map(|_| None).collect();
+            let long = (0_usize, None::<Pin>, Items::new(), prices, MoreDetails::<()>::Nothing);
+            let mut bytes = Vec::new();
+            codec::put(&(long, 1_usize, SHORT_WITHOUT_PIN), &mut bytes);
+            decode_details(&bytes)
+        };
+
+        assert_eq!(long_then_short(ORDER_LINES_MAX).unwrap()[1].1.prices.len(), ORDER_LINES_MAX);
+        assert!(long_then_short(ORDER_LINES_MAX + 1).is_err());
+    }
 }

@@ -49,11 +49,15 @@ impl Replica {
             }
 
             self.audit.append(marks_in(bytes).map_err(undecodable)?);
+
+            // A short section takes as much work as its long encoding.
+            let long_bytes = ChangeSet::long_bytes(bytes) as usize;
             for section in sections_in(bytes) {
                 let (shard, section) = section.map_err(undecodable)?;
                 let actor = self.actor_for(shard);
                 if actor.map_err(|source| Fatal::Apply { index, source })?.is_some() {
-                    loads[shard.index()] += 1 + section.len();
+                    loads[shard.index()] +=
+                        1 + section.len().saturating_mul(long_bytes) / bytes.len();
                     sections[shard.index()].push((index, bytes.slice_ref(section)));
                 }
             }

@@ -34,9 +34,10 @@ impl FeedEntry {
         *cursors_of(self.index).end()
     }
 
-    /// The encoded size in bytes.
+    /// The size in the long encoding, in bytes, which measures the work of reading the entry.
     pub fn bytes(&self) -> usize {
-        self.change_sets.iter().map(|(_, change_set)| change_set.len()).sum()
+        let change_sets = self.change_sets.iter();
+        change_sets.map(|(_, change_set)| ChangeSet::long_bytes(change_set) as usize).sum()
     }
 
     /// The entry's change events, each with its cursor. The last one has the cursor

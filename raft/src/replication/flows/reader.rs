@@ -144,7 +144,10 @@ impl FlowReader {
                 }
 
                 next = self.next_of(entry.index + 1);
-                unscanned_bytes = unscanned_bytes.saturating_sub(entry.stored.len());
+                let long_bytes =
+                    entry.change_set.as_deref().map_or(0, ChangeSet::long_bytes) as usize;
+                unscanned_bytes =
+                    unscanned_bytes.saturating_sub(entry.stored.len().max(long_bytes));
                 let Some(change_set) = entry.change_set else {
                     continue;
                 };
@@ -160,7 +163,7 @@ impl FlowReader {
                 let count_before = page.flows.len();
                 page.flows.extend(new_flows);
                 if page.flows.len() > count_before {
-                    page.bytes += ChangeSet::long_bytes(&change_set) as usize;
+                    page.bytes += long_bytes;
                 }
             }
         }
