@@ -1,5 +1,5 @@
-//! Bookings of paid orders in random sales, their audit marks and their stored forms. The transcript
-//! `recover.txt` has the rules.
+//! Bookings of paid orders in random sales, their audit marks and their stored forms. The
+//! transcript `recover.txt` has the rules.
 
 use std::collections::BTreeMap;
 

@@ -24,8 +24,9 @@ const IDLE_TIME: Duration = Duration::from_secs(2);
 
 /// The settings of every node in a cluster that is counted.
 pub const SETTINGS: [(&str, &str); 2] = [
-    // Raft's timers are most of an idle node's work, and a busy node skips some of them. Subtracting
-    // the idle work would then remove too much. A long election timeout makes them rare.
+    // Raft's timers are most of an idle node's work, and a busy node skips some of them.
+    // Subtracting the idle work would then remove too much. A long election timeout makes them
+    // rare.
     ("QIANG_PEER__ELECTION_TIMEOUT_MS", "5000"),
     // A request that times out would be sent, and counted, again.
     ("QIANG_HTTP__REQUEST_TIMEOUT_MS", "30000"),

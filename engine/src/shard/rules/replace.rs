@@ -256,8 +256,8 @@ impl ShardSet<'_> {
         Ok(order)
     }
 
-    /// An order that is granted `items` now, whose stock must have been checked. Its `earlier` lines
-    /// stay, without units. The caller sets the buyer and the deadline.
+    /// An order that is granted `items` now, whose stock must have been checked. Its `earlier`
+    /// lines stay, without units. The caller sets the buyer and the deadline.
     pub(super) fn held_anew(
         &self,
         order_id: &OrderId,

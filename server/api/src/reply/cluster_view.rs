@@ -30,7 +30,8 @@ pub struct ClusterView {
     pub primary: Option<PrimaryView>,
     /// The responding node.
     pub told_by: u64,
-    /// The responding node's `http_address`, with `https://` if it uses TLS and `http://` otherwise.
+    /// The responding node's `http_address`, with `https://` if it uses TLS and `http://`
+    /// otherwise.
     #[serde(default)]
     pub url: String,
     pub nodes: Vec<NodeView>,

@@ -101,7 +101,8 @@ fn an_empty_start_is_meant_only_by_woocommerce_and_in_an_exported_row() {
 
 #[test]
 fn a_correction_is_asked_about_only_for_what_it_changes() {
-    // The row has an empty start, an empty price, two SKUs in one, and a title in a guessed encoding.
+    // The row has an empty start, an empty price, two SKUs in one, and a title in a guessed
+    // encoding.
     let file = b"id,qty,start,price,SKU,title\na,5,2127/11/11,9,,\nb,5,,,1000120 1000121,\xa35 off";
     let (past, coming, later) = ("2127-01-01T00:00:00.000Z", EIGHT, TEN);
     for (field, old, new, expected) in [

@@ -62,7 +62,8 @@ pub(super) struct MappingArgs {
     /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it
     #[arg(long, value_name = "mdy|dmy")]
     date_order: Option<DateOrder>,
-    /// Whether a point or a comma marks the decimals in 1.200, if no other number in the file shows it
+    /// Whether a point or a comma marks the decimals in 1.200, if no other number in the file shows
+    /// it
     #[arg(long, value_name = "point|comma")]
     decimal_mark: Option<DecimalMark>,
     /// The encoding of a text file without a byte-order mark, such as gbk or windows-1252

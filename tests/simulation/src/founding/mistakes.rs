@@ -24,7 +24,8 @@ use crate::workloads::buyers::order_id;
 /// How long a stray node tries to join. A member can be replaced after 10 s without contact.
 const STRAY_RUNS_FOR: Duration = Duration::from_secs(13);
 
-/// How long an operator tries a restored node after each start. It outlasts the node's wait for calls.
+/// How long an operator tries a restored node after each start. It outlasts the node's wait for
+/// calls.
 const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
 
 /// The pause before a grab is sent again, after it has met a full queue.

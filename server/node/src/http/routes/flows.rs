@@ -114,9 +114,9 @@ pub(super) fn check_history_is_named(
     Err(Problem::invalid("history", detail))
 }
 
-/// Like [`problem_of`]. If this cluster was restored from the reader's history, `known`, it adds how
-/// far the cluster continues that history. Until the take-over, the old cluster may still return,
-/// so the reader is told to wait instead.
+/// Like [`problem_of`]. If this cluster was restored from the reader's history, `known`, it adds
+/// how far the cluster continues that history. Until the take-over, the old cluster may still
+/// return, so the reader is told to wait instead.
 pub(super) fn problem_for_reader(
     context: &ServerContext,
     known: Option<&str>,

@@ -3,7 +3,8 @@
 //! `compare` finds the differences, `plan` decides which holds must give way, and `preview` shows
 //! the plan. The node decides whether an order can be booked, and what stock it takes.
 //!
-//! Invariant: the command keeps no state, and never changes a paid order. So it is safe to run again.
+//! Invariant: the command keeps no state, and never changes a paid order. So it is safe to run
+//! again.
 
 mod compare;
 mod plan;
