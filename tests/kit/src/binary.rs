@@ -30,7 +30,7 @@ fn find() -> Result<PathBuf, String> {
     }
 
     let test = env::current_exe().expect("a test knows its executable");
-    let profile_folder = test.ancestors().nth(2).expect("a test is in the profile's `deps` folder");
+    let profile_folder = profile_folder(&test).expect("a test is in a profile's `build` folder");
     if let Some(cargo) = env::var_os("CARGO") {
         build(&cargo, profile_folder)?;
     }
@@ -43,6 +43,11 @@ fn find() -> Result<PathBuf, String> {
         ));
     }
     Ok(binary)
+}
+
+/// Cargo builds a test as `PROFILE/build/PACKAGE/HASH/out/NAME`.
+fn profile_folder(test: &Path) -> Option<&Path> {
+    test.ancestors().find(|folder| folder.ends_with("build"))?.parent()
 }
 
 /// Brings the binary up to date. A command such as `cargo test -p qiang-tests` does not, because a
