@@ -7,7 +7,7 @@ groups:
     interval: 5s
     rules:
       # Only the leader accepts writes, so the other nodes report 0. A failover takes about a second.
-      # A leader that has a cause for not selling counts as 0 too. Older versions report no causes.
+      # A leader that has a cause for not selling counts as 0 too.
       - alert: QiangNotSelling
         expr: |
           min by (job) (max by (job, shard) (
@@ -183,7 +183,7 @@ groups:
         annotations:
           summary: "the clock of node {{ $labels.node }} is off by more than half a second"
 
-      # A rotation may take five minutes to reach every node. Older versions have none of these three metrics.
+      # A rotation may take five minutes to reach every node.
       - alert: QiangTokensDiffer
         expr: max by (job) (qiang_tokens_fingerprint) != min by (job) (qiang_tokens_fingerprint)
         for: 5m

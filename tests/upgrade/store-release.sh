@@ -63,10 +63,7 @@ sell() {
     qiang promo stop "$1-seat"
 }
 
-# Releases up to 0.9.0 reject this setting, and do not need it.
-if [[ $("$binary" help serve) == *--trust-local-processes* ]]; then export QIANG_HTTP__TRUST_LOCAL_PROCESSES=true; fi
-
-QIANG_STORAGE__WAL_WARM_BYTES=0 QIANG_STORAGE__SNAPSHOT_ENTRIES=40 \
+QIANG_HTTP__TRUST_LOCAL_PROCESSES=true QIANG_STORAGE__WAL_WARM_BYTES=0 QIANG_STORAGE__SNAPSHOT_ENTRIES=40 \
     "$binary" serve --bootstrap --data-dir node --listen "$QIANG_SERVER" --peer-listen 127.0.0.1:47510 &
 node=$!
 wait_until get /readyz

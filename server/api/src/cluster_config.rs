@@ -38,7 +38,8 @@ pub const HOLD_MS_MAX: u64 = DAY_MS;
 /// The default of `outage_hold_ms_max`. It outlasts the backoff of a shop's first retries.
 pub const OUTAGE_HOLD_MS_DEFAULT: u64 = 120_000;
 
-/// The only field that a document omits while it is not set.
+/// The only field that a document omits while it is not set. A null is a command to end the hold,
+/// so a saved configuration with a null would end any hold that is running when it is applied.
 const HOLD_FIELD: &str = "expiry_held_until";
 
 const DAY_MS: u64 = 24 * 3_600_000;

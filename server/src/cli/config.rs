@@ -134,7 +134,7 @@ pub(crate) async fn run(
 }
 
 /// Reads the configuration, changes the given fields, and writes it back with compare-and-set on
-/// its version. It sends the whole document, because an older node resets omitted fields.
+/// its version. It reads first, because a nested field such as `rate.attempts` needs its siblings.
 async fn set(args: SetArgs, client: &Client, prompt: Prompt) -> Result<ClientResponse, Failure> {
     let mut settings = match &args.file {
         Some(file) => settings_in(file)?,
@@ -270,8 +270,8 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
         return out.json(response.text()?);
     }
 
-    let page = response.json()?;
-    let versions = page["versions"].as_array().or(page.as_array());
+    let page: Value = response.json()?;
+    let versions = page["versions"].as_array();
 
     let row = |version: &Value| {
         let mut rest = version.clone();

@@ -152,8 +152,7 @@ pub struct LimitsJson<'a> {
     pub per_order: Option<u32>,
     pub per_pin: Option<u32>,
     pub per_ip: Option<u32>,
-    // The fields below are omitted when unset, for compatibility. Older clients know only the three
-    // limits above, and expect to read back exactly the `limits` object that they sent.
+    // The fields below are omitted when unset, because few promotions use them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
