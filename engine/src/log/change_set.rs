@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::limits::BATCH_RECORDS_MAX;
+use crate::limits::{BATCH_RECORDS_MAX, ENTRY_RECORDS_MAX};
 use crate::log::audit::{AuditMark, MarkContent};
 use crate::log::details::{DetailsWriter, NewDetails, OrderDetails, decode_details};
 use crate::log::record::{ByteReader, FlowRecord, PurchaseReader, ShortWriter};
@@ -175,6 +175,13 @@ impl EncodedRecords {
 /// The maximum encoded size of a count of records or bytes in a change set, in bytes.
 const COUNT_BYTES_MAX: usize = 5;
 
+/// The most records that a reader decodes from one change set at once, and the most order details
+/// of one shard. The length does not bound the memory, because a short record of one byte can
+/// decode to hundreds of bytes.
+pub(super) const DECODED_RECORDS_MAX: usize = 1 << 16;
+
+const _: () = assert!(2 * ENTRY_RECORDS_MAX <= DECODED_RECORDS_MAX);
+
 /// The encoding without details: a version byte, both change set ids, then each section as its
 /// shard index, its length and its records.
 const VERSION: u8 = 2;
@@ -313,7 +320,7 @@ impl ChangeSet {
         let (change_set_id, prev_id) = Self::peek(bytes)?;
 
         let mut sections = Vec::new();
-        for section in sections_in(bytes) {
+        for section in bounded_sections_in(bytes) {
             let (shard_index, bytes) = section?;
             if wanted(shard_index) {
                 let records = decode_records(bytes)?;
@@ -338,7 +345,7 @@ impl ChangeSet {
         bytes: &[u8],
     ) -> Result<Vec<FlowRecord>, DecodeError> {
         Self::peek(bytes)?;
-        for section in sections_in(bytes) {
+        for section in bounded_sections_in(bytes) {
             let (found, bytes) = section?;
             if found == shard_index {
                 return decode_records(bytes);
@@ -420,6 +427,25 @@ pub(crate) fn sections_in(
         move |shard: ShardIndex| has_details && shard.0 & (DETAILS_BIT | AUDIT_BIT) != 0;
     all_sections_in(bytes)
         .filter(move |section| !matches!(section, Ok((shard, _)) if is_details(*shard)))
+}
+
+/// Like [`sections_in`], for a reader that holds all decoded records. Fails once the sections have
+/// more than [`DECODED_RECORDS_MAX`].
+pub(crate) fn bounded_sections_in(
+    bytes: &[u8],
+) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
+    let mut record_count = 0_usize;
+    sections_in(bytes).map(move |section| {
+        let (shard_index, records) = section?;
+
+        // A damaged count is left to the section's decoder, because the caller may skip it.
+        let count = codec::take(&mut &*records).unwrap_or(0);
+        record_count = record_count.saturating_add(count);
+        if record_count > DECODED_RECORDS_MAX {
+            return Err(too_many_records());
+        }
+        Ok((shard_index, records))
+    })
 }
 
 /// The order details of a shard, each with the position of its record in the shard's section. The
@@ -548,6 +574,11 @@ impl<'a> SectionReader<'a> {
             _ => Ok(&self.records),
         }
     }
+}
+
+pub(super) fn too_many_records() -> DecodeError {
+    let reason = "the change set has more records than a log entry can hold";
+    DecodeError::Malformed(bincode::error::DecodeError::Other(reason))
 }
 
 fn truncated(additional: usize) -> DecodeError {

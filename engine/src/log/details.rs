@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDER_LINES_MAX;
+use crate::log::change_set::{DECODED_RECORDS_MAX, too_many_records};
 use crate::log::record::{FlowRecord, LastValue};
 use crate::model::command::{Answer, Command};
 use crate::model::order::{
@@ -212,6 +213,10 @@ impl DetailsWriter {
 pub(crate) fn decode_details(mut bytes: &[u8]) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
     let mut all: Vec<(usize, OrderDetails)> = Vec::new();
     while !bytes.is_empty() {
+        if all.len() == DECODED_RECORDS_MAX {
+            return Err(too_many_records());
+        }
+
         let position = codec::take(&mut bytes)?;
         // No order has more prices. Each copy of a longer list would take memory for two bytes.
         let previous = all.last().filter(|(_, previous)| previous.prices.len() <= ORDER_LINES_MAX);
@@ -249,5 +254,20 @@ mod tests {
 
         assert_eq!(long_then_short(ORDER_LINES_MAX).unwrap()[1].1.prices.len(), ORDER_LINES_MAX);
         assert!(long_then_short(ORDER_LINES_MAX + 1).is_err());
+    }
+
+    #[test]
+    fn a_shard_has_no_more_details_than_a_log_entry_can_hold() {
+        let decoded_count = |count: usize| {
+            let long =
+                (0_usize, None::<Pin>, Items::new(), Prices::new(), MoreDetails::<()>::Nothing);
+            let mut bytes = Vec::new();
+            codec::put(&long, &mut bytes);
+            bytes.extend([0, SHORT_WITHOUT_PIN].repeat(count - 1));
+            decode_details(&bytes).map(|all| all.len())
+        };
+
+        assert_eq!(decoded_count(DECODED_RECORDS_MAX).unwrap(), DECODED_RECORDS_MAX);
+        assert!(decoded_count(DECODED_RECORDS_MAX + 1).is_err());
     }
 }

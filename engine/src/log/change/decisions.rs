@@ -18,7 +18,9 @@ use super::erasure_event::step_of;
 use crate::codec::DecodeError;
 use crate::ids::{OrderId, ShardIndex};
 use crate::log::audit::MarkContent;
-use crate::log::change_set::{ChangeSet, decode_records, details_of, marks_in, sections_in};
+use crate::log::change_set::{
+    ChangeSet, bounded_sections_in, decode_records, details_of, marks_in,
+};
 use crate::log::details::OrderDetails;
 use crate::log::record::{FlowRecord, ReturnedFrom, with_bookings};
 use crate::model::money::Booking;
@@ -85,7 +87,7 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
     let mut sections = Vec::new();
     let marks = marks_in(change_set)?;
 
-    for section in sections_in(change_set) {
+    for section in bounded_sections_in(change_set) {
         let (shard, bytes) = section?;
         let start = records.len();
         let mut position = 0;

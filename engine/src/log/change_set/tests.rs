@@ -9,6 +9,7 @@ use proptest::sample::select;
 
 use super::*;
 use crate::ids::Pin;
+use crate::log::change::events_in;
 use crate::log::change_set_scan::scan_change_set;
 use crate::log::record::GrantRecord;
 use crate::model::money::{Amount, Booking, Cents, Currency, Total};
@@ -146,4 +147,42 @@ proptest! {
 fn a_short_record_cannot_repeat_a_field_that_no_record_has_stored() {
     // One record: a booking that stores no field.
     assert!(decode_records(&[1, 0xc0]).is_err());
+}
+
+/// A change set with these numbers of equal bookings on its shards. Nearly all take one byte.
+fn repeated_bookings(counts: &[usize]) -> Bytes {
+    let total = Total { currency: Currency(*b"CNY"), paid: Cents(1), refunded: Cents(0) };
+    let amount = Amount { promotion_id: "a".parse().unwrap(), total, moved: 0 };
+    let booking = FlowRecord::Booked(Box::new(Booking {
+        order_id: "1".parse().unwrap(),
+        amounts: [amount].into(),
+        refund: None,
+        at: UnixMs(1),
+    }));
+
+    let section = |(shard, count): (u8, &usize)| ShardRecords {
+        shard_index: ShardIndex(shard),
+        records: vec![booking.clone(); *count],
+    };
+    let sections = (0..).zip(counts).map(section).collect();
+
+    let id = ChangeSetId::default();
+    ChangeSet { change_set_id: id, prev_id: id, sections }.encode_with(Encoding::Short, &[])
+}
+
+#[test]
+fn no_reader_expands_more_records_than_a_log_entry_can_hold() {
+    let half = DECODED_RECORDS_MAX / 2;
+    let largest = ChangeSet::decode(&repeated_bookings(&[half, half])).unwrap();
+    assert_eq!(largest.records().count(), DECODED_RECORDS_MAX);
+
+    let too_large = repeated_bookings(&[half, half + 1]);
+    let errors = [
+        ChangeSet::decode(&too_large).err(),
+        ChangeSet::records_of(ShardIndex(1), &too_large).err(),
+        events_in(&too_large).err(),
+    ];
+    for error in errors {
+        assert_eq!(error.map(|error| error.to_string()), Some(too_many_records().to_string()));
+    }
 }
