@@ -7,11 +7,11 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Command, PromotionId, protocol};
+use qiang_engine::{ChangeSet, Command, PromotionId, protocol};
 
 use super::*;
 use crate::replication::commands::messages::ListKind;
-use crate::replication::log::types::{Entry, encode_entry};
+use crate::replication::log::types::{Entry, change_set_in, encode_entry};
 use crate::testing::{groups, log_id, start_node};
 
 const MIB: u64 = 1 << 20;
@@ -116,10 +116,11 @@ async fn a_third_snapshot_file_does_not_change_the_need() {
     assert_eq!(with_three_bytes, disk_need(&groups).snapshots_bytes);
 }
 
-/// A node's sizes after grabs, in bytes.
+/// A node's sizes after grabs.
 #[derive(Debug)]
-#[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
 struct SizesAfterGrabs {
+    /// The records in the log, which a restart would replay.
+    records: usize,
     stored_bytes: u64,
     /// The growth that counts towards the next snapshot.
     counted_bytes: u64,
@@ -160,8 +161,16 @@ async fn sizes_after_grabs(protocol: u16) -> SizesAfterGrabs {
     let groups = node.groups();
     let log = groups.store.log(SALES_GROUP).unwrap();
     let indexes: Vec<u64> = log.runs().into_iter().flatten().collect();
-    let entry_bytes = |index: &u64| log.read(*index, index + 1, usize::MAX).unwrap()[0].len();
-    let stored_bytes = indexes.iter().map(entry_bytes).sum::<usize>() as u64;
+    let mut records = 0;
+    let mut stored_bytes = 0;
+    for &index in &indexes {
+        let entry = log.read(index, index + 1, usize::MAX).unwrap().remove(0);
+        stored_bytes += entry.len() as u64;
+        if let Some(change_set) = change_set_in(index, &entry).unwrap() {
+            records += ChangeSet::decode(&change_set).unwrap().records().count();
+        }
+    }
+
     let counted_bytes = bytes_since_snapshot(groups, SALES_GROUP);
     let estimated_bytes = next_snapshot_bytes(groups);
 
@@ -170,7 +179,7 @@ async fn sizes_after_grabs(protocol: u16) -> SizesAfterGrabs {
     let snapshot_bytes = newest(&groups.store.snapshots(SALES_GROUP)).unwrap().bytes;
 
     node.stop().await;
-    SizesAfterGrabs { stored_bytes, counted_bytes, estimated_bytes, snapshot_bytes }
+    SizesAfterGrabs { records, stored_bytes, counted_bytes, estimated_bytes, snapshot_bytes }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -186,4 +195,28 @@ async fn short_grabs_count_like_long_ones_towards_the_next_snapshot_and_its_rese
     // The grabs may be divided into other entries, whose headers count too.
     let difference = long.counted_bytes.abs_diff(short.counted_bytes);
     assert!(difference < long.counted_bytes / 20, "{long:?}, {short:?}");
+}
+
+/// Repeats a sale until a snapshot is due. Returns the records that a restart would then replay.
+fn records_until_snapshot(sale: &SizesAfterGrabs) -> usize {
+    let (_dir, groups) = groups();
+
+    // The orders are purged as fast as they arrive, so they do not postpone the snapshot.
+    let mut records = sale.records;
+    while due_after(&groups, sale.counted_bytes, 0).is_none() {
+        records += sale.records;
+    }
+    records
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_replays_no_more_short_records_than_long_ones() {
+    let long = sizes_after_grabs(protocol::SHORT_PURCHASES - 1).await;
+    let short = sizes_after_grabs(protocol::SHORT_PURCHASES).await;
+    assert_eq!(short.records, long.records);
+    assert!(short.stored_bytes < long.stored_bytes / 3, "{long:?}, {short:?}");
+
+    // The margin is for the headers of entries, whose number varies.
+    let [long, short] = [&long, &short].map(records_until_snapshot);
+    assert!(short <= long + long / 20, "{short} short records, and {long} long ones");
 }
