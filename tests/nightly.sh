@@ -199,8 +199,14 @@ run_upgrade() {
     test_upgrade "$@"
 }
 
-# Prints the commit in the first row of the manual's table of releases.
-previous_release() { sed -n '/^| [0-9.]* | [0-9a-f]* |/{s/^|[^|]*| \([0-9a-f]*\) .*/\1/p;q;}' docs/operations/upgrade.md; }
+# Prints the commit of the newest release in tests/data/releases.
+newest_release() {
+    local version
+    version=$(printf '%s\n' tests/data/releases/* | sort --version-sort | tail -n 1)
+    version=${version##*/}
+    sed -n "s/^|.* ${version//./\\.} (\([0-9a-f]*\)).*/\1/p" docs/internals/formats.md | grep . ||
+        die "the table in docs/internals/formats.md lacks the commit of $version"
+}
 
 # Usage: build_commit COMMIT BINARY
 build_commit() {
@@ -213,7 +219,7 @@ build_commit() {
 
 # Usage: test_upgrade [BINARY | COMMIT]
 test_upgrade() {
-    local from=${1:-$(previous_release)} old commit output pause_ms
+    local from=${1:-$(newest_release)} old commit output pause_ms
     if [[ $from == /* ]]; then old=$from; else old=$origin/$from; fi
     build_binary
     if [[ ! -f $old ]]; then
@@ -389,11 +395,11 @@ test_containers() {
     deploy/check containers "$CARGO_TARGET_DIR/debug/qiang"
 }
 
-# Usage: test_systemd LAYOUT. Runs the manual's runbooks on machines with a real systemd, starting from the previous release.
+# Usage: test_systemd LAYOUT. Runs the manual's runbooks on machines with a real systemd, starting from the newest release.
 test_systemd() {
     local commit old
     build_binary
-    commit=$(git rev-parse --verify "$(previous_release)^{commit}")
+    commit=$(git rev-parse --verify "$(newest_release)^{commit}")
     old=$CARGO_TARGET_DIR/commits/$commit/qiang
     [[ -f $old ]] || build_commit "$commit" "$old"
     tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit" "all_runbooks $1"

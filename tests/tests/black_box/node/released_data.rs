@@ -112,6 +112,37 @@ fn assert_has_the_same_changes(node: &Node, release: &Path) {
     assert_extends(&node.changes("").into(), &released.into(), &name);
 }
 
+/// The numbers of a version such as `0.10.0`, which compare in the order of the releases.
+fn numbers_of(version: &str) -> Vec<u32> {
+    let numbers = version.split(['.', '-']).take(3);
+    numbers.map(|number| number.parse().expect("a version")).collect()
+}
+
+#[test]
+fn the_manual_names_the_previous_release_and_the_commit_of_each_stored_one() {
+    let page = |path: &str| {
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        fs::read_to_string(docs.join(path)).expect("a readable page")
+    };
+    let name_of = |folder: &PathBuf| folder.file_name().expect("a name").display().to_string();
+    let stored: Vec<String> = releases().iter().map(name_of).collect();
+
+    // `./dev upgrade` finds the commit of the newest stored release there.
+    let formats = page("internals/formats.md");
+    for release in &stored {
+        assert!(formats.contains(&format!(" {release} (")), "formats.md lacks {release}");
+    }
+
+    let current = numbers_of(env!("CARGO_PKG_VERSION"));
+    let earlier = stored.iter().filter(|release| numbers_of(release) < current);
+    let previous = earlier.max_by_key(|release| numbers_of(release)).expect("an earlier release");
+
+    let upgrade = page("operations/upgrade.md");
+    let first_cells = upgrade.lines().filter_map(|line| line.strip_prefix("| ")?.split(' ').next());
+    let listed: Vec<&str> = first_cells.filter(|cell| cell.contains('.')).collect();
+    assert_eq!(listed, [previous.as_str()], "the table of upgrade.md");
+}
+
 #[test]
 fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_alone() {
     for release in releases() {
