@@ -286,6 +286,58 @@ fn salvage_exports_every_intact_flow_and_reports_the_missing_ones() {
     assert_eq!(reported["ok"], false);
 }
 
+/// Grabs one unit of `promotion` for each of eight orders in one batch, and settles them in another.
+fn buy_in_batches(node: &Node, promotion: &str, prefix: &str) {
+    let items = json!([{"promotion_id": promotion, "quantity": 1}]);
+    let grab = |order: &String| {
+        json!({"grab": {
+            "order_id": order, "pin": order, "ip": "203.0.113.9", "channel": "app", "items": items
+        }})
+    };
+    let settle = |order: &String| json!({"settle": {"order_id": order, "items": items}});
+
+    let orders: Vec<String> = (0..8).map(|number| format!("{prefix}-{number}")).collect();
+    let grabs: Vec<Value> = orders.iter().map(grab).collect();
+    let settles: Vec<Value> = orders.iter().map(settle).collect();
+    for requests in [grabs, settles] {
+        node.post("/v1/batch", &json!({"requests": requests})).expect(200);
+    }
+}
+
+#[test]
+fn salvage_reads_short_records_before_and_after_a_damaged_entry() {
+    const PROMOTION: &str = "stored-once-per-entry";
+    let mut node = Node::start();
+    node.promotion("A").create();
+    node.promotion(PROMOTION).price(200, 100).create();
+    buy_in_batches(&node, PROMOTION, "before");
+    node.grab("damaged", "bob").of(PROMOTION, 1).granted();
+    buy_in_batches(&node, PROMOTION, "after");
+
+    let mut expected = node.flows(shard_of(PROMOTION));
+    expected.retain(|flow| flow.order_id().is_some_and(|order| order != "damaged"));
+    let payments = expected.iter().filter(|flow| flow.kind == FlowKind::Confirmed);
+    assert_eq!(payments.count(), 16);
+    kill_after_grab(&mut node, "last");
+
+    // In the long encoding, each of these flows would store the promotion's id.
+    let file = damage_record(node.data_dir(), b"damaged");
+    let log = fs::read(file).expect("a readable file");
+    let stored_ids = log.windows(PROMOTION.len()).filter(|bytes| *bytes == PROMOTION.as_bytes());
+    assert!(stored_ids.count() < expected.len(), "the records are not short");
+
+    let data_dir = path_str(node.data_dir());
+    let shard = shard_of(PROMOTION).to_string();
+    let salvaged =
+        node.cli(&["flows", "export", "--salvage", "--shard", &shard, "--data-dir", data_dir]);
+    salvaged.fails_naming(5, &["1 log entries are missing"]);
+
+    let mut flows = Flow::parse_all(&salvaged.stdout);
+    flows.retain(|flow| flow.order_id().is_some());
+    let json_of = |flows: Vec<Flow>| flows.into_iter().map(|flow| flow.json).collect::<Vec<_>>();
+    assert_eq!(json_of(flows), json_of(expected));
+}
+
 #[test]
 fn without_the_database_a_rebuild_uses_the_newest_snapshot() {
     let mut node = Node::builder().env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10").start();
