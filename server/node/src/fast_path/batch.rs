@@ -12,7 +12,6 @@ use hyper::Method;
 use qiang_api::reply::response::Reply;
 use qiang_api::request::batch_body::parse_requests;
 use qiang_api::{Problem, Route};
-use tracing::Instrument;
 
 use super::http::CallerCache;
 use super::http_request::HttpRequest;
@@ -47,8 +46,10 @@ impl<'a> RunningBatch<'a> {
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
+                    // A span with the request's ids would take a fifth of a refusal's instructions.
+                    // A failure is logged with them below.
                     let served = pin!(batches::serve(context, &trace, started_at, body));
-                    catch_async(served).instrument(trace.ids.span()).await.flatten()
+                    catch_async(served).await.flatten()
                 }
                 Err(problem) => Err(problem.clone()),
             };
