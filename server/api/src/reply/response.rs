@@ -5,11 +5,10 @@
 
 use http_body_util::Full;
 use hyper::body::Bytes;
-use hyper::header::{
-    ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
-};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+use smallvec::SmallVec;
 use tokio::sync::mpsc;
 
 use super::json_writer::write_number;
@@ -25,6 +24,10 @@ pub const NEXT: &str = "qiang-next";
 
 /// The header with the leader's address, set when the responding node is not the leader.
 const LEADER: &str = "qiang-leader";
+
+/// The value of a header, in printable ASCII. An entity tag, a time or a usual request id needs no
+/// allocation.
+pub type HeaderText = SmallVec<u8, 32>;
 
 /// The result of a route handler.
 pub type ApiResult = Result<Reply, Problem>;
@@ -78,7 +81,7 @@ pub struct Reply {
     /// Extra headers, with lower-case names.
     pub headers: &'static [(&'static str, &'static str)],
     /// Extra headers whose values depend on the request, with lower-case names.
-    pub computed_headers: Vec<(&'static str, HeaderValue)>,
+    pub computed_headers: Vec<(&'static str, HeaderText)>,
     /// The id of the change feed, in responses about flows.
     pub history: Option<HeaderValue>,
     /// The leader's HTTP address, if another node is the leader.
@@ -118,8 +121,8 @@ impl Reply {
 
     /// Adds a header. `name` must be in lower case, and `value` must be printable ASCII.
     pub fn add_header(&mut self, name: &'static str, value: &str) {
-        let value = HeaderValue::from_str(value).expect("the value is printable ASCII");
-        self.computed_headers.push((name, value));
+        assert!(is_printable(value.as_bytes()), "the value is printable ASCII");
+        self.computed_headers.push((name, value.as_bytes().into()));
     }
 
     pub fn into_response(self) -> Response<ReplyBody> {
@@ -131,7 +134,8 @@ impl Reply {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
         self.each_header(|name, value| {
-            headers.insert(name, value);
+            let value = HeaderValue::from_bytes(value).expect("the value is printable ASCII");
+            headers.insert(HeaderName::from_static(name), value);
         });
 
         response.map(|()| match self.streamed {
@@ -154,7 +158,7 @@ impl Reply {
             self.write_status_and_type(out);
         }
 
-        self.each_header(|name, value| write_header(name.as_str(), value.as_bytes(), out));
+        self.each_header(|name, value| write_header(name, value, out));
         // In a 304, the length would have to be that of the body that the client already has.
         if self.status != 304 {
             out.extend_from_slice(b"\r\ncontent-length: ");
@@ -187,37 +191,44 @@ impl Reply {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Calls `put` for every header except `Content-Type`, `Content-Length` and `Date`.
-    fn each_header(&self, mut put: impl FnMut(HeaderName, HeaderValue)) {
+    /// Calls `put` for every header except `Content-Type`, `Content-Length` and `Date`. It passes
+    /// plain bytes, because the fast path only copies them.
+    fn each_header(&self, mut put: impl FnMut(&'static str, &[u8])) {
         if let Some(seconds) = self.retry_after_s {
-            put(RETRY_AFTER, HeaderValue::from(seconds));
+            put("retry-after", seconds.to_string().as_bytes());
         }
         if let Some(allow) = self.allow {
-            put(ALLOW, HeaderValue::from_static(allow));
+            put("allow", allow.as_bytes());
         }
         if self.status == 401 {
-            put(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            put("www-authenticate", b"Bearer");
         }
 
         for (name, value) in self.headers {
-            let name = HeaderName::from_static(name);
-            put(name, HeaderValue::from_static(value));
+            put(name, value.as_bytes());
         }
         for (name, value) in &self.computed_headers {
-            put(HeaderName::from_static(name), value.clone());
+            put(name, value);
         }
 
         if let Some(history) = &self.history {
-            put(HeaderName::from_static(HISTORY), history.clone());
+            put(HISTORY, history.as_bytes());
         }
         if let Some(leader) = &self.leader {
-            put(HeaderName::from_static(LEADER), leader.clone());
+            put(LEADER, leader.as_bytes());
         }
 
         if self.close {
-            put(CONNECTION, HeaderValue::from_static("close"));
+            put("connection", b"close");
         }
     }
+}
+
+/// Whether `text` is printable ASCII, and so is safe in a header and in a log line.
+#[inline]
+pub fn is_printable(text: &[u8]) -> bool {
+    // Unlike `all`, `fold` has no early exit, so the compiler can vectorize the loop.
+    text.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
 /// Ends the current line, and appends a header.

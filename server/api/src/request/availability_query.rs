@@ -1,7 +1,7 @@
 //! The queries of `/v1/availability` and `/v1/availability/list`.
 //!
-//! Invariant: a list is parsed as [`Query`] would parse each of its parameters. SKUs that need no
-//! decoding only take a shorter way, because a listing page sends dozens with every view.
+//! Invariant: a query is parsed as [`Query`] would parse each of its parameters. Ids that need no
+//! decoding only take a shorter way, because these reads are most of a sale's requests.
 
 use std::borrow::Cow;
 
@@ -54,6 +54,12 @@ impl<'a> AvailabilityQuery<'a> {
         query: Option<&str>,
         declared: &dyn DeclaredChannels,
     ) -> Result<(PromotionId, Option<Channel>), Problem> {
+        if let Some((id, "")) = query.and_then(|query| split_literal("promotion_id=", query))
+            && let Ok(id) = id.parse()
+        {
+            return Ok((id, None));
+        }
+
         let mut query = Query::parse(query)?;
         let id = query.take_id("promotion_id")?;
         let channel = take_channel(&mut query, declared)?;
@@ -80,7 +86,7 @@ impl<'a> AvailabilityQuery<'a> {
 
         while !rest.is_empty() {
             let sku_count = list.sku_ids.len();
-            if let Some((sku_id, after)) = split_literal_sku(rest) {
+            if let Some((sku_id, after)) = split_literal("sku_id=", rest) {
                 list.sku_ids.push(Cow::Borrowed(sku_id));
                 rest = after;
             } else {
@@ -146,15 +152,16 @@ fn take_channel(
     Ok(Some(channel))
 }
 
-/// If `query` starts with a valid SKU that needs no decoding, returns it and the other parameters.
+/// If `query` starts with `prefix` and a valid id that needs no decoding, returns that id and the
+/// other parameters.
 #[inline]
-fn split_literal_sku(query: &str) -> Option<(&str, &str)> {
-    let text = query.strip_prefix("sku_id=")?;
+fn split_literal<'a>(prefix: &str, query: &'a str) -> Option<(&'a str, &'a str)> {
+    let text = query.strip_prefix(prefix)?;
     let length = text.bytes().position(|byte| !LITERAL[usize::from(byte)]);
-    let (sku_id, after) = text.split_at(length.unwrap_or(text.len()));
+    let (id, after) = text.split_at(length.unwrap_or(text.len()));
     let after = if after.is_empty() { after } else { after.strip_prefix('&')? };
-    let is_valid = (1..=ID_BYTES_MAX).contains(&sku_id.len());
-    is_valid.then_some((sku_id, after))
+    let is_valid = (1..=ID_BYTES_MAX).contains(&id.len());
+    is_valid.then_some((id, after))
 }
 
 #[cold]
@@ -176,6 +183,28 @@ mod tests {
         let list = AvailabilityQuery::parse_list(Some(query), &Vec::new()).unwrap();
         assert_eq!(list.sku_ids, ["a=1", "b c", "茶", "d"]);
         assert_eq!(list.promotion_ids, [PromotionId::new("P 1").unwrap()]);
+    }
+
+    #[test]
+    fn a_lone_promotion_id_is_parsed_as_after_an_empty_parameter() {
+        let parse = |query: &str| {
+            AvailabilityQuery::parse_one(Some(query), &Vec::new())
+                .map_err(|problem| problem.field().to_owned())
+        };
+
+        let longest = "x".repeat(ID_BYTES_MAX);
+        let ids = (' '..='\u{80}').flat_map(|mark| {
+            [
+                format!("{mark}"),
+                format!("a{mark}"),
+                format!("a{mark}41"),
+                format!("{longest}{mark}"),
+            ]
+        });
+        for id in ids.chain([String::new(), longest.clone(), "a&channel=web".to_owned()]) {
+            let query = format!("promotion_id={id}");
+            assert_eq!(parse(&query), parse(&format!("&{query}")), "{query}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
-use qiang_api::reply::response::Reply;
+use qiang_api::reply::response::{Reply, is_printable};
 use tracing::Span;
 
 pub(crate) const REQUEST_ID: &str = "x-request-id";
@@ -76,8 +76,7 @@ impl RequestIds {
 }
 
 fn parse_request_id(value: &[u8]) -> Option<&str> {
-    let is_valid = (1..=REQUEST_ID_BYTES_MAX).contains(&value.len())
-        && value.iter().all(|byte| matches!(byte, b' '..=b'~'));
+    let is_valid = (1..=REQUEST_ID_BYTES_MAX).contains(&value.len()) && is_printable(value);
     if is_valid { str::from_utf8(value).ok() } else { None }
 }
 

@@ -12,9 +12,9 @@ use std::cell::RefCell;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fxhash::FxHashMap;
-use hyper::header::HeaderValue;
 use qiang_api::reply::availability_view::AvailabilityView;
 use qiang_api::reply::json_writer::write_json;
+use qiang_api::reply::response::HeaderText;
 use qiang_engine::PromotionId;
 use ring::digest::{SHA256, digest};
 
@@ -43,11 +43,11 @@ impl Fingerprint {
     }
 
     /// The value of `ETag`. It is weak, because bodies with the same tag differ in `server_time`.
-    pub(super) fn entity_tag(self) -> HeaderValue {
+    pub(super) fn entity_tag(self) -> HeaderText {
         let mut tag = *b"W/\"0123456789abcdef\"";
         let hash = &self.0.to_be_bytes()[..TAG_BYTES];
         URL_SAFE_NO_PAD.encode_slice(hash, &mut tag[3..19]).expect("12 bytes have 16 digits");
-        HeaderValue::from_bytes(&tag).expect("the tag is printable ASCII")
+        tag.as_slice().into()
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Encoded {
     /// The JSON object without its closing brace, so that more fields can follow.
     pub(super) fields: Box<[u8]>,
     pub(super) fingerprint: Fingerprint,
-    pub(super) entity_tag: HeaderValue,
+    pub(super) entity_tag: HeaderText,
 }
 
 impl Encoded {

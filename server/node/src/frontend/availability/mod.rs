@@ -11,10 +11,9 @@ mod encoded;
 mod page;
 
 use bytes::Bytes;
-use hyper::header::HeaderValue;
 use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
 use qiang_api::reply::json_writer::write_json;
-use qiang_api::reply::response::{Media, Reply};
+use qiang_api::reply::response::{HeaderText, Media, Reply};
 use qiang_api::reply::time::write_time;
 use qiang_api::request::availability_query::AvailabilityQuery;
 use qiang_api::{Problem, Route};
@@ -192,16 +191,15 @@ impl<'a> AvailabilityRequest<'a> {
     }
 
     /// The status and the headers. If the client already has the body, it is dropped.
-    fn head(&self, tag: HeaderValue, time: &[u8], body: &mut Vec<u8>) -> Reply {
+    fn head(&self, tag: HeaderText, time: &[u8], body: &mut Vec<u8>) -> Reply {
         let mut reply = Reply::new(200, Media::Json, Bytes::new());
-        if has_tag(self.known_tags, tag.as_bytes()) {
+        if has_tag(self.known_tags, &tag) {
             reply.status = 304;
             body.clear();
         }
 
-        let time = HeaderValue::from_bytes(time).expect("a time is printable ASCII");
         reply.computed_headers.push(("etag", tag));
-        reply.computed_headers.push((SERVER_TIME, time));
+        reply.computed_headers.push((SERVER_TIME, time.into()));
         reply
     }
 }
@@ -276,7 +274,7 @@ pub(crate) fn add_shared_headers(
     };
 
     for (name, value) in [("vary", vary), (CACHE_CONTROL, cache_control)] {
-        let header = value.map(|value| (name, HeaderValue::from_static(value)));
+        let header = value.map(|value| (name, value.as_bytes().into()));
         reply.computed_headers.extend(header);
     }
 }
