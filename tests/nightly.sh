@@ -294,9 +294,8 @@ run_nightly() {
                 check systemd-three-zones test_systemd three_zones
                 ;;
             incidents)
-                check incidents test_incidents production primary lost_uplink
-                check incidents-three-zones test_incidents three_zones no_primary two_dead_zones \
-                    'tokens; cdn; recovery; recover_orders; reinstallation'
+                check_incidents production primary lost_uplink
+                check_incidents three_zones no_primary two_dead_zones 'tokens; cdn; recovery; recover_orders; reinstallation'
                 ;;
             time-lapse) check time-lapse test_time_lapse ;;
         esac
@@ -405,18 +404,24 @@ test_systemd() {
     tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit" "all_runbooks $1"
 }
 
-# Usage: test_incidents LAYOUT RUNBOOK... Runs the manual's pages for incidents, each on a new cluster. The arguments name
-# those that only this layout needs.
-test_incidents() {
-    local runbook
+# Usage: check_incidents LAYOUT RUNBOOK... Runs the manual's pages for incidents. The arguments name those that only this
+# layout needs. Each runbook has a new cluster and its own check, so that a failure hides no other runbook.
+check_incidents() {
+    local runbook name
+    for runbook in hold_expiry rehearsal salvage restore_until undo_call_off split_brain same_address same_address_of_the_archiver \
+        living_machine dead_archiver 'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
+        name=${runbook%%;*}
+        check "incidents-$1-${name// /-}" test_incident "$1; $runbook"
+    done
+}
+
+# Usage: test_incident COMMANDS
+test_incident() {
     # The machines have only the system's PATH.
     [[ -x /usr/bin/rclone ]] || die "the test of the archive's copy needs /usr/bin/rclone: apt-get install rclone"
     run_cargo build --workspace --bin qiang --bin qiang-load
-    for runbook in hold_expiry rehearsal salvage restore_until undo_call_off split_brain same_address same_address_of_the_archiver \
-        living_machine dead_archiver 'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
-        on_stand_ins "$1; $runbook"
-    done
-    echo "the runbooks work"
+    on_stand_ins "$1"
+    echo "the runbook works"
 }
 
 # Runs a shop through several retention periods.
