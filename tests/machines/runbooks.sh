@@ -596,6 +596,9 @@ split_brain() {
     eventually prints 'has lost to it' qiang health --server "https://$archiver:7400"
     eventually page 'split-brain#Take over' 's/$/ --yes/'
     eventually prints 'has lost to it' qiang health --server https://10.0.0.1:7400
+    # The first take-over has only reversed the verdict, and the second lets buyers in.
+    eventually prints 'sales have not begun' qiang status --server "https://$archiver:7400"
+    eventually page 'split-brain#Take over' 's/$/ --yes/'
     sell
     empty_losers "$(all_but "$archiver")"
     grep -q discarded lost.ndjson
