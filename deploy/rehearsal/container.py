@@ -42,6 +42,7 @@ class Container:
         (self.root / "etc/resolv.conf").write_text(f"nameserver {GATEWAY}\n")
         (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         self.mounts = [("/usr", "/usr", True), (machine.work / "bin", "/opt/bin", True), *mounts]
+        self.mounts += [(folder, folder, True) for folder in machine.library_folders]
         for source, target, _ in self.mounts:
             point = self.root / target.lstrip("/")
             point.parent.mkdir(parents=True, exist_ok=True)
@@ -80,6 +81,9 @@ class Machine:
         for folder in ["bin", "roots", "volumes"]:
             (work / folder).mkdir()
         self.qiang = shutil.copy(qiang, work / "bin/qiang")
+        # A development binary may load a precompiled RocksDB from a folder outside /usr.
+        libraries = re.findall(r"=> (/(?!usr/|lib).*) \(0x", run("ldd", self.qiang))
+        self.library_folders = sorted({str(Path(library).parent.resolve()) for library in libraries})
 
     def volume(self, name, user=0, group=0, mode=0o755):
         path = self.work / "volumes" / name
