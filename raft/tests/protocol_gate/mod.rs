@@ -27,12 +27,15 @@ async fn older_cluster() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_forwards_no_newer_command() {
     let cluster = older_cluster().await;
-    let newer = grab("o-1", "A").as_recovery(None);
 
-    let shard = shard_of(&promotion("A"));
-    let soon = Instant::now() + REFUSED_AFTER;
-    let refused = cluster.nodes[&2].execute_one(shard, newer, soon);
-    assert_eq!(refused.await, Err(Refusal::Unavailable));
+    // The leader would refuse the first grab too, because of its record. The second needs no
+    // record, so the leader would respond that the promotion is unknown.
+    for id in ["A", "unknown"] {
+        let newer = grab("o-1", id).as_recovery(None);
+        let soon = Instant::now() + REFUSED_AFTER;
+        let refused = cluster.nodes[&2].execute_one(shard_of(&promotion(id)), newer, soon);
+        assert_eq!(refused.await, Err(Refusal::Unavailable), "{id}");
+    }
 
     let granted = cluster.grab(2, "o-1", "A").await.expect("a grab");
     assert!(!granted.replayed);
