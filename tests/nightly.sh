@@ -219,7 +219,8 @@ build_commit() {
 
 # Usage: test_upgrade [BINARY | COMMIT]
 test_upgrade() {
-    local from=${1:-$(newest_release)} old commit output pause_ms
+    local from old commit output pause_ms
+    from=${1:-$(newest_release)}
     if [[ $from == /* ]]; then old=$from; else old=$origin/$from; fi
     build_binary
     if [[ ! -f $old ]]; then
