@@ -286,7 +286,7 @@ fn salvage_exports_every_intact_flow_and_reports_the_missing_ones() {
     assert_eq!(reported["ok"], false);
 }
 
-/// Grabs one unit of `promotion` for each of eight orders in one batch, and settles them in another.
+/// Grabs one unit of `promotion` for eight orders in one batch, and settles them in another.
 fn buy_in_batches(node: &Node, promotion: &str, prefix: &str) {
     let items = json!([{"promotion_id": promotion, "quantity": 1}]);
     let grab = |order: &String| {
