@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::limits::{BATCH_RECORDS_MAX, ENTRY_RECORDS_MAX};
+use crate::limits::BATCH_RECORDS_MAX;
 use crate::log::audit::{AuditMark, MarkContent};
+use crate::log::decode_limit::{DECODED_RECORDS_MAX, too_many_records};
 use crate::log::details::{DetailsWriter, NewDetails, OrderDetails, decode_details};
 use crate::log::record::{ByteReader, FlowRecord, PurchaseReader, ShortWriter};
 use crate::protocol;
@@ -174,13 +175,6 @@ impl EncodedRecords {
 
 /// The maximum encoded size of a count of records or bytes in a change set, in bytes.
 const COUNT_BYTES_MAX: usize = 5;
-
-/// The most records that a reader decodes from one change set at once, and the most order details
-/// of one shard. The length does not bound the memory, because a short record of one byte can
-/// decode to hundreds of bytes.
-pub(super) const DECODED_RECORDS_MAX: usize = 1 << 16;
-
-const _: () = assert!(2 * ENTRY_RECORDS_MAX <= DECODED_RECORDS_MAX);
 
 /// The encoding without details: a version byte, both change set ids, then each section as its
 /// shard index, its length and its records.
@@ -574,11 +568,6 @@ impl<'a> SectionReader<'a> {
             _ => Ok(&self.records),
         }
     }
-}
-
-pub(super) fn too_many_records() -> DecodeError {
-    let reason = "the change set has more records than a log entry can hold";
-    DecodeError::Malformed(bincode::error::DecodeError::Other(reason))
 }
 
 fn truncated(additional: usize) -> DecodeError {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDER_LINES_MAX;
-use crate::log::change_set::{DECODED_RECORDS_MAX, too_many_records};
+use crate::log::decode_limit::{DECODED_RECORDS_MAX, too_many_records};
 use crate::log::record::{FlowRecord, LastValue};
 use crate::model::command::{Answer, Command};
 use crate::model::order::{

@@ -4,6 +4,7 @@ pub mod audit;
 pub mod change;
 pub mod change_set;
 pub mod change_set_scan;
+mod decode_limit;
 pub(crate) mod details;
 pub mod erasure;
 pub mod flow;
