@@ -152,7 +152,8 @@ pub struct LimitsJson<'a> {
     pub per_order: Option<u32>,
     pub per_pin: Option<u32>,
     pub per_ip: Option<u32>,
-    // The fields below are omitted when unset, because few promotions use them.
+    // The published API omits the fields below when they are unset, so a client that knows only the
+    // three limits above reads back the object that it sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
