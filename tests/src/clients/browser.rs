@@ -35,6 +35,12 @@ const FINDERS: &str = "const front = [document.body, ...document.querySelectorAl
         !one.disabled && [one.ariaLabel, ...[...one.childNodes].map((part) => part.nodeValue)].includes(words));
     const field = (label) => find('label', label)?.control ?? find('input, select', label);";
 
+/// Runs in each new page. A page learns of a new fragment in its address a little later than the
+/// browser. Steps wait for that, or they would act on the previous view.
+const TRACK_MOVES: &str = "
+    navigation.addEventListener('navigate', ({hashChange}) => window.isMoving ||= hashChange);
+    addEventListener('hashchange', () => window.isMoving = false);";
+
 /// Allows one browser at a time, because several would starve other tests of CPU.
 static BROWSER_LOCK: Mutex<()> = Mutex::new(());
 
@@ -92,6 +98,8 @@ impl Browser {
         tab["flatten"] = true.into();
         browser.session = Some(browser.call("Target.attachToTarget", &tab)["sessionId"].take());
         browser.call("Runtime.enable", &json!({}));
+        browser.call("Page.enable", &json!({}));
+        browser.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": TRACK_MOVES}));
         Some(browser)
     }
 
@@ -260,7 +268,7 @@ impl Browser {
     pub fn until(&self, script: &str) -> String {
         let expression = format!(
             "(async () => {{ {FINDERS}
-            try {{ const found = (() => {{ {script} }})(); if (found) return {{found: String(found)}}; }} catch {{}}
+            try {{ const found = !window.isMoving && (() => {{ {script} }})(); if (found) return {{found: String(found)}}; }} catch {{}}
             await new Promise((again) => setTimeout(again, 50));
             return {{shown: document.body.innerText}}; }})()"
         );
