@@ -70,6 +70,7 @@ impl LeaderTransfer {
                 let Err(error) = result else {
                     break;
                 };
+                let to = node_number(to);
                 tracing::debug!(group = name(group), to, error, "leadership transfer failed");
             }
 
@@ -227,17 +228,11 @@ impl LeaderTransfer {
 
         let transfers = led_groups.map(|(group, candidates)| async move {
             for to in candidates {
-                match self.transfer_leadership(group, to).await {
-                    Ok(()) => return,
-                    Err(error) => {
-                        tracing::warn!(
-                            group = name(group),
-                            to,
-                            error,
-                            "leadership transfer failed"
-                        );
-                    }
-                }
+                let Err(error) = self.transfer_leadership(group, to).await else {
+                    return;
+                };
+                let to = node_number(to);
+                tracing::warn!(group = name(group), to, error, "leadership transfer failed");
             }
         });
 
