@@ -11,7 +11,6 @@ use qiang_engine::{PromotionId, Shard};
 use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardRange};
 use qiang_storage::OpenError;
 
-use super::change::CounterChange;
 use super::drift::{Drift, ShardReport, drift};
 use super::tally::{FlowTally, TalliedCounters};
 use crate::program::Failure;
@@ -122,8 +121,7 @@ fn verify_part(
     let replayed = offline
         .replay(part, ReplaySource::BestAvailable, |shard, record| {
             if contradiction.is_none() {
-                let applied =
-                    tallies[usize::from(shard.0)].apply(CounterChange::from_record(record));
+                let applied = tallies[usize::from(shard.0)].apply_record(record);
                 contradiction = applied.err().map(|error| (shard, error));
             }
         })

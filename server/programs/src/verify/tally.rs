@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use qiang_api::reply::money_json::AmountJson;
 use qiang_api::reply::promotion_view::PromotionJson;
+use qiang_engine::FlowRecord;
 
 use super::change::{Contradiction, CounterChange};
 use super::revenue::TalliedRevenue;
@@ -119,6 +120,13 @@ impl FlowTally {
     /// Whether the tally starts at the shard's first flow.
     pub fn is_whole(&self) -> bool {
         !self.is_partial
+    }
+
+    /// Applies the next stored record, which consumers may see as several flows. Only the first of
+    /// those moves units.
+    pub fn apply_record(&mut self, record: &FlowRecord) -> Result<(), Contradiction> {
+        self.flows += record.clone().into_flows().len() as u64 - 1;
+        self.apply(CounterChange::from_record(record))
     }
 
     /// Applies the next flow.

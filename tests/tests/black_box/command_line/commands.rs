@@ -3,7 +3,9 @@
 //! Invariant: data goes to stdout and diagnostics to stderr. The exit code alone tells a script
 //! what happened.
 
-use qiang_tests::{Flow, Node, Run, binary, run, run_with_closed_stdout, shard_of};
+use qiang_tests::{
+    Flow, Node, Run, binary, id_on_another_shard, run, run_with_closed_stdout, shard_of,
+};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -536,6 +538,23 @@ fn a_running_node_is_verified_with_a_json_report() {
     let verified = node.cli(&["flows", "verify", "-o", "json"]);
     verified.ok();
     assert_ne!(verified.json(), json!(null));
+}
+
+#[test]
+fn a_stopped_node_has_as_many_flows_to_verify_as_a_running_one() {
+    let mut node = Node::start();
+    let other = id_on_another_shard("B", &["A"]);
+    node.promotion("A").create();
+    node.promotion(&other).create();
+    node.grab("o-1", "alice").of("A", 1).of(&other, 1).granted();
+
+    let online = node.cli(&["flows", "verify", "-o", "json"]).json();
+    assert!(node.stop_gracefully().success());
+    let data_dir = node.data_dir().to_str().expect("a UTF-8 path");
+    let offline = node.cli(&["flows", "verify", "--data-dir", data_dir, "-o", "json"]).json();
+
+    assert_eq!(online["flows"], 6, "{online}");
+    assert_eq!(offline["flows"], 6, "{offline}");
 }
 
 #[test]
