@@ -208,7 +208,7 @@ mod tests {
         let mut shard = shard;
         shard["shard"] = json!(0);
         let cluster = json!({
-            "revision": 3, "preferred_dc": "a", "told_by": 1, "removed": [4],
+            "cluster_id": "c", "incarnation": 1, "revision": 3, "preferred_dc": "a", "told_by": 1, "removed": [4],
             "nodes": [node(1, "ready"), node(2, second)], "shards": [shard], "meta": group(None, 1)
         });
         serde_json::from_value(cluster).expect("understood")

@@ -17,9 +17,7 @@ const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ClusterView {
-    #[serde(default)]
     pub cluster_id: String,
-    #[serde(default)]
     pub incarnation: u64,
     /// The peer protocol version that the responding node uses.
     pub protocol: Option<u16>,
@@ -52,7 +50,7 @@ pub struct ClusterView {
     pub overdue_since: Option<Time>,
     /// While the configuration has `degraded`: the percentage of the limits that applies.
     pub degraded_percent: Option<u32>,
-    /// The responding node's generation. `None` while it has none, and from an older binary.
+    /// The responding node's generation. `None` while it has none.
     pub generation: Option<GenerationView>,
     #[serde(default)]
     pub other_generations: Vec<OtherGenerationView>,

@@ -34,7 +34,7 @@ fn healthy() -> Value {
     json!({
         "revision": 1, "preferred_dc": "a", "told_by": 1, "removed": [], "nodes": voters.map(node),
         "shards": [group], "meta": group, "sinks": readers, "archivers": readers,
-        "expiry_hold": null, "other_generations": [],
+        "cluster_id": "c", "incarnation": 1, "expiry_hold": null, "other_generations": [],
     })
 }
 
