@@ -44,7 +44,7 @@ MEMBERS = {
     "Change": """
         /** A copy of all fields as they were sent. */
         public Map<String, Object> raw() {
-            return JsonObject.copyOf(json.fields()).toMap();
+            return json.copy().toMap();
         }""",
     "Limits": """
         public static final Limits NONE = of(Map.of());

@@ -20,6 +20,7 @@ final class Released {
         Stream.of(Grant.class, Grant.Item.class, Order.class, Problem.class, Promotion.class, Settlement.class)
                 .forEach(Released::checkGetters);
         checkAbsentFields();
+        checkJavaNamesAreRefused();
         checkSettings();
         checkImmutable();
     }
@@ -35,6 +36,15 @@ final class Released {
         checkEqual(List.of(false, false), List.of(Grant.of(Map.of()).changed(), Limits.NONE.unpaidCountsCancels()));
         checkEqual(Map.of(), Settlement.of(Map.of()).unsoldReasons());
         checkEqual(Map.of(), Limits.NONE.perKey());
+    }
+
+    /** Jackson writes these names, and a result must not lose their values silently. */
+    private static void checkJavaNamesAreRefused() {
+        try {
+            throw new AssertionError("built " + Order.of(Map.of("orderId", "o-1")));
+        } catch (IllegalArgumentException refusal) {
+            checkEqual(true, refusal.getMessage().startsWith("orderId is not a field name"));
+        }
     }
 
     /** A setting that a program builds equals the one that a node returns. */

@@ -14,7 +14,7 @@ public final class Change extends JsonView {
 
     /** A copy of all fields as they were sent. */
     public Map<String, Object> raw() {
-        return JsonObject.copyOf(json.fields()).toMap();
+        return json.copy().toMap();
     }
 
     /** Takes the fields as the HTTP API has them, for example in a test. */

@@ -14,8 +14,21 @@ import java.util.function.IntBinaryOperator;
 
 /** Reads the fields of a parsed object. A field that is absent or has another type counts as not set. */
 record JsonObject(Map<?, ?> fields) {
-    /** A deep copy, in which values have the types that the parser gives them. */
+    /** A copy of the fields that a program supplies. */
     static JsonObject copyOf(Map<?, ?> fields) {
+        // A Java name such as orderId would otherwise leave its field unset, without an error.
+        for (Object name : fields.keySet()) {
+            if (String.valueOf(name).chars().anyMatch(Character::isUpperCase)) {
+                throw new IllegalArgumentException(
+                        name + " is not a field name of the HTTP API, whose names look like order_id");
+            }
+        }
+
+        return new JsonObject(fields).copy();
+    }
+
+    /** A deep copy, in which values have the types that the parser gives them. */
+    JsonObject copy() {
         return new JsonObject((Map<?, ?>) JsonParser.parse(Encoding.json(fields)));
     }
 
