@@ -57,6 +57,8 @@ const CHINESE = {
   "voters: {}": "投票节点：{0}",
   "the nodes run {}": "节点版本：{0}",
   "Finish the upgrade, or roll it back": "完成升级，或者回滚",
+  "node {} runs an older binary": "节点 {0} 运行的是旧版程序",
+  "Restart it with the binary of the others": "用其他节点的程序版本重启它",
   "there is no leader": "没有主节点",
   "node {} leads, in data centre {}": "主节点是机房 {1} 的节点 {0}",
   "Name a data centre that `qiang status` lists": "指定 `qiang status` 列出的机房",

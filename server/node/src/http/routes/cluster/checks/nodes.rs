@@ -198,6 +198,13 @@ pub(super) fn versions(view: &ClusterView) -> CheckView {
     if versions.len() > 1 {
         found.fail(&detail, "Finish the upgrade, or roll it back");
     }
+    // Such a node cannot report its version.
+    for node in view.nodes.iter().filter(|node| node.state == "outdated") {
+        found.fail(
+            format!("node {} runs an older binary", node.id),
+            "Restart it with the binary of the others",
+        );
+    }
     found.into_check("versions", detail)
 }
 

@@ -168,6 +168,15 @@ fn each_fault_fails_its_own_check() {
 }
 
 #[test]
+fn an_outdated_node_fails_the_check_of_versions() {
+    let mut cluster = healthy();
+    cluster["nodes"][3]["state"] = json!("outdated");
+    cluster["nodes"][3]["version"] = Value::Null;
+    let versions = problems(cluster).into_iter().find(|it| it.name == "versions");
+    assert_eq!(versions.unwrap().detail, "node 4 runs an older binary");
+}
+
+#[test]
 fn a_lost_quorum_is_not_called_a_change_of_the_voters() {
     let mut cluster = healthy();
     cluster["meta"]["has_quorum"] = false.into();
