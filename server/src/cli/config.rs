@@ -15,6 +15,7 @@ use qiang_server::settings::node_config::{self, EffectiveConfig};
 use serde_json::{Map, Value, json};
 
 use super::cells::field_cell;
+use super::machine::setting_variables;
 use super::output::Output;
 use super::values::{Prompt, TimeArg, read_json};
 
@@ -290,11 +291,11 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
 /// Validates the file as `qiang serve` would. Environment variables are ignored, so the result
 /// depends only on the file.
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
-    let effective =
-        EffectiveConfig::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
+    let effective = EffectiveConfig::load(Some(&args.file), setting_variables(), &[])
+        .map_err(|error| unusable(&error))?;
     let warnings =
         serve::check_files(&effective.config).map_err(|error| Failure::Usage(error.to_string()))?;
-    for warning in warnings {
+    for warning in effective.override_warnings().into_iter().chain(warnings) {
         print_stderr(format_args!("warning: {warning}"));
     }
 

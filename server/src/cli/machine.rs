@@ -22,7 +22,7 @@ pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
 }
 
 /// The variables that are settings. A script may have others that start with `QIANG_`.
-fn setting_variables() -> impl Iterator<Item = (String, String)> {
+pub(super) fn setting_variables() -> impl Iterator<Item = (String, String)> {
     variables().filter(|(name, _)| name.contains("__"))
 }
 

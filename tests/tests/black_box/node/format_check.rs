@@ -8,11 +8,16 @@ use std::process::Command;
 
 #[track_caller]
 fn check(data_dir: &Path, settings: &str) -> Run {
+    check_with(&[], data_dir, settings)
+}
+
+#[track_caller]
+fn check_with(variables: &[(&str, &str)], data_dir: &Path, settings: &str) -> Run {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     let common =
         format!("node.data_dir = '{}'\nhttp.trust_local_processes = true", data_dir.display());
     fs::write(&file, format!("{common}\n{settings}")).expect("room for it");
-    run(Command::new(binary()).args(["config", "check"]).arg(file.path()))
+    run(Command::new(binary()).args(["config", "check"]).arg(file.path()).envs(variables.to_vec()))
 }
 
 #[test]
@@ -50,10 +55,12 @@ fn a_format_that_is_too_new_or_needs_a_migration_is_reported() {
     store(newest - 2, true);
     check(dir, "").fails_naming(2, &["needs a migration", "other nodes"]);
     assert_eq!(check(dir, &format!("upgrade.migrate_to = {newest}")).stderr, "");
+    check_with(&[("QIANG_UPGRADE__MIGRATE_TO", &newest.to_string())], dir, "").ok();
 
     store(newest - 2, false);
     check(dir, "discovery.peers = 'one:7500,two:7500'").fails_naming(2, &["other nodes"]);
     check(dir, "upgrade.hold = true").fails_naming(2, &["upgrade.hold"]);
+    check_with(&[("QIANG_UPGRADE__HOLD", "true")], dir, "").fails_naming(2, &["upgrade.hold"]);
     let single = check(dir, "");
     single.ok();
     assert!(single.stderr.contains("A single node migrates"), "{single}");
