@@ -288,8 +288,7 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     out.table(&[">VERSION", "AT", "CONFIGURATION"], &rows)
 }
 
-/// Validates the file as `qiang serve` would. Environment variables are ignored, so the result
-/// depends only on the file.
+/// Validates the file as `qiang serve` would, so variables override it.
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective = EffectiveConfig::load(Some(&args.file), setting_variables(), &[])
         .map_err(|error| unusable(&error))?;

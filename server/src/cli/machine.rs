@@ -10,7 +10,9 @@ use qiang_api::tokens::TokenSource;
 use qiang_programs::client::address::ServerAddress;
 use qiang_programs::client::{Client, Trust};
 use qiang_programs::program::Failure;
-use qiang_server::settings::node_config::{EffectiveConfig, NodeConfig, NodeConfigError};
+use qiang_server::settings::node_config::{
+    DEFAULT_DATA_DIR, EffectiveConfig, NodeConfig, NodeConfigError,
+};
 
 const SETTINGS: &str = "/etc/qiang/node.toml";
 
@@ -23,7 +25,7 @@ pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
 
 /// The variables that are settings. A script may have others that start with `QIANG_`.
 pub(super) fn setting_variables() -> impl Iterator<Item = (String, String)> {
-    variables().filter(|(name, _)| name.contains("__"))
+    variables().filter(|(name, _)| name.contains("__") || name == DEFAULT_DATA_DIR)
 }
 
 fn merge() -> Result<EffectiveConfig, NodeConfigError> {

@@ -49,6 +49,13 @@ fn a_format_that_is_too_new_or_needs_a_migration_is_reported() {
     store(newest + 1, false);
     check(dir, "").fails_naming(2, &[&format!("version {}", newest + 1)]);
 
+    // In the image, a variable names the directory.
+    let without_dir = node.scratch("node.toml");
+    fs::write(&without_dir, "http.trust_local_processes = true").expect("room for it");
+    let mut in_image = Command::new(binary());
+    in_image.args(["config", "check"]).arg(without_dir).env("QIANG_DEFAULT_DATA_DIR", dir);
+    run(&mut in_image).fails_naming(2, &[&format!("version {}", newest + 1)]);
+
     store(newest - 1, true);
     assert_eq!(check(dir, "upgrade.hold = true").stderr, "");
 

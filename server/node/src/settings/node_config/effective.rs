@@ -30,7 +30,7 @@ const NOT_SETTINGS: [&str; 8] = [
 
 /// Replaces the built-in default of `node.data_dir`, so the file overrides it. The container image
 /// sets it to its volume.
-const DEFAULT_DATA_DIR: &str = "QIANG_DEFAULT_DATA_DIR";
+pub const DEFAULT_DATA_DIR: &str = "QIANG_DEFAULT_DATA_DIR";
 
 const DATA_DIR: &str = "node.data_dir";
 

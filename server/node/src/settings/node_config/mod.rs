@@ -26,7 +26,9 @@ use crate::settings::origins::Origins;
 use crate::settings::peer_list::PeerList;
 use crate::settings::with_unit::{bytes, maybe_milliseconds, milliseconds};
 
-pub use effective::{EffectiveConfig, FlagSetting, NodeConfigError, SettingSource};
+pub use effective::{
+    DEFAULT_DATA_DIR, EffectiveConfig, FlagSetting, NodeConfigError, SettingSource,
+};
 pub(crate) use shared::SHOULD_BE_EQUAL;
 
 /// Declares a section: its type, its defaults and its documentation in one place. A duration or a
