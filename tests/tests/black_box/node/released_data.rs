@@ -74,10 +74,18 @@ fn assert_extends(actual: &Value, released: &Value, path: &str) {
 
 #[track_caller]
 pub fn assert_has_the_same_state(node: &Node, release: &Path) {
+    assert_responds_as_released(node, release, |_| true);
+}
+
+/// Compares the stored responses whose path `is_selected`.
+#[track_caller]
+fn assert_responds_as_released(node: &Node, release: &Path, is_selected: impl Fn(&str) -> bool) {
     for response in json_lines(release, "responses.ndjson") {
         let path = response["path"].as_str().expect("a path");
-        let name = format!("{}: {path}", release.display());
-        assert_extends(&node.get(path).expect(200), &response["body"], &name);
+        if is_selected(path) {
+            let name = format!("{}: {path}", release.display());
+            assert_extends(&node.get(path).expect(200), &response["body"], &name);
+        }
     }
 }
 
@@ -88,9 +96,13 @@ fn assert_is_restored(mut node: Node, release: &Path, source: &str) {
     restore.args(["restore", "--replace"]).arg(release.join(source));
     run(restore.arg("--data-dir").arg(node.data_dir())).ok();
 
+    // Nobody can buy before the take-over, and the take-over extends the audit trail.
+    let is_promotion = |path: &str| path.starts_with("/v1/promotions/");
     node.restart();
-    assert_has_the_same_state(&node, release);
+    assert_responds_as_released(&node, release, |path| !is_promotion(path));
     node.cli(&["raft", "take-over", "--yes"]).ok();
+    assert_responds_as_released(&node, release, is_promotion);
+
     assert_continues(&node);
 }
 
