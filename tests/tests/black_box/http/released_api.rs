@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// The breaks since the last release. Each needs an upgrade step in the changelog. A release
 /// replaces the stored document, and empties this list.
-const INTENDED_BREAKS: &[&str] = &["SheetRow.warnings[] loses doubtful_encoding"];
+const INTENDED_BREAKS: &[&str] = &[];
 
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
