@@ -1,6 +1,6 @@
 //! The currencies of ISO 4217, and the signs with which people write them.
 //!
-//! Invariant: only a code in capitals or one of the [`SETTING_SIGNS`] can set a currency. Any other
+//! Invariant: only a code in capitals or one of the `SETTING_SIGNS` can set a currency. Any other
 //! sign only confirms one. Otherwise `99p` would be a price in pula.
 
 use std::collections::HashMap;

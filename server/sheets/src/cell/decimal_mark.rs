@@ -1,7 +1,7 @@
 //! Decides whether a point or a comma marks the decimals of a number such as `1.200`.
 //!
 //! Invariant: the user states the mark, or another number of the same file proves it. Otherwise an
-//! ambiguous number is refused, except in the two forms that [`Notation::mark_of`] names. A proof
+//! ambiguous number is refused, except in the two forms that `Notation::mark_of` names. A proof
 //! never changes the value of those forms, because it may be one mistyped cell.
 
 use std::fmt;
