@@ -10,7 +10,7 @@
 //! Order details and audit marks are in separate sections. Replicas append the marks to the audit
 //! trail. They skip the details, which only the change feed needs.
 //!
-//! The records of a purchase and their details have a long and a short [`Encoding`]. Both decode to
+//! The records of a purchase and their details have a long and a short `Encoding`. Both decode to
 //! the same values at the same positions.
 
 use std::collections::BTreeMap;
