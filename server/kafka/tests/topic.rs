@@ -243,3 +243,60 @@ fn a_missing_topic_is_named_in_the_error() {
     let mut sink = sink(&node, "flows", &brokers.bootstrap_servers(), &state);
     run(&mut sink).fails_naming(5, &[TOPIC]);
 }
+
+/// Runs a sink until the topic has granted `last`. Returns the orders of the grants that arrived.
+fn grants_until(last: &str, consumer: &BaseConsumer, mut sink: Command) -> Vec<String> {
+    let _running = Sink(sink.spawn().expect("a sink"));
+    let began = Instant::now();
+
+    let mut orders = Vec::new();
+    while !orders.iter().any(|order| order == last) {
+        assert!(began.elapsed() < WITHIN, "only these arrived: {orders:?}");
+        if let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {
+            let change = serde_json::from_slice(message.payload().expect("a change"));
+            let change: serde_json::Value = change.expect("JSON");
+            orders.extend(change["order_id"].as_str().map(str::to_owned));
+        }
+    }
+    orders
+}
+
+/// The topic has lost changes with higher cursors than the new ones, which must not hide those.
+#[test]
+fn after_a_restore_each_new_change_arrives_once_despite_an_old_checkpoint() {
+    // With one partition, the last grant arrives last.
+    let brokers = MockCluster::new(1).expect("a broker");
+    brokers.create_topic(TOPIC, 1, 1).expect("a topic");
+    let addresses = brokers.bootstrap_servers();
+    let consumer = Topic::of(&addresses).consumer;
+
+    let mut old = Node::start();
+    let (state, backup) = (old.scratch("kafka.json"), old.scratch("backup"));
+    let sell_and_deliver = |node: &Node, order: &str| {
+        node.grab(order, order).of("A", 1).granted();
+        grants_until(order, &consumer, sink(node, "changes", &addresses, &state))
+    };
+
+    old.promotion("A").quantity(100).create();
+    assert_eq!(sell_and_deliver(&old, "kept"), ["kept"]);
+    let checkpoint = std::fs::read(&state).expect("a state");
+    old.cli(&["backup", backup.to_str().expect("a UTF-8 path")]).ok();
+
+    for number in 0..30 {
+        old.grab(&format!("lost-{number}"), "alice").of("A", 1).granted();
+    }
+    assert_eq!(sell_and_deliver(&old, "lost").len(), 31);
+    old.kill();
+
+    let mut new = Node::builder().prepare();
+    let mut restore = Command::new(binary());
+    restore.args(["restore", "--replace"]).arg(&backup).arg("--data-dir").arg(new.data_dir());
+    run(&mut restore).ok();
+    new.restart_and_take_over();
+
+    // An order that is placed again has the lane of its lost change.
+    for order in ["lost-29", "lost"] {
+        std::fs::write(&state, &checkpoint).expect("the file is ours");
+        assert_eq!(sell_and_deliver(&new, order), [order]);
+    }
+}
