@@ -9,7 +9,7 @@ case ${2##*/} in
 esac
 if [[ $1 == quick ]]; then
     case ${2##*/} in
-        qiang_engine-* | engine-* | qiang_api-* | qiang_sheets-* | qiang_server-* | qiang_programs-* | qiang_cli-*) ;;
+        qiang_engine-* | engine-* | qiang_api-* | qiang_sheets-* | qiang_node-* | qiang_consumers-* | qiang_cli-*) ;;
         black_box-*) set -- "$@" sale::grabs sale::carts sale::orders sale::promotions:: fair::waiting_list cluster::changes ;;
         *) exit 0 ;;
     esac

@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use qiang_api::reply::time::Time;
 use qiang_api::units;
-use qiang_programs::archive::{self, ArchiveOptions, SeriesReport, cursor_text, time_text};
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::archive::{self, ArchiveOptions, SeriesReport, cursor_text, time_text};
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use serde_json::{Value, json};
 
 use super::cells::time_cell;

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use qiang_api::reply::audit_view::{AuditEntryJson, AuditPage, FieldChange};
+use qiang_consumers::client::url::with_query;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{cell, print_stderr};
 use qiang_engine::{OrderId, PromotionId};
-use qiang_programs::client::url::with_query;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, print_stderr};
 use serde_json::{Value, json};
 
 use super::Session;

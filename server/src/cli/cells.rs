@@ -4,7 +4,7 @@
 
 use jiff::tz::{Offset, TimeZone};
 use qiang_api::reply::time::Time;
-use qiang_programs::program::terminal::{cell, printable};
+use qiang_consumers::program::terminal::{cell, printable};
 use qiang_sheets::cell::money::amount;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

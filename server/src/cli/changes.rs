@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use qiang_api::request::change_types::change_types_named;
+use qiang_consumers::client::change_reader::{ChangeFilter, ChangeReader, feed_end};
+use qiang_consumers::program::Failure;
 use qiang_engine::{OrderId, PromotionId};
-use qiang_programs::client::change_reader::{ChangeFilter, ChangeReader, feed_end};
-use qiang_programs::program::Failure;
 
 use super::Session;
 use super::feed_rows;

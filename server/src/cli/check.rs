@@ -2,9 +2,9 @@
 
 use clap::Args;
 use qiang_api::reply::checks_view::{CheckStatus, ChecksView};
-use qiang_programs::client::url::with_query;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::client::url::with_query;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::printable;
 
 use super::Session;
 use super::raft::with_server;

@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use jiff::SignedDuration;
 use qiang_api::cluster_config::RETENTION_MS_MIN;
 use qiang_api::units;
-use qiang_programs::client::{Client, ClientResponse};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, pairs, print_stderr};
-use qiang_server::serve;
-use qiang_server::settings::node_config::{self, EffectiveConfig};
+use qiang_consumers::client::{Client, ClientResponse};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{cell, pairs, print_stderr};
+use qiang_node::serve;
+use qiang_node::settings::node_config::{self, EffectiveConfig};
 use serde_json::{Map, Value, json};
 
 use super::cells::field_cell;

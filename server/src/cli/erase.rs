@@ -4,9 +4,9 @@
 
 use clap::Args;
 use qiang_api::reply::order_view::ErasureJson;
+use qiang_consumers::client::url::url_encode;
+use qiang_consumers::program::Failure;
 use qiang_engine::Pin;
-use qiang_programs::client::url::url_encode;
-use qiang_programs::program::Failure;
 use serde_json::json;
 
 use super::Session;

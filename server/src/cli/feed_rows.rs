@@ -2,7 +2,7 @@
 //! each row before the next is known.
 
 use qiang_api::reply::change_json::FeedLineJson;
-use qiang_programs::client::Received;
+use qiang_consumers::client::Received;
 
 use super::cells::{field_cell, local_time, shown};
 

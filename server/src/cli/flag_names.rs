@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use qiang_api::fields::Field;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 /// Fields whose arguments have a different name. Flags that a [`Field`] declares are not listed.
 const RENAMED: [(&str, &[&str]); 10] = [

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use clap::Args;
 use qiang_api::reply::order_view::{GrantedJson, WaitingJson};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use qiang_engine::promotion::Channel;
 use qiang_engine::{OrderId, Pin};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use serde_json::json;
 
 use super::Session;

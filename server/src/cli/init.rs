@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
-use qiang_programs::sink::DatabaseUrl;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_consumers::sink::DatabaseUrl;
 use qiang_raft::WITNESS_DC;
 use serde_json::json;
 

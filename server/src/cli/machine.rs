@@ -7,10 +7,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use qiang_api::tokens::TokenSource;
-use qiang_programs::client::address::ServerAddress;
-use qiang_programs::client::{Client, Trust};
-use qiang_programs::program::Failure;
-use qiang_server::settings::node_config::{
+use qiang_consumers::client::address::ServerAddress;
+use qiang_consumers::client::{Client, Trust};
+use qiang_consumers::program::Failure;
+use qiang_node::settings::node_config::{
     DEFAULT_DATA_DIR, EffectiveConfig, NodeConfig, NodeConfigError,
 };
 

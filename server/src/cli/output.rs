@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, IsTerminal, StdoutLock, Write};
 
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{escape_controls, printable};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{escape_controls, printable};
 use qiang_sheets::write;
 use serde_json::Value;
 

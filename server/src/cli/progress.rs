@@ -4,7 +4,7 @@
 use std::io::IsTerminal;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::program::terminal::print_stderr;
 
 const BAR_TEMPLATE: &str = "{prefix} [{bar:30}] {pos}/{len} {msg}, {elapsed}";
 

@@ -18,10 +18,10 @@ mod terms;
 mod verify_draw;
 
 use clap::{Args, Subcommand};
+use qiang_consumers::client::url::url_encode;
+use qiang_consumers::client::{Client, ClientResponse};
+use qiang_consumers::program::Failure;
 use qiang_engine::PromotionId;
-use qiang_programs::client::url::url_encode;
-use qiang_programs::client::{Client, ClientResponse};
-use qiang_programs::program::Failure;
 use serde_json::Value;
 
 use self::call_off::CallOffArgs;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use qiang_api::units;
-use qiang_programs::program::Failure;
-use qiang_programs::sink::{
+use qiang_consumers::program::Failure;
+use qiang_consumers::sink::{
     self, DATABASE_TIMEOUT_S, DatabaseLogin, DatabaseOptions, DatabaseUrl, Destination, FlowOptions,
 };
 

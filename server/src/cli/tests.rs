@@ -120,7 +120,7 @@ fn commands_mentioned_in_messages_and_docs_exist() {
         "server/api",
         "server/sheets",
         "server/node",
-        "server/programs",
+        "server/consumers",
     ] {
         texts(&root.join(part).join("src"), &["rs"], &mut found);
     }

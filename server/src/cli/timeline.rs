@@ -4,11 +4,11 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use qiang_api::reply::timeline_view::TimelineJson;
+use qiang_consumers::client::Received;
+use qiang_consumers::client::url::with_query;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{cell, print_stderr};
 use qiang_engine::PromotionId;
-use qiang_programs::client::Received;
-use qiang_programs::client::url::with_query;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, print_stderr};
 use serde_json::{Value, json};
 
 use super::Session;

@@ -9,9 +9,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
-use qiang_server::auth::{Role, Roles, check_token_name, generate_token};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_node::auth::{Role, Roles, check_token_name, generate_token};
 use serde_json::json;
 
 use super::Session;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use qiang_api::reply::cluster_view::{ClusterView, GroupView};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use serde_json::json;
 
 use super::DemoOptions;

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use super::layout::Layout;
 

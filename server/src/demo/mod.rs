@@ -16,10 +16,10 @@ mod traffic;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use qiang_programs::client::address::ServerAddress;
-use qiang_programs::client::{Client, Trust};
-use qiang_programs::program::terminal::print_stderr;
-use qiang_programs::program::{Failure, StopSignals};
+use qiang_consumers::client::address::ServerAddress;
+use qiang_consumers::client::{Client, Trust};
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_consumers::program::{Failure, StopSignals};
 use serde::Serialize;
 
 use self::formation::{begin, form};

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 use tokio::net::TcpSocket;
 
 /// Whether two sockets with `SO_REUSEADDR` can bind the same address, if the first does not listen.

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 

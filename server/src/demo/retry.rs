@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 const ATTEMPTS: u32 = 5;
 const DELAY: Duration = Duration::from_millis(500);

@@ -1,8 +1,8 @@
 //! The demo's sample promotions.
 
 use jiff::{SignedDuration, Timestamp};
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
 use serde_json::{Value, json};
 
 /// How long the demo's promotions run. Without an end, their paid orders would never be purged.

@@ -8,9 +8,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use qiang_api::reply::promotion_view::PromotionJson;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use qiang_programs::program::Failure;
-use qiang_server::auth::SHARED_NAME;
+use qiang_consumers::program::Failure;
+use qiang_node::auth::SHARED_NAME;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,

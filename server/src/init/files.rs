@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use qiang_programs::program::{AtomicFile, Failure};
+use qiang_consumers::program::{AtomicFile, Failure};
 
 use super::settings::without_expect;
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
-use qiang_server::settings::node_config::EffectiveConfig;
+use qiang_consumers::program::Failure;
+use qiang_node::settings::node_config::EffectiveConfig;
 
 use super::machine::Machine;
 use super::settings::PEER_PORT;

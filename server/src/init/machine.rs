@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use qiang_engine::ids::check_name;
-use qiang_server::auth::SHARED_NAME;
+use qiang_node::auth::SHARED_NAME;
 
 /// An IP address, or a DNS name in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]

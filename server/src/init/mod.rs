@@ -30,10 +30,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_node::auth::{Role, generate_token};
 use qiang_raft::WITNESS_DC;
-use qiang_server::auth::{Role, generate_token};
 use rcgen::KeyPair;
 
 use self::authority::{Authority, generate_key};

@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 
 use super::files::{NewFiles, read};
 use super::machine::Host;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
-use qiang_server::auth::Role;
+use qiang_consumers::program::Failure;
+use qiang_node::auth::Role;
 
 use super::files::{NewFiles, read};
 use super::folders::{read_machines, subfolders};

@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    qiang_server::check_redis(input);
+    qiang_node::check_redis(input);
 });

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use qiang_api::reply::change_json::FeedLineJson;
 use qiang_api::reply::time::Time;
+use qiang_consumers::client::Client;
+use qiang_consumers::client::flow_reader::HttpFlowReader;
+use qiang_consumers::program::terminal::{escape_controls, print_stderr};
+use qiang_consumers::program::{AtomicFile, Failure, means_stdout};
+use qiang_consumers::verify::offline;
+use qiang_consumers::verify::online::has_all_flows;
 use qiang_engine::ShardId;
-use qiang_programs::client::Client;
-use qiang_programs::client::flow_reader::HttpFlowReader;
-use qiang_programs::program::terminal::{escape_controls, print_stderr};
-use qiang_programs::program::{AtomicFile, Failure, means_stdout};
-use qiang_programs::verify::offline;
-use qiang_programs::verify::online::has_all_flows;
 use qiang_raft::Flow;
 use qiang_raft::offline::Missing;
 

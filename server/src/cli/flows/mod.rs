@@ -9,9 +9,9 @@ mod tail;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use qiang_consumers::program::Failure;
+use qiang_consumers::verify::{offline, online};
 use qiang_engine::{OrderId, PromotionId};
-use qiang_programs::program::Failure;
-use qiang_programs::verify::{offline, online};
 
 use super::Session;
 

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use qiang_api::reply::money_json::TotalJson;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_consumers::program::{AtomicFile, Failure};
+use qiang_consumers::verify::drift::{Drift, verdict};
+use qiang_consumers::verify::offline::{drift_between, open_damaged, rebuild_part, unreadable};
+use qiang_consumers::verify::states;
 use qiang_engine::promotion::Promotion;
-use qiang_programs::program::terminal::print_stderr;
-use qiang_programs::program::{AtomicFile, Failure};
-use qiang_programs::verify::drift::{Drift, verdict};
-use qiang_programs::verify::offline::{drift_between, open_damaged, rebuild_part, unreadable};
-use qiang_programs::verify::states;
 use qiang_raft::offline::{Missing, OfflineError, Rebuilt, Replayed};
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Prints the result of comparing counters with flows. Used by both `verify` and `rebuild`.
 
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
-use qiang_programs::verify::drift::{Drift, ShardReport, verdict};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_consumers::verify::drift::{Drift, ShardReport, verdict};
 use serde_json::{Value, json};
 
 use crate::cli::output::Output;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use qiang_consumers::client::Client;
+use qiang_consumers::client::flow_reader::{FlowFilter, FlowPage, HttpFlowReader};
+use qiang_consumers::program::Failure;
 use qiang_engine::routing::shard_of;
-use qiang_programs::client::Client;
-use qiang_programs::client::flow_reader::{FlowFilter, FlowPage, HttpFlowReader};
-use qiang_programs::program::Failure;
 
 use super::{TailArgs, shards};
 use crate::cli::Session;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap_complete::Shell;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use crate::cli::output::Output;
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Command};
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use crate::cli::output::Output;
 

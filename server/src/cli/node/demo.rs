@@ -1,6 +1,6 @@
 //! `qiang demo`: what it prints once the cluster is ready.
 
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use crate::cli::output::Output;
 use crate::demo::{self, DemoOptions, Ready};

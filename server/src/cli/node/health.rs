@@ -2,7 +2,7 @@
 //! HTTP requests.
 
 use clap::Args;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use crate::cli::Session;
 

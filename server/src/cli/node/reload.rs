@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 
 use crate::cli::output::Output;
 

@@ -5,12 +5,12 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
+use qiang_node::Workers;
+use qiang_node::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
+use qiang_node::settings::peer_list::PeerList;
+use qiang_node::{serve, stderr};
 use qiang_raft::StartMode;
-use qiang_server::Workers;
-use qiang_server::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
-use qiang_server::settings::peer_list::PeerList;
-use qiang_server::{serve, stderr};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use qiang_api::reply::order_view::{OrderJson, OrdersPage};
-use qiang_programs::client::url::with_query;
-use qiang_programs::client::{Client, Received};
-use qiang_programs::program::Failure;
+use qiang_consumers::client::url::with_query;
+use qiang_consumers::client::{Client, Received};
+use qiang_consumers::program::Failure;
 
 const PAGE_MAX: usize = 1000;
 

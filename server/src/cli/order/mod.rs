@@ -6,11 +6,11 @@ mod recover;
 use clap::{ArgGroup, Args, Subcommand};
 use qiang_api::reply::money_json::RefundJson;
 use qiang_api::reply::order_view::{ItemJson, OrderJson};
+use qiang_consumers::client::url::{url_encode, with_query};
+use qiang_consumers::client::{Client, ClientResponse, Received};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use qiang_engine::{OrderId, Pin, PromotionId};
-use qiang_programs::client::url::{url_encode, with_query};
-use qiang_programs::client::{Client, ClientResponse, Received};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::write::CsvTable;
 use serde_json::{Map, Value, json};
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use qiang_api::reply::order_view::OrdersPage;
 use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson};
-use qiang_programs::client::url::url_encode;
-use qiang_programs::client::{Client, ClientResponse};
-use qiang_programs::program::Failure;
+use qiang_consumers::client::url::url_encode;
+use qiang_consumers::client::{Client, ClientResponse};
+use qiang_consumers::program::Failure;
 use serde::de::IgnoredAny;
 use serde_json::json;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 
 use jiff::tz::TimeZone;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, print_stderr};
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{cell, print_stderr};
 use qiang_sheets::file::BYTE_ORDER_MARK;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Outcome, Row, Sheet, SheetOptions};

@@ -8,10 +8,10 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use qiang_api::reply::promotion_view::{PromotionJson, PromotionsPage};
 use qiang_api::reply::time::Time;
+use qiang_consumers::client::url::with_query;
+use qiang_consumers::client::{Client, Received};
+use qiang_consumers::program::Failure;
 use qiang_engine::PromotionId;
-use qiang_programs::client::url::with_query;
-use qiang_programs::client::{Client, Received};
-use qiang_programs::program::Failure;
 use qiang_sheets::write::CsvTable;
 use serde_json::json;
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use qiang_api::fields::Field;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use qiang_engine::ids::PlanName;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::decimal_mark::DecimalMark;
 use qiang_sheets::cell::time::DateOrder;
 use qiang_sheets::file::decode;

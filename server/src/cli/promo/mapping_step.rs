@@ -7,8 +7,8 @@
 use std::io::{Write, stderr, stdin};
 
 use jiff::tz::TimeZone;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_sheets::{Assignment, Content, Layout, Mapping, SheetOptions};
 
 use crate::cli::output::Output;

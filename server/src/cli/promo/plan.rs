@@ -6,11 +6,11 @@
 use clap::Args;
 use jiff::tz::TimeZone;
 use qiang_api::reply::plan_view::{PlanAction, PlanActionResult, PlanPage};
+use qiang_consumers::client::Client;
+use qiang_consumers::client::url::{url_encode, with_query};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::ids::PlanName;
-use qiang_programs::client::Client;
-use qiang_programs::client::url::{url_encode, with_query};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_sheets::cell::time::written;
 use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan};
 use serde_json::json;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use jiff::tz::TimeZone;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
 use qiang_sheets::plan::SkuCorrection;
 use qiang_sheets::questions::{Question, Sale};

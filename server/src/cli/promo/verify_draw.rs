@@ -9,10 +9,10 @@ use qiang_api::reply::change_json::FeedLineJson;
 use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
+use qiang_consumers::client::Client;
+use qiang_consumers::client::change_reader::{ChangeFilter, ChangeReader, feed_end};
+use qiang_consumers::program::Failure;
 use qiang_engine::PromotionId;
-use qiang_programs::client::Client;
-use qiang_programs::client::change_reader::{ChangeFilter, ChangeReader, feed_end};
-use qiang_programs::program::Failure;
 use serde_json::json;
 
 use super::draw_check::DrawCheck;

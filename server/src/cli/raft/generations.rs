@@ -2,8 +2,8 @@
 
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{OtherGenerationView, StandingView};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::printable;
 use qiang_raft::AWAITS_TAKE_OVER;
 
 /// The warning on a replacement that has not taken over yet.

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, MoveJson, MovesJson};
+use qiang_consumers::client::Client;
+use qiang_consumers::client::cluster_view::outsider_warning;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::routing::SHARDS;
-use qiang_programs::client::Client;
-use qiang_programs::client::cluster_view::outsider_warning;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
 use serde_json::json;
 use tokio::time::sleep;
 

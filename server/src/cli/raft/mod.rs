@@ -30,8 +30,8 @@ pub(super) use self::generations::with_server;
 use self::snapshot::SnapshotCommand;
 pub(super) use self::snapshot::{SaveArgs, backup, describe_backup, header_json, unusable};
 pub(super) use self::status::{StatusArgs, run as status};
-use qiang_programs::client::ClientResponse;
-use qiang_programs::program::Failure;
+use qiang_consumers::client::ClientResponse;
+use qiang_consumers::program::Failure;
 
 use super::Session;
 use super::output::Output;

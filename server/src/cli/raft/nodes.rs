@@ -2,10 +2,10 @@
 
 use clap::Args;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
-use qiang_programs::client::Client;
-use qiang_programs::client::url::{url_encode, with_query};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::client::Client;
+use qiang_consumers::client::url::{url_encode, with_query};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::printable;
 use serde_json::json;
 
 use super::node_choice::NodeChoice;

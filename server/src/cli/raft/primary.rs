@@ -3,8 +3,8 @@
 
 use clap::{ArgGroup, Args};
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, PrimaryState, PrimaryView};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::printable;
 use serde_json::json;
 
 use super::wait::wait;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::units;
-use qiang_programs::client::Client;
-use qiang_programs::client::health::health_of;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_consumers::client::Client;
+use qiang_consumers::client::health::health_of;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 

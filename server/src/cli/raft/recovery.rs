@@ -6,11 +6,11 @@ use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_consumers::client::Client;
+use qiang_consumers::client::cluster_view::outsider_warning;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use qiang_engine::protocol;
-use qiang_programs::client::Client;
-use qiang_programs::client::cluster_view::outsider_warning;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::{AWAITS_TAKE_OVER, Recovered};
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
-use qiang_programs::client::cluster_view::outsider_warning;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::client::cluster_view::outsider_warning;
+use qiang_consumers::program::terminal::printable;
 use qiang_raft::WITNESS_DC;
 
 use crate::cli::cells::local_time;

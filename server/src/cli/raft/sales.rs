@@ -1,8 +1,8 @@
 //! What `qiang status` says about sick nodes, and about sales that have stopped.
 
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::printable;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::printable;
 use qiang_raft::{Cause, divergence_in};
 
 /// One line for each sick node and each broken link, and the reason why there is no leader.

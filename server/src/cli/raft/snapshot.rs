@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use qiang_api::reply::time::Time;
+use qiang_consumers::client::Client;
+use qiang_consumers::client::backup::{SavedBackup, save_backup};
+use qiang_consumers::program::terminal::{print_stderr, printable};
+use qiang_consumers::program::{AtomicFile, Failure, means_stdout};
 use qiang_engine::routing::SHARDS;
-use qiang_programs::client::Client;
-use qiang_programs::client::backup::{SavedBackup, save_backup};
-use qiang_programs::program::terminal::{print_stderr, printable};
-use qiang_programs::program::{AtomicFile, Failure, means_stdout};
 use qiang_raft::backup::{BackupError, Contents, GroupContents, Header, Reader, inspect};
 use serde_json::{Value, json};
 

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use jiff::Timestamp;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
+use qiang_consumers::client::cluster_view::{check_replicas_agree, outsider_warning};
+use qiang_consumers::client::{Client, ClientResponse};
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
-use qiang_programs::client::cluster_view::{check_replicas_agree, outsider_warning};
-use qiang_programs::client::{Client, ClientResponse};
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_raft::{Cause, IN_RECOVERY, WITNESS_DC};
 
 use super::generations::{check_split_brain, notices, with_server};

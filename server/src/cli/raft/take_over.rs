@@ -8,10 +8,10 @@ use std::iter::once;
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
 use qiang_api::reply::promotion_view::PromotionJson;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::PromotionId;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{print_stderr, printable};
 
 use super::generations::{awaits_generation, name_of};
 use crate::cli::Session;

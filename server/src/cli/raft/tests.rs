@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_programs::client::cluster_view::check_replicas_agree;
+use qiang_consumers::client::cluster_view::check_replicas_agree;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;

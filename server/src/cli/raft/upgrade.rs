@@ -1,7 +1,7 @@
 //! `qiang raft finalize-upgrade`, and the line of `qiang status` about a rollback.
 
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_programs::program::Failure;
+use qiang_consumers::program::Failure;
 use qiang_raft::UPGRADE_DELAY;
 
 use super::wait::wait;

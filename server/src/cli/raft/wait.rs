@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
 
 use crate::cli::progress::{Progress, Stage};
 

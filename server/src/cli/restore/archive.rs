@@ -5,11 +5,11 @@ use std::path::Path;
 use clap::Args;
 use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::time::Time;
+use qiang_consumers::archive::{self, ArchivedCallOff, cursor_text, time_text};
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
 use qiang_engine::PromotionId;
-use qiang_programs::archive::{self, ArchivedCallOff, cursor_text, time_text};
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::backup::RestoreTarget;
 use serde_json::json;
 

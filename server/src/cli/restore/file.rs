@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
-use qiang_programs::sink::{self, DatabaseLogin, DatabaseUrl};
+use qiang_consumers::program::Failure;
+use qiang_consumers::sink::{self, DatabaseLogin, DatabaseUrl};
 use qiang_raft::backup::{RestoreError, RestoreOptions, Restored, restore};
 use serde_json::{Value, json};
 

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use qiang_api::units;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
-use qiang_programs::sink::{DATABASE_TIMEOUT_S, DatabaseUrl};
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
+use qiang_consumers::sink::{DATABASE_TIMEOUT_S, DatabaseUrl};
 
 use self::archive::ArchiveArgs;
 use self::file::{from_file, from_tables};

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::print_stderr;
+use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::print_stderr;
+use qiang_node::settings::node_config::NodeConfig;
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{RestoreOptions, RestorePurpose};
-use qiang_server::settings::node_config::NodeConfig;
 
 use crate::cli::machine;
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use qiang_node::sale::Sale;
+use qiang_node::service::{Service, policy_of};
 use qiang_raft::backup::{RestoreError, RestoreOptions, RestorePurpose, fill};
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
 };
-use qiang_server::sale::Sale;
-use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, GroupId, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tempfile::TempDir;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use qiang_node::service::initial_policy;
 use qiang_raft::backup::{RestoreOptions, RestorePurpose, inspect, new_cluster_id};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing, WaitingNode,
 };
-use qiang_server::service::initial_policy;
 use qiang_storage::{Identity, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tokio::time::sleep;

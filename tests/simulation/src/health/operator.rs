@@ -3,9 +3,9 @@
 use futures::future::join_all;
 use qiang_api::reply::checks_view::{CheckStatus, CheckView};
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_programs::client::health::health_of;
+use qiang_consumers::client::health::health_of;
+use qiang_node::cluster_health;
 use qiang_raft::{Cause, NotSelling};
-use qiang_server::cluster_health;
 
 use super::case::{Case, Fault};
 use crate::environment::machine::Process;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use qiang_node::service::Service;
 use qiang_raft::Cause;
-use qiang_server::service::Service;
 use tokio::time::sleep;
 
 use super::case::Layout;

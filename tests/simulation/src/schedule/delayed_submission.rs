@@ -6,7 +6,7 @@ use std::sync::Arc;
 use qiang_engine::codec::Since;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::{Command, PromotionId};
-use qiang_server::sale::{Pipeline, Sale, Submission};
+use qiang_node::sale::{Pipeline, Sale, Submission};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

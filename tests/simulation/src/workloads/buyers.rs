@@ -13,8 +13,8 @@ use qiang_engine::command::{CallerLimits, Code, Grab, Granted, OrderChange};
 use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, Rejection};
+use qiang_node::service::Service;
 use qiang_raft::runtime::Random;
-use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 

@@ -17,9 +17,9 @@ use qiang_engine::record::FlowRecord;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
 use qiang_engine::{Command, PromotionId, Refusal};
+use qiang_node::service::Service;
 use qiang_raft::StaleRead;
 use qiang_raft::runtime::Random;
-use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::sleep;
 

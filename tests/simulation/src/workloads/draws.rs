@@ -21,9 +21,9 @@ use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
+use qiang_node::sale::SaleList;
+use qiang_node::service::Service;
 use qiang_raft::runtime::Random;
-use qiang_server::sale::SaleList;
-use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::sleep;
 

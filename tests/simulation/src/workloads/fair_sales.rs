@@ -19,8 +19,8 @@ use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal};
+use qiang_node::sale::SaleList;
 use qiang_raft::runtime::Random;
-use qiang_server::sale::SaleList;
 use rand::RngExt;
 use tokio::time::sleep;
 

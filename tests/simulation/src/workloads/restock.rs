@@ -12,8 +12,8 @@ use qiang_api::cluster_config::ClusterConfig;
 use qiang_engine::command::PromotionChange;
 use qiang_engine::promotion::{PromotionView, Terms};
 use qiang_engine::{Command, PromotionId, Refusal};
+use qiang_node::service::{ConfigRefusal, DecodedConfig, Service};
 use qiang_raft::runtime::Random;
-use qiang_server::service::{ConfigRefusal, DecodedConfig, Service};
 use rand::RngExt;
 use tokio::time::sleep;
 

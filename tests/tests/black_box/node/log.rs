@@ -32,7 +32,7 @@ fn log_levels_are_validated() {
         "warning",
         "info,openraft=WARNING",
         "qiang_raft",
-        "info,openraft,qiang_server::http",
+        "info,openraft,qiang_node::http",
     ] {
         level(right).ok();
     }

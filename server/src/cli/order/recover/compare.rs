@@ -7,9 +7,9 @@ use std::fmt;
 
 use qiang_api::reply::order_view::{ItemJson, OrderJson};
 use qiang_api::reply::paid_orders::BookingOutcome;
+use qiang_consumers::client::Client;
+use qiang_consumers::program::Failure;
 use qiang_engine::PromotionId;
-use qiang_programs::client::Client;
-use qiang_programs::program::Failure;
 use qiang_sheets::paid_orders::{PaidLine, PaidOrder};
 use serde::Serialize;
 

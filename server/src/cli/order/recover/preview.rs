@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use qiang_consumers::program::terminal::printable;
 use qiang_engine::PromotionId;
-use qiang_programs::program::terminal::printable;
 
 use super::compare::{Difference, Finding};
 use super::plan::{Hold, Plan};

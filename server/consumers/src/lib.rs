@@ -1,6 +1,6 @@
-//! The programs that run beside a cluster and use its HTTP API.
+//! The consumers of a cluster's log. They run beside the cluster, and use its HTTP API.
 //!
-//! [`archive`], [`sink`] and [`verify`] are the programs. They share [`client`], the HTTP client
+//! [`archive`], [`sink`] and [`verify`] are the consumers. They share [`client`], the HTTP client
 //! with failover between nodes, and [`program`], which has exit codes, terminal output and signals.
 
 // These macros panic on a closed pipe.
