@@ -16,7 +16,7 @@ pub struct PromotionChange {
     /// For compare-and-set: nothing is changed if the promotion has another version.
     pub expected_version: Option<u64>,
     /// Units to add. A negative number removes units, at most all that remain. An ended promotion
-    /// accepts that too, if nothing else changes.
+    /// accepts that too, if nothing else changes. It accepts added units only until a take-over.
     pub add_quantity: Option<i64>,
     pub title: Option<String>,
     /// New start, allowed before the sale starts or before its first order. `Some(None)` starts the

@@ -187,7 +187,7 @@ impl<'a> PromotionRules<'a> {
 
         let terms = changed_terms(&promotion.terms, change);
         let has_had_order = self.promotions.has_had_order(number);
-        check_change(promotion, change, &terms, has_had_order, context.now)
+        check_change(promotion, change, &terms, has_had_order, context)
             .or_else(|code| reject(code, Some(promotion_id)))?;
         let add = units_to_add(promotion, change, &terms)
             .or_else(|code| reject(code, Some(promotion_id)))?;
@@ -448,7 +448,7 @@ impl Promotion {
         now: UnixMs,
     ) -> Result<(Terms, i64), Code> {
         let terms = changed_terms(&self.terms, change);
-        check_change(self, change, &terms, self.counters.granted > 0, now)?;
+        check_change(self, change, &terms, self.counters.granted > 0, &DecisionContext::at(now))?;
         let added = units_to_add(self, change, &terms)?;
         Ok((terms.with_default_prefix(Some(&self.terms)).unwrap_or(terms), added))
     }
@@ -460,18 +460,20 @@ fn reopens(change: &PromotionChange, now: UnixMs) -> bool {
 }
 
 /// Checks that the promotion may be changed to `terms` now. An ended promotion can only be
-/// reopened, or lose units that the shop takes back.
+/// reopened, or lose units that the shop takes back. Until a take-over, it can also get the added
+/// units that the cluster has lost, because its lost orders need them.
 fn check_change(
     promotion: &Promotion,
     change: &PromotionChange,
     terms: &Terms,
     has_had_order: bool,
-    now: UnixMs,
+    context: &DecisionContext,
 ) -> Result<(), Code> {
+    let now = context.now;
     let version = promotion.version;
     let state = promotion.state(now);
-    let only_removes_units =
-        change.add_quantity.is_some_and(i64::is_negative) && *terms == *promotion.terms;
+    let is_allowed_after_end = *terms == *promotion.terms
+        && change.add_quantity.is_some_and(|add| add < 0 || add > 0 && context.awaits_take_over);
     let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
     // A draw cannot be repeated, so a sale that started again after its draw would have none.
     let is_drawn = promotion.terms.draw.is_some_and(|draw| draw.drawn);
@@ -482,7 +484,7 @@ fn check_change(
         Err(Code::Deleted)
     } else if change.expected_version.is_some_and(|expected| expected != version) {
         Err(Code::VersionConflict { version })
-    } else if state == PromotionState::Ended && !reopens(change, now) && !only_removes_units {
+    } else if state == PromotionState::Ended && !reopens(change, now) && !is_allowed_after_end {
         Err(Code::Ended)
     } else if is_start_fixed && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)
