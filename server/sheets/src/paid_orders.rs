@@ -3,32 +3,27 @@
 //! Invariant: one unreadable cell refuses the whole file. An order with some of its lines would be
 //! booked for less than its buyer has paid.
 
+mod columns;
+mod equal_rows;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 use jiff::tz::TimeZone;
 use qiang_api::limits::CENTS_MAX;
 use qiang_api::reply::time::Time;
-use qiang_engine::limits::QUANTITY_MAX;
+use qiang_engine::limits::{ITEMS_MAX, KEYS_MAX, QUANTITY_MAX};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 
+use self::columns::{Columns, ROWS_SEARCHED, score};
+pub use self::equal_rows::AddedRows;
+use self::equal_rows::EqualRows;
 use crate::cell::time::{DateOrder, DateOrders, Written};
 use crate::cell::{self, CellError, Parsed, normalized, number, shortened, trimmed};
 use crate::file::{self, Cells, FileBounds, Grid, Guess, Oddity, Opened, cell_name};
-use crate::headings::{Fit, Score};
 use crate::{SheetError, choose_sheet};
-
-/// The columns that every file has.
-const REQUIRED: [&str; 8] =
-    ["order_id", "pin", "ip", "channel", "promotion_id", "quantity", "total_cents", "currency"];
-
-/// The start of the heading of a key, such as `key:card`.
-const KEY_PREFIX: &str = "key:";
-
-/// The number of rows that are searched for the headings. A title and notes may come first.
-const ROWS_SEARCHED: usize = 50;
 
 /// The user's options for reading the file.
 #[derive(Debug, Clone)]
@@ -39,12 +34,27 @@ pub struct PaidOptions {
     pub encoding: Option<String>,
     /// The sheet of a workbook to read.
     pub sheet: Option<String>,
+    /// The headings of the columns that are not read.
+    pub ignored_columns: Vec<String>,
     pub bounds: FileBounds,
+}
+
+/// The content of a file.
+#[derive(Debug)]
+pub struct PaidFile {
+    /// In the sequence of their first rows.
+    pub orders: Vec<PaidOrder>,
+    /// The names of the keys, as the headings spell them.
+    pub key_names: Vec<String>,
+    pub added_rows: AddedRows,
 }
 
 /// An order, as `POST /v1/paid-orders` takes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PaidOrder {
+    /// Its first row in the file.
+    #[serde(skip)]
+    pub row: u32,
     pub order_id: String,
     pub pin: String,
     pub ip: IpAddr,
@@ -71,8 +81,11 @@ pub struct PaidTotal {
     pub currency: String,
 }
 
-/// Reads the orders, in the sequence of their first rows. The error says what is wrong, and where.
-pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<Vec<PaidOrder>, String> {
+/// Reads the orders. The error says what is wrong, and where.
+pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
+    let check_rows = |rows| options.bounds.check_rows(rows).map_err(|error| error.to_string());
+    check_rows(text_lines(bytes).saturating_sub(ROWS_SEARCHED))?;
+
     let guess = if options.encoding.is_none() { file::guess_encoding(bytes) } else { None };
     let encoding = options.encoding.as_deref().or(guess.map(|guess| guess.0));
     let opened = file::open(bytes, encoding, options.bounds, &score);
@@ -90,93 +103,60 @@ pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<Vec<PaidOrder>, Strin
         })?;
     let grid = &grids[sheet];
     let table = Table::of(grid, options, guess)?;
+    let rows = grid.rows.range(table.columns.heading_row + 1..);
+    check_rows(rows.clone().count())?;
 
     let mut orders: Vec<PaidOrder> = Vec::new();
     let mut positions = HashMap::new();
-    let mut rows_of_lines = HashMap::new();
-    for (row, cells) in grid.rows.range(table.heading_row + 1..) {
+    let mut equal_rows = EqualRows::new(grid, &table.columns.ignored);
+    for (row, cells) in rows {
         let Some(order) = table.read_row(*row, cells)? else {
             continue;
         };
 
         let position = *positions.entry(order.order_id.clone()).or_insert(orders.len());
+        equal_rows.add(*row, position, &order.items[0])?;
 
-        // Overlapping exports and joins repeat rows, and their sum would book the units twice.
-        if let Some(first) = rows_of_lines.insert((position, order.items[0].clone()), row) {
-            return Err(format!(
-                "row {row} repeats row {first}: delete it, or add its units and total to that row"
-            ));
-        }
-
+        let in_row = |why| format!("row {row} {why}");
         match orders.get_mut(position) {
-            Some(earlier) => earlier.merge(order).map_err(|why| format!("row {row} {why}"))?,
+            Some(earlier) => earlier.merge(order).map_err(in_row)?,
             None => orders.push(order),
         }
+        orders[position].check_size().map_err(in_row)?;
     }
-    Ok(orders)
+
+    let key_names = table.columns.keys.keys().cloned().collect();
+    Ok(PaidFile { orders, key_names, added_rows: equal_rows.added })
 }
 
-/// A heading in the spelling of [`REQUIRED`].
-fn heading_name(cell: &str) -> String {
-    normalized(cell).replace([' ', '-'], "_")
+/// The lines of a text file, or 0 for a workbook. Counting them is far quicker than parsing them.
+fn text_lines(bytes: &[u8]) -> usize {
+    if bytes.starts_with(file::WORKBOOK_MAGIC) {
+        return 0;
+    }
+
+    // UTF-16 has one byte between the two characters of a line break.
+    bytes.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| line.len() > 1).count()
 }
 
-/// The row with the most required headings, and their number.
-fn heading_row(grid: &Grid) -> Option<(u32, usize)> {
-    let known = |cells: &Cells| {
-        let names: Vec<String> = cells.filled.iter().map(|(_, text)| heading_name(text)).collect();
-        REQUIRED.iter().filter(|required| names.iter().any(|name| name == *required)).count()
-    };
-    let rows = grid.rows.iter().take(ROWS_SEARCHED).map(|(row, cells)| (*row, known(cells)));
-    rows.min_by_key(|(_, known)| REQUIRED.len() - known)
-}
-
-fn score(grid: &Grid) -> Score {
-    let known = heading_row(grid).map_or(0, |(_, known)| known);
-    (if known == REQUIRED.len() { Fit::Complete } else { Fit::Incomplete }, known, 0)
-}
-
-/// The columns of a sheet.
+/// The sheet that has the orders.
 struct Table<'a> {
     grid: &'a Grid,
     options: &'a PaidOptions,
     guess: Option<Guess>,
-    heading_row: u32,
-    /// The column of each heading that is read, except those of keys.
-    columns: HashMap<String, u32>,
-    /// The name and the column of each key.
-    keys: Vec<(String, u32)>,
+    columns: Columns,
     date_orders: DateOrders,
 }
 
 impl<'a> Table<'a> {
     fn of(grid: &'a Grid, options: &'a PaidOptions, guess: Option<Guess>) -> Result<Self, String> {
-        let (heading_row, _) = heading_row(grid).ok_or("it is empty")?;
+        let columns = Columns::of(grid, &options.ignored_columns)?;
 
-        let mut columns = HashMap::new();
-        let mut keys = Vec::new();
-        for (column, text) in &grid.rows[&heading_row].filled {
-            let name = heading_name(text);
-            if let (true, Some((_, key))) = (name.starts_with(KEY_PREFIX), text.split_once(':')) {
-                keys.push((trimmed(key).to_owned(), *column));
-            } else if (REQUIRED.contains(&name.as_str()) || name == "paid_at")
-                && columns.insert(name.clone(), *column).is_some()
-            {
-                return Err(format!("it has two columns {name}"));
-            }
-        }
-
-        let missing: Vec<_> =
-            REQUIRED.into_iter().filter(|name| !columns.contains_key(*name)).collect();
-        if !missing.is_empty() {
-            return Err(format!("it has no column {}", missing.join(", ")));
-        }
-
-        let times = columns.get("paid_at").into_iter().flat_map(|column| {
-            grid.rows.range(heading_row + 1..).map(|(_, cells)| cells.at(*column))
+        let times = columns.named.get("paid_at").into_iter().flat_map(|column| {
+            grid.rows.range(columns.heading_row + 1..).map(|(_, cells)| cells.at(*column))
         });
         let date_orders = DateOrders::of(options.date_order, times);
-        Ok(Table { grid, options, guess, heading_row, columns, keys, date_orders })
+        Ok(Table { grid, options, guess, columns, date_orders })
     }
 
     /// The order of one row, with its one line. `None` for a row of totals.
@@ -204,13 +184,14 @@ impl<'a> Table<'a> {
         };
 
         let mut keys = BTreeMap::new();
-        for (name, column) in &self.keys {
+        for (name, column) in &self.columns.keys {
             if let Some(value) = self.cell(row, *column, |cell| self.id(cell))? {
                 keys.insert(name.clone(), value);
             }
         }
 
         Ok(Some(PaidOrder {
+            row,
             order_id: self.required(row, "order_id", |cell| self.id(cell))?,
             pin: self.required(row, "pin", |cell| self.id(cell))?,
             ip: self.required(row, "ip", ip)?,
@@ -223,7 +204,7 @@ impl<'a> Table<'a> {
 
     /// Checks that a person who opens the file sees the row that is read.
     fn check_row(&self, row: u32, cells: &Cells) -> Result<(), &'static str> {
-        let headings = &self.grid.rows[&self.heading_row];
+        let headings = &self.grid.rows[&self.columns.heading_row];
         let is_struck =
             |(column, _): &(u32, String)| self.grid.style(row, *column).strike.is_some();
         let is_beyond_headings = |(column, _): &(u32, String)| *column as usize >= headings.fields;
@@ -247,7 +228,7 @@ impl<'a> Table<'a> {
     }
 
     fn text(&self, row: u32, name: &str) -> &str {
-        self.columns.get(name).map_or("", |column| trimmed(self.grid.at(row, *column)))
+        self.columns.named.get(name).map_or("", |column| trimmed(self.grid.at(row, *column)))
     }
 
     fn required<T>(
@@ -265,7 +246,7 @@ impl<'a> Table<'a> {
         name: &str,
         parse: impl FnOnce(&str) -> Parsed<T>,
     ) -> Result<Option<T>, String> {
-        self.columns.get(name).map_or(Ok(None), |column| self.cell(row, *column, parse))
+        self.columns.named.get(name).map_or(Ok(None), |column| self.cell(row, *column, parse))
     }
 
     /// Parses a cell. `None` if it is empty.
@@ -281,7 +262,7 @@ impl<'a> Table<'a> {
         }
 
         parse(text).map(Some).map_err(|error| {
-            let heading = shortened(self.grid.at(self.heading_row, column));
+            let heading = shortened(self.grid.at(self.columns.heading_row, column));
             let cell = cell_name(column, row);
             format!("the {heading} {:?} in cell {cell} {}", shortened(text), error.reason)
         })
@@ -356,6 +337,23 @@ impl PaidOrder {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a node can take the order. It would refuse a whole request, and name no row.
+    fn check_size(&self) -> Result<(), String> {
+        let cents = |line: &PaidLine| line.total.as_ref().map_or(0, |total| total.total_cents);
+        let excess = if self.items.len() > ITEMS_MAX {
+            format!("{ITEMS_MAX} promotions")
+        } else if self.keys.len() > KEYS_MAX {
+            format!("{KEYS_MAX} keys")
+        } else if self.items.iter().any(|line| line.quantity > QUANTITY_MAX) {
+            format!("{QUANTITY_MAX} units of one promotion")
+        } else if self.items.iter().any(|line| cents(line) > CENTS_MAX) {
+            format!("{CENTS_MAX} cents for one promotion")
+        } else {
+            return Ok(());
+        };
+        Err(format!("gives order {} more than {excess}", self.order_id))
     }
 }
 

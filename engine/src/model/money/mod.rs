@@ -14,12 +14,14 @@
 //! The order of the fields is the stored format (see [`crate::codec`]).
 
 mod booking;
+mod paid_lines;
 mod revenue;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::booking::offset_refunds;
 pub use self::booking::{Amount, Booking, Refund, RefundedAmount};
+pub use self::paid_lines::{Mismatch, PaidLines, PaidUnits};
 pub use self::revenue::{Coverage, Revenue, RevenueCounted, Total};
 
 /// The largest amount that is shown, in minor units. Databases and clients store 64-bit integers.

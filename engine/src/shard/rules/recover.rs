@@ -10,7 +10,7 @@
 use std::net::Ipv4Addr;
 use std::num::NonZeroU64;
 
-use super::checks::{check_capacity, check_room, check_totals, known_promotion, reject};
+use super::checks::{check_capacity, check_room, known_promotion, reject};
 use super::close_order::Closing;
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::links_of;
@@ -20,7 +20,7 @@ use crate::limits::ITEMS_MAX;
 use crate::model::command::{
     Answer, Bookable, Code, OrderChange, PaidOrder, Recover, Rejection, StockChange,
 };
-use crate::model::money::LineTotal;
+use crate::model::money::{LineTotal, PaidLines};
 use crate::model::order::pool::{PoolLink, units_in, with_pools};
 use crate::model::order::{
     Addition, Buyer, Checkout, ERASED_IP, Item, Items, Order, OrderExtras, OrderLine, OrderLines,
@@ -335,11 +335,18 @@ fn check_same_payment(order: &Order, paid: &PaidOrder) -> Result<(), Rejection> 
         return reject(Code::OrderReturned, None);
     }
 
-    let payment = &paid.payment;
-    let total_of = |item: &Item| order.total_of(&item.promotion_id);
-    if !order.holds_exactly(&payment.items)
-        || check_totals(&payment.items, &payment.totals, total_of).is_err()
-    {
+    let mut stated = PaidLines::default();
+    for (item, total) in paid.payment.lines() {
+        stated.add(&item.promotion_id, item.quantity.into(), total);
+    }
+
+    let mut known = PaidLines::default();
+    for lot in order.lots() {
+        let total = lot.price.map(|price| price.times(lot.quantity));
+        known.add(lot.promotion_id, lot.quantity.into(), total);
+    }
+
+    if stated.mismatch(&known).is_some() {
         return reject(Code::OrderConfirmed, None);
     }
     Ok(())

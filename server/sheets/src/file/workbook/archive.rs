@@ -38,7 +38,7 @@ pub(super) struct Element<'a> {
 }
 
 impl Archive {
-    /// Unpacks every part and counts its actual bytes, because the declared sizes may be false.
+    /// Unpacks every part. It also counts the actual bytes, because declared sizes may be false.
     pub(super) fn unpack(bytes: &[u8], bytes_max: usize) -> Result<Self> {
         let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         let has = |name| archive.index_for_name(name).is_some();
@@ -47,6 +47,15 @@ impl Archive {
         }
 
         let size = format!("more than {} MiB unpacked", bytes_max >> 20);
+        let mut declared_bytes = 0_u64;
+        for index in 0..archive.len() {
+            let part = archive.by_index_raw(index).map_err(damaged)?;
+            declared_bytes = declared_bytes.saturating_add(part.size());
+        }
+        if declared_bytes > bytes_max as u64 {
+            return Err(SheetError::TooLarge(size));
+        }
+
         let mut parts = Vec::new();
         let mut bytes_left = bytes_max;
         for index in 0..archive.len() {

@@ -1,135 +1,149 @@
-//! Compares a shop's paid orders with those that qiang has for the same promotions.
+//! Compares a shop's paid orders with those that qiang has for the same promotions, and finds the
+//! orders that contradict qiang.
 //!
-//! Invariant: it only reads lists of orders, so it needs neither the role `admin` nor a new node.
+//! Invariant: it only reads orders, so it needs neither the role `admin` nor a new node.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::{BTreeMap, HashMap};
 
-use qiang_api::reply::order_view::{ItemJson, OrderJson};
-use qiang_api::reply::paid_orders::BookingOutcome;
+use qiang_api::reply::order_view::OrderJson;
 use qiang_consumers::client::Client;
+use qiang_consumers::client::url::url_encode;
 use qiang_consumers::program::Failure;
 use qiang_engine::PromotionId;
-use qiang_sheets::paid_orders::{PaidLine, PaidOrder};
-use serde::Serialize;
+use qiang_engine::money::{Currency, LineTotal, PaidLines};
+use qiang_sheets::paid_orders::PaidOrder;
 
+use super::difference::{Difference, Finding};
+use super::sales::Sales;
 use crate::cli::order::list::{OrderQuery, fetch};
 
 pub(super) struct Comparison<'a> {
     /// The orders that are paid in qiang, and differ from the file.
     pub(super) differences: Vec<Difference>,
     /// The file's orders that are not paid in qiang.
-    pub(super) lost: Vec<&'a PaidOrder>,
+    pub(super) lost: Vec<Lost<'a>>,
 }
 
-#[derive(Debug, Serialize)]
-pub(super) struct Difference {
-    order_id: String,
-    #[serde(flatten)]
-    pub(super) finding: Finding,
+pub(super) struct Lost<'a> {
+    pub(super) order: &'a PaidOrder,
+    /// Why the order may be wrong.
+    pub(super) contradiction: Option<String>,
 }
 
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "finding", rename_all = "snake_case")]
-pub(super) enum Finding {
-    OnlyInQiang,
-    OnlyInShop,
-    OtherLines,
-    Refused { reason: String, promotion_id: Option<PromotionId> },
+/// An order that is paid in qiang.
+struct Known {
+    /// `None` if the buyer was erased.
+    pin: Option<String>,
+    lines: PaidLines,
 }
+
+/// A buyer, and her units of each promotion.
+type Purchase<'a> = (&'a str, Vec<(PromotionId, u64)>);
 
 pub(super) async fn compare<'a>(
     orders: &'a [PaidOrder],
+    sales: &Sales,
     client: &Client,
 ) -> Result<Comparison<'a>, Failure> {
-    let lines = orders.iter().flat_map(|order| &order.items);
-    let promotion_ids: BTreeSet<&PromotionId> = lines.map(|line| &line.promotion_id).collect();
-
     let mut confirmed = BTreeMap::new();
-    for id in promotion_ids {
-        let listed = match fetch(client, &OrderQuery::in_state(id.as_str(), "confirmed")).await {
-            Err(failure) if failure.has_code("promotion_not_found") => continue,
-            listed => listed?.whole()?,
-        };
-        confirmed.extend(listed.into_iter().map(|order| (order.order_id.to_string(), order)));
+    for id in sales.known() {
+        for order in
+            fetch(client, &OrderQuery::in_state(id.as_str(), "confirmed")).await?.whole()?
+        {
+            let pin = order.pin.as_ref().map(ToString::to_string);
+            confirmed
+                .insert(order.order_id.to_string(), Known { pin, lines: known_lines(&order)? });
+        }
     }
 
     let mut differences = Vec::new();
     let mut lost = Vec::new();
     for order in orders {
         match confirmed.remove(&order.order_id) {
-            None => lost.push(order),
-            Some(known) if has_same_lines(order, &known) => {}
-            Some(_) => differences.push(Difference::of(order, Finding::OtherLines)),
+            None => lost.push(Lost { order, contradiction: other_currency(order, sales) }),
+            Some(known) => differences.extend(other_lines(order, &known.lines)),
         }
     }
 
-    let only_in_qiang = |order_id| Difference { order_id, finding: Finding::OnlyInQiang };
-    differences.extend(confirmed.into_keys().map(only_in_qiang));
+    mark_renumbered(&mut lost, &confirmed);
+    differences.extend(confirmed.keys().map(|id| Difference::of(id, Finding::OnlyInQiang)));
     Ok(Comparison { differences, lost })
 }
 
-fn has_same_lines(paid: &PaidOrder, known: &OrderJson<'_>) -> bool {
-    let is_known = |line: &PaidLine| known.items.iter().any(|item| is_same_line(line, item));
-    paid.items.len() == known.items.len() && paid.items.iter().all(is_known)
+/// Compares an order that the lists of the file's sales lack, because it is paid for other sales.
+pub(super) async fn compare_unlisted(
+    order: &PaidOrder,
+    client: &Client,
+) -> Result<Option<Difference>, Failure> {
+    let path = format!("/v1/orders/{}", url_encode(&order.order_id));
+    let known: OrderJson<'_> = client.get(&path).await?.read()?;
+    Ok(other_lines(order, &known_lines(&known)?))
 }
 
-/// Whether both have the same units and the same money. A line without a price has none.
-fn is_same_line(line: &PaidLine, item: &ItemJson<'_>) -> bool {
-    let value = |units: u32, cents: Option<u64>| u128::from(units) * u128::from(cents.unwrap_or(0));
-    let added_units: u32 = item.added.iter().map(|added| added.quantity).sum();
-    let added_cents: u128 = item.added.iter().map(|it| value(it.quantity, it.price_cents)).sum();
-    let cents = value(item.quantity.saturating_sub(added_units), item.price_cents) + added_cents;
+fn other_lines(order: &PaidOrder, known: &PaidLines) -> Option<Difference> {
+    let mismatch = stated_lines(order).mismatch(known)?;
+    Some(Difference::other_lines(order, &mismatch))
+}
 
-    let has_same_money = match &line.total {
-        Some(total) if total.total_cents > 0 => {
-            cents == total.total_cents.into() && item.currency.as_deref() == Some(&total.currency)
+fn other_currency(order: &PaidOrder, sales: &Sales) -> Option<String> {
+    order.items.iter().find_map(|line| {
+        let id = &line.promotion_id;
+        let stated = &line.total.as_ref()?.currency;
+        let own = &sales.price(id)?.currency;
+        (stated != own).then(|| format!("it is in {stated}, but {id} sells in {own}"))
+    })
+}
+
+/// Marks the lost orders that qiang may have under another number, as after a spreadsheet has
+/// dropped leading zeros. The totals are not compared, because such an export may alter them too.
+fn mark_renumbered(lost: &mut [Lost<'_>], only_in_qiang: &BTreeMap<String, Known>) {
+    let order_ids: HashMap<Purchase<'_>, &String> = only_in_qiang
+        .iter()
+        .filter_map(|(id, known)| Some((purchase(known.pin.as_deref()?, &known.lines), id)))
+        .collect();
+
+    for Lost { order, contradiction } in lost {
+        if let Some(id) = order_ids.get(&purchase(&order.pin, &stated_lines(order))) {
+            *contradiction =
+                Some(format!("it has the buyer and the units of {id}, which the file lacks"));
         }
-        _ => cents == 0,
-    };
-    line.promotion_id.as_str() == &*item.promotion_id
-        && line.quantity == u64::from(item.quantity)
-        && has_same_money
+    }
 }
 
-impl Difference {
-    pub(super) fn of(order: &PaidOrder, finding: Finding) -> Self {
-        Difference { order_id: order.order_id.clone(), finding }
-    }
+fn purchase<'a>(pin: &'a str, lines: &PaidLines) -> Purchase<'a> {
+    (pin, lines.units().map(|(id, units)| (id.clone(), units)).collect())
+}
 
-    /// The difference that remains after a node has responded, if any.
-    pub(super) fn of_outcome(order: &PaidOrder, outcome: BookingOutcome) -> Option<Self> {
-        let BookingOutcome::Refused { reason, promotion_id } = outcome else {
-            return None;
+fn stated_lines(order: &PaidOrder) -> PaidLines {
+    let mut lines = PaidLines::default();
+    for line in &order.items {
+        let total = line.total.as_ref().and_then(|it| line_total(it.total_cents, &it.currency));
+        lines.add(&line.promotion_id, line.quantity, total);
+    }
+    lines
+}
+
+fn known_lines(order: &OrderJson<'_>) -> Result<PaidLines, Failure> {
+    let mut lines = PaidLines::default();
+    for item in &order.items {
+        let id = PromotionId::new(&item.promotion_id).map_err(|error| {
+            Failure::Server(format!("a node has sent an invalid promotion id: {error}"))
+        })?;
+        let mut add = |units: u32, price_cents: Option<u64>, currency: Option<&str>| {
+            let cents = price_cents.unwrap_or(0).saturating_mul(units.into());
+            lines.add(&id, units.into(), currency.and_then(|code| line_total(cents, code)));
         };
-        if reason == BookingOutcome::OTHER_LINES {
-            return Some(Self::of(order, Finding::OtherLines));
-        }
-        Some(Self::of(order, Finding::Refused { reason, promotion_id }))
-    }
 
-    pub(super) fn sold_out(order: &PaidOrder, promotion_id: &PromotionId) -> Self {
-        let promotion_id = Some(promotion_id.clone());
-        Self::of(order, Finding::Refused { reason: "sold_out".to_owned(), promotion_id })
+        let mut granted_units = item.quantity;
+        for added in &item.added {
+            add(added.quantity, added.price_cents, added.currency.as_deref());
+            granted_units = granted_units.saturating_sub(added.quantity);
+        }
+        add(granted_units, item.price_cents, item.currency.as_deref());
     }
+    Ok(lines)
 }
 
-impl fmt::Display for Difference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.order_id, self.finding)
-    }
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Finding::OnlyInQiang => f.write_str("paid only in qiang"),
-            Finding::OnlyInShop => f.write_str("paid only in the shop"),
-            Finding::OtherLines => f.write_str("paid with other lines"),
-            Finding::Refused { reason, promotion_id: None } => write!(f, "refused: {reason}"),
-            Finding::Refused { reason, promotion_id: Some(id) } => {
-                write!(f, "refused: {reason} ({id})")
-            }
-        }
-    }
+fn line_total(cents: u64, currency: &str) -> Option<LineTotal> {
+    Some(LineTotal { cents, currency: Currency::new(currency)? })
 }

@@ -1,16 +1,21 @@
 //! `qiang order recover`: compares a shop's paid orders with qiang's, and books the lost ones.
 //!
-//! `compare` finds the differences, `plan` decides which holds must give way, and `preview` shows
-//! the plan. The node decides whether an order can be booked, and what stock it takes.
+//! `sales` checks the file against its sales, and `compare` finds the differences. `plan` decides
+//! which holds must give way, and `preview` shows the plan. The node decides whether an order can
+//! be booked, and what stock it takes.
 //!
 //! Invariant: the command keeps no state, and never changes a paid order. So it is safe to run
 //! again.
 
 mod compare;
+mod difference;
 mod plan;
 mod preview;
+mod sales;
 
 use std::collections::{BTreeSet, HashSet};
+use std::fs::File;
+use std::io::Read;
 use std::iter::zip;
 use std::path::PathBuf;
 
@@ -23,23 +28,29 @@ use qiang_consumers::client::Client;
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::protocol;
+use qiang_sheets::SheetError;
 use qiang_sheets::cell::time::{self, DateOrder};
 use qiang_sheets::file::FileBounds;
-use qiang_sheets::paid_orders::{self, PaidOptions, PaidOrder};
+use qiang_sheets::paid_orders::{self, PaidFile, PaidOptions, PaidOrder};
 use serde_json::{Value, json};
 
-use self::compare::{Comparison, Difference, Finding};
+use self::compare::{Comparison, Lost};
+use self::difference::Difference;
 use self::plan::{Booking, Hold, Plan};
+use self::sales::Sales;
 use super::list::{OrderQuery, fetch};
 use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 use crate::cli::stalls::Stalls;
 
-/// The file is read into memory. This is enough for several million lines.
-const FILE_BOUNDS: FileBounds = FileBounds { rows: usize::MAX, bytes: 4 << 30 };
+/// The file is read into memory. The bytes are enough for these rows, also in an unpacked workbook.
+const FILE_BOUNDS: FileBounds = FileBounds { rows: 1_000_000, bytes: 1 << 30 };
 
 const ROUTE: &str = "/v1/paid-orders";
+
+const CONTRADICTS: &str = "the file contradicts qiang, so nothing was booked. Correct the export, \
+    or repeat the lost exchanges. If the file is right, add --ignore-contradictions";
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -49,6 +60,12 @@ pub(crate) struct RecoverArgs {
     /// Book the orders that are paid only in the shop. It needs the role admin
     #[arg(long)]
     repair: bool,
+    /// Book even if the file contradicts qiang. Paid orders still do not change
+    #[arg(long, requires = "repair")]
+    ignore_contradictions: bool,
+    /// A column that is not read, such as a ticket number. Repeat the flag for each
+    #[arg(long, value_name = "HEADING")]
+    ignore_column: Vec<String>,
     /// Time zone for times that do not name one, such as Asia/Shanghai or +08:00
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = time::zone)]
     time_zone: Option<TimeZone>,
@@ -64,69 +81,97 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(super) async fn run(args: RecoverArgs, session: &mut Session) -> Result<(), Failure> {
-    let orders = args.read_file()?;
+    let mut file = args.read_file().map_err(|why| args.unreadable(&why))?;
     session.out.outlive_reader();
-    let Comparison { mut differences, lost } = compare::compare(&orders, &session.client).await?;
 
-    let mut booked = None;
-    if args.repair {
-        booked = Some(repair(&orders, &lost, &mut differences, session).await?);
-    } else {
-        let only_in_shop = |order: &&PaidOrder| Difference::of(order, Finding::OnlyInShop);
-        differences.extend(lost.iter().map(only_in_shop));
+    let sales = Sales::fetch(&file.orders, &session.client).await?;
+    sales.check_sizes(&file.orders).map_err(|why| args.unreadable(&why))?;
+    sales.match_keys(&mut file).map_err(|why| args.unreadable(&why))?;
+    if file.added_rows.count > 0 {
+        print_stderr(preview::added_rows(&file.added_rows));
     }
 
-    report(&differences, booked, &mut session.out)?;
-    if differences.is_empty() {
-        return Ok(());
+    let Comparison { mut differences, lost } =
+        compare::compare(&file.orders, &sales, &session.client).await?;
+    if !args.repair {
+        differences.extend(lost.into_iter().map(only_in_shop));
+        return report(&differences, None, &mut session.out);
     }
-    Err(Failure::Refused("the shop's paid orders and qiang's differ".to_owned()))
+
+    let (lost, bookings) = check(lost, &mut differences, &session.client).await?;
+    let has_contradiction = differences.iter().any(|difference| difference.is_contradiction)
+        || lost.iter().any(|lost| lost.contradiction.is_some());
+    if has_contradiction && !args.ignore_contradictions && !lost.is_empty() {
+        differences.extend(lost.into_iter().map(only_in_shop));
+        print_differences(&differences, Some(0), &mut session.out)?;
+        return Err(Failure::Refused(CONTRADICTS.to_owned()));
+    }
+
+    let booked = book(bookings, &file.orders, &sales, &mut differences, session).await?;
+    report(&differences, Some(booked), &mut session.out)
 }
 
 impl RecoverArgs {
-    fn read_file(&self) -> Result<Vec<PaidOrder>, Failure> {
-        let name = self.file.display();
-        let unreadable = |why| Failure::Usage(printable(&format!("cannot read {name}: {why}")));
+    fn unreadable(&self, why: &str) -> Failure {
+        Failure::Usage(printable(&format!("cannot read {}: {why}", self.file.display())))
+    }
+
+    fn read_file(&self) -> Result<PaidFile, String> {
         let options = PaidOptions {
             time_zone: self.time_zone.clone(),
             date_order: self.date_order,
             encoding: self.encoding.clone(),
             sheet: self.sheet.clone(),
+            ignored_columns: self.ignore_column.clone(),
             bounds: FILE_BOUNDS,
         };
 
-        let bytes = std::fs::read(&self.file).map_err(|error| unreadable(error.to_string()))?;
-        let orders = paid_orders::read(&bytes, &options).map_err(unreadable)?;
-        if orders.is_empty() {
-            return Err(unreadable("it has no orders, so it names no sale to compare".to_owned()));
+        let bytes = self.read_bytes().map_err(|error| error.to_string())?.ok_or_else(|| {
+            SheetError::TooLarge(format!("more than {} MiB", FILE_BOUNDS.bytes >> 20)).to_string()
+        })?;
+        let file = paid_orders::read(&bytes, &options)?;
+        if file.orders.is_empty() {
+            return Err("it has no orders, so it names no sale to compare".to_owned());
         }
 
         let now = Timestamp::now();
         let is_future = |order: &&PaidOrder| order.paid_at.is_some_and(|at| at.timestamp() > now);
-        if let Some(PaidOrder { order_id, .. }) = orders.iter().find(is_future) {
-            let why =
-                format!("the paid_at of order {order_id} is in the future: check its time zone");
-            return Err(unreadable(why));
+        if let Some(PaidOrder { order_id, .. }) = file.orders.iter().find(is_future) {
+            return Err(format!(
+                "the paid_at of order {order_id} is in the future: check its time zone"
+            ));
         }
-        Ok(orders)
+        Ok(file)
+    }
+
+    /// `None` if the file is too large. A pipe has no size, so the read is limited too.
+    fn read_bytes(&self) -> std::io::Result<Option<Vec<u8>>> {
+        let bytes_max = FILE_BOUNDS.bytes as u64;
+        let file = File::open(&self.file)?;
+        if file.metadata()?.len() > bytes_max {
+            return Ok(None);
+        }
+
+        let mut bytes = Vec::new();
+        file.take(bytes_max + 1).read_to_end(&mut bytes)?;
+        Ok((bytes.len() <= FILE_BOUNDS.bytes).then_some(bytes))
     }
 }
 
-/// Books the `lost` orders after a confirmation, and returns how many are paid now. The others are
-/// added to `differences`.
-async fn repair(
-    orders: &[PaidOrder],
-    lost: &[&PaidOrder],
-    differences: &mut Vec<Difference>,
-    session: &Session,
-) -> Result<usize, Failure> {
-    let Session { client, prompt, .. } = session;
-    if lost.is_empty() {
-        return Ok(0);
-    }
+fn only_in_shop(lost: Lost<'_>) -> Difference {
+    Difference::lost(lost.order, lost.contradiction)
+}
 
-    let cluster = client.cluster(true).await?;
-    if cluster.protocol.is_none_or(|used| used < protocol::RECOVERY) {
+/// Asks a node which of the `lost` orders it would book. Returns those, and what each takes. The
+/// others are added to `differences`.
+async fn check<'a>(
+    lost: Vec<Lost<'a>>,
+    differences: &mut Vec<Difference>,
+    client: &Client,
+) -> Result<(Vec<Lost<'a>>, Vec<Booking<'a>>), Failure> {
+    if !lost.is_empty()
+        && client.cluster(true).await?.protocol.is_none_or(|used| used < protocol::RECOVERY)
+    {
         return Err(Failure::Refused(format!(
             "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
              `qiang raft finalize-upgrade`",
@@ -134,20 +179,42 @@ async fn repair(
         )));
     }
 
+    let orders: Vec<&PaidOrder> = lost.iter().map(|lost| lost.order).collect();
+    let mut bookable = Vec::new();
     let mut bookings = Vec::new();
-    for (order, outcome) in zip(lost, send(client, lost, true).await?) {
+    for (lost, outcome) in zip(lost, send(client, &orders, true).await?) {
         match outcome {
             BookingOutcome::Bookable { known, stock } => {
-                bookings.push(Booking { order, is_known: known, stock });
+                bookings.push(Booking { order: lost.order, is_known: known, stock });
+                bookable.push(lost);
             }
-            outcome => differences.extend(Difference::of_outcome(order, outcome)),
+            BookingOutcome::Refused { reason, .. } if reason == BookingOutcome::OTHER_LINES => {
+                differences.extend(compare::compare_unlisted(lost.order, client).await?);
+            }
+            outcome => differences.extend(Difference::of_outcome(lost.order, outcome)),
         }
+    }
+    Ok((bookable, bookings))
+}
+
+/// Books what fits, after a confirmation, and returns how many orders are paid now. The others are
+/// added to `differences`. `listed` has all orders of the file.
+async fn book(
+    bookings: Vec<Booking<'_>>,
+    listed: &[PaidOrder],
+    sales: &Sales,
+    differences: &mut Vec<Difference>,
+    session: &Session,
+) -> Result<usize, Failure> {
+    let Session { client, prompt, .. } = session;
+    if bookings.is_empty() {
+        return Ok(0);
     }
 
     // Once buyers are back, a hold may belong to a buyer who is paying right now.
-    let mut holds = Vec::new();
-    if cluster.awaits_take_over() {
-        holds = unpaid_holds(client, &plan::short_promotions(&bookings), orders).await?;
+    let mut holds = None;
+    if client.cluster(true).await?.awaits_take_over() {
+        holds = Some(unpaid_holds(client, &plan::short_promotions(&bookings), listed).await?);
     }
     let plan = Plan::of(bookings, holds);
     differences.extend(plan.sold_out.iter().map(|(order, id)| Difference::sold_out(order, id)));
@@ -155,12 +222,14 @@ async fn repair(
         return Ok(0);
     }
 
-    print_stderr(preview::text(&plan, differences));
+    print_stderr(preview::text(&plan, sales, differences));
     prompt.confirm(&preview::question(&plan))?;
 
-    for holds in plan.expiring.chunks(PAID_ORDERS_MAX) {
-        let ids: Vec<&str> = holds.iter().map(|hold| hold.order_id.as_str()).collect();
-        post(client, &json!({"expire": ids})).await?;
+    let unpaid = plan.expiring.iter().map(|hold| &hold.order_id);
+    let swapping = plan.swapping.iter().map(|order| &order.order_id);
+    let expiring: Vec<&String> = unpaid.chain(swapping).collect();
+    for order_ids in expiring.chunks(PAID_ORDERS_MAX) {
+        post(client, &json!({"expire": order_ids})).await?;
     }
 
     let outcomes = zip(&plan.orders, send(client, &plan.orders, false).await?);
@@ -244,7 +313,20 @@ async fn post(client: &Client, body: &Value) -> Result<BookingsJson, Failure> {
     }
 }
 
+/// Prints the result, and fails if orders differ.
 fn report(
+    differences: &[Difference],
+    booked: Option<usize>,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    print_differences(differences, booked, out)?;
+    if differences.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Refused("the shop's paid orders and qiang's differ".to_owned()))
+}
+
+fn print_differences(
     differences: &[Difference],
     booked: Option<usize>,
     out: &mut Output,
@@ -253,9 +335,13 @@ fn report(
         return out.json(&json!({"booked": booked, "differences": differences}).to_string());
     }
 
-    for difference in differences {
+    // The contradictions come last, where a long list does not hide them.
+    let (contradictions, others): (Vec<_>, Vec<_>) =
+        differences.iter().partition(|difference| difference.is_contradiction);
+    for difference in others.iter().chain(&contradictions) {
         out.text(&printable(&difference.to_string()))?;
     }
+
     if let Some(booked) = booked {
         out.text(&format!("Orders booked: {booked}"))?;
     }

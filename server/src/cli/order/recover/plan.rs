@@ -1,9 +1,9 @@
-//! Decides in which sequence the lost orders are booked, and which unpaid holds give way to them.
+//! Decides which lost orders are booked, in which sequence, and which unpaid holds give way.
 //!
-//! Invariant: in that sequence, every order finds its units. A hold expires only for an order that
-//! is then booked.
+//! Invariant: in that sequence, every order finds its units. An order is refused only if its units
+//! are missing in the end too. A hold expires only if the booked orders need its units.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use qiang_api::reply::order_view::OrderJson;
 use qiang_api::reply::time::Time;
@@ -34,20 +34,27 @@ pub(super) struct Plan<'a> {
     /// The orders to book, in their sequence.
     pub(super) orders: Vec<&'a PaidOrder>,
     pub(super) expiring: Vec<Hold>,
+    /// Held orders among `orders` that expire first. Each holds units that another one needs, while
+    /// it needs units itself.
+    pub(super) swapping: Vec<&'a PaidOrder>,
     /// The units of each promotion that the booked orders hold, but did not pay for.
     pub(super) released: BTreeMap<PromotionId, u64>,
     /// The orders that find no units, each with a promotion that lacks them.
     pub(super) sold_out: Vec<(&'a PaidOrder, PromotionId)>,
 }
 
-/// The units of one promotion, as the plan has left them so far.
-#[derive(Default)]
-struct Stock {
-    remaining: i64,
-    /// The units of the holds that have not expired.
-    held: i64,
-    /// The positions of the holds, earliest deadline first.
-    holds: VecDeque<usize>,
+/// The free units of each promotion.
+#[derive(Clone, Default)]
+struct Stock(HashMap<String, i64>);
+
+impl Booking<'_> {
+    fn releases_units(&self) -> bool {
+        self.stock.iter().any(|change| change.taken < 0)
+    }
+
+    fn takes_from(&self, id: &str) -> bool {
+        self.stock.iter().any(|change| change.taken > 0 && change.promotion_id.as_str() == id)
+    }
 }
 
 impl Hold {
@@ -77,108 +84,178 @@ pub(super) fn short_promotions(bookings: &[Booking<'_>]) -> BTreeSet<String> {
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn of(mut bookings: Vec<Booking<'a>>, mut holds: Vec<Hold>) -> Self {
-        // Known orders go first, because they may release units that the lost ones need.
-        let takes_units = |booking: &Booking<'_>| booking.stock.iter().any(|it| it.taken > 0);
-        bookings.sort_by_key(|booking| (!booking.is_known, takes_units(booking)));
+    /// `holds` is `None` if no order may expire.
+    pub(super) fn of(bookings: Vec<Booking<'a>>, holds: Option<Vec<Hold>>) -> Self {
+        let may_expire = holds.is_some();
+        let mut holds = holds.unwrap_or_default();
         holds.sort_by_key(|hold| hold.pay_by.map(|pay_by| pay_by.0));
 
-        let mut stocks: HashMap<String, Stock> = HashMap::new();
+        let mut stock = Stock::default();
         for change in bookings.iter().flat_map(|booking| &booking.stock) {
-            let stock = stocks.entry(change.promotion_id.to_string()).or_default();
-            stock.remaining = change.remaining.cast_signed();
-        }
-        for (position, hold) in holds.iter().enumerate() {
-            for (id, units) in hold.lines() {
-                let stock = stocks.entry(id.clone()).or_default();
-                stock.held += units;
-                stock.holds.push_back(position);
-            }
+            stock.0.insert(change.promotion_id.to_string(), change.remaining.cast_signed());
         }
 
-        let mut planner = Planner { stocks, holds: holds.into_iter().map(Some).collect() };
+        // Choose the orders as if every hold had expired. Those that release units go first.
+        let mut left = stock.clone();
+        for hold in &holds {
+            left.release(hold);
+        }
+        let (mut exchanges, mut others): (Vec<_>, Vec<_>) =
+            bookings.into_iter().partition(Booking::releases_units);
+        others.sort_by_key(|booking| !booking.is_known);
+
+        let mut chosen = if may_expire { left.book_together(&mut exchanges) } else { Vec::new() };
+        chosen.extend(left.book_in_any_sequence(&mut exchanges));
+        let last: Vec<_> = others.extract_if(.., |booking| left.book_if_it_fits(booking)).collect();
+
         let mut plan = Plan::default();
-        // Holds give way only after every order that fits without them, because those orders may
-        // release the missing units.
-        let mut unbooked = usize::MAX;
-        while bookings.len() < unbooked {
-            unbooked = bookings.len();
-            bookings.retain(|booking| !planner.book_if_it_fits(booking, &mut plan));
+        for booking in exchanges.iter().chain(&others) {
+            let lacking = left.lacking(booking).expect("an order that fits was chosen");
+            plan.sold_out.push((booking.order, lacking.clone()));
         }
-        for booking in &bookings {
-            planner.book_or_refuse(booking, &mut plan);
+
+        // The holds with the latest deadlines keep the units that are left.
+        plan.expiring =
+            holds.into_iter().rev().filter(|hold| !left.keep_if_it_fits(hold)).collect();
+        plan.expiring.reverse();
+        for hold in &plan.expiring {
+            stock.release(hold);
         }
+
+        plan.add_exchanges(chosen, stock);
+        plan.orders.extend(last.iter().map(|booking| booking.order));
         plan
     }
+
+    /// Puts orders that release units into a sequence. Together they fit into `stock`.
+    fn add_exchanges(&mut self, mut exchanges: Vec<Booking<'a>>, mut stock: Stock) {
+        let changes = exchanges.iter().flat_map(|booking| &booking.stock);
+        for change in changes.filter(|change| change.taken < 0) {
+            let released = self.released.entry(change.promotion_id.clone()).or_default();
+            *released += change.taken.unsigned_abs();
+        }
+
+        loop {
+            let booked = stock.book_in_any_sequence(&mut exchanges);
+            self.orders.extend(booked.iter().map(|booking| booking.order));
+
+            // The rest wait for each other. So one releases its units now, and is booked last.
+            let Some(booking) = exchanges.pop() else {
+                break;
+            };
+            for change in booking.stock.iter().filter(|change| change.taken < 0) {
+                stock.add(change.promotion_id.as_str(), -change.taken);
+            }
+            self.swapping.push(booking.order);
+        }
+        self.orders.extend(&self.swapping);
+    }
 }
 
-struct Planner {
-    stocks: HashMap<String, Stock>,
-    /// `None` once the hold has expired.
-    holds: Vec<Option<Hold>>,
-}
-
-impl Planner {
-    fn stock(&mut self, id: &str) -> &mut Stock {
-        self.stocks.get_mut(id).expect("every promotion of a booking or a hold has a stock")
+impl Stock {
+    fn of(&self, id: &str) -> i64 {
+        self.0.get(id).copied().unwrap_or(0)
     }
 
-    /// Books a known order that needs no hold to expire. Returns whether it did.
-    fn book_if_it_fits<'a>(&mut self, booking: &Booking<'a>, plan: &mut Plan<'a>) -> bool {
-        let fits = |change: &StockChange| {
-            change.taken <= self.stocks[change.promotion_id.as_str()].remaining
-        };
-        let is_booked = booking.is_known && booking.stock.iter().all(fits);
-        if is_booked {
-            self.book_or_refuse(booking, plan);
-        }
-        is_booked
+    fn add(&mut self, id: &str, units: i64) {
+        *self.0.entry(id.to_owned()).or_default() += units;
     }
 
-    fn book_or_refuse<'a>(&mut self, booking: &Booking<'a>, plan: &mut Plan<'a>) {
-        let is_short = |change: &&StockChange| {
-            let stock = &self.stocks[change.promotion_id.as_str()];
-            change.taken > stock.remaining + stock.held
-        };
-        if let Some(change) = booking.stock.iter().find(is_short) {
-            return plan.sold_out.push((booking.order, change.promotion_id.clone()));
-        }
-
-        for change in &booking.stock {
-            let id = change.promotion_id.as_str();
-            while self.stock(id).remaining < change.taken {
-                let position = self.stock(id).holds.pop_front().expect("its holds are enough");
-                plan.expiring.extend(self.expire(position));
-            }
-            self.stock(id).remaining -= change.taken;
-            if change.taken < 0 {
-                let released = plan.released.entry(change.promotion_id.clone()).or_default();
-                *released += change.taken.unsigned_abs();
-            }
-        }
-        plan.orders.push(booking.order);
-    }
-
-    /// Releases the units of a hold. `None` if it has expired already, for another promotion.
-    fn expire(&mut self, position: usize) -> Option<Hold> {
-        let hold = self.holds[position].take()?;
+    fn release(&mut self, hold: &Hold) {
         for (id, units) in hold.lines() {
-            let stock = self.stock(id);
-            stock.remaining += units;
-            stock.held -= units;
+            self.add(id, *units);
         }
-        Some(hold)
+    }
+
+    /// Gives a released hold its units again. Returns whether they were free.
+    fn keep_if_it_fits(&mut self, hold: &Hold) -> bool {
+        for (id, units) in hold.lines() {
+            self.add(id, -units);
+        }
+        let fits = hold.lines().all(|(id, _)| self.of(id) >= 0);
+        if !fits {
+            self.release(hold);
+        }
+        fits
+    }
+
+    /// A promotion that has too few units for the order.
+    fn lacking<'b>(&self, booking: &'b Booking<'_>) -> Option<&'b PromotionId> {
+        let is_short = |change: &&StockChange| change.taken > self.of(change.promotion_id.as_str());
+        booking.stock.iter().find(is_short).map(|change| &change.promotion_id)
+    }
+
+    fn book(&mut self, booking: &Booking<'_>) {
+        for it in &booking.stock {
+            self.add(it.promotion_id.as_str(), -it.taken);
+        }
+    }
+
+    fn undo(&mut self, booking: &Booking<'_>) {
+        for it in &booking.stock {
+            self.add(it.promotion_id.as_str(), it.taken);
+        }
+    }
+
+    fn book_if_it_fits(&mut self, booking: &Booking<'_>) -> bool {
+        let fits = self.lacking(booking).is_none();
+        if fits {
+            self.book(booking);
+        }
+        fits
+    }
+
+    /// Books orders one at a time, until none of the `pending` ones fits. Returns the booked ones.
+    fn book_in_any_sequence<'a>(&mut self, pending: &mut Vec<Booking<'a>>) -> Vec<Booking<'a>> {
+        let mut booked = Vec::new();
+        loop {
+            let count = booked.len();
+            booked.extend(pending.extract_if(.., |booking| self.book_if_it_fits(booking)));
+            if booked.len() == count {
+                return booked;
+            }
+        }
+    }
+
+    /// Books all `pending` orders at once, so that they can swap units. Then it undoes bookings
+    /// until no promotion is oversold. Returns the booked orders.
+    fn book_together<'a>(&mut self, pending: &mut Vec<Booking<'a>>) -> Vec<Booking<'a>> {
+        let mut booked = std::mem::take(pending);
+        for booking in &booked {
+            self.book(booking);
+        }
+
+        while let Some((id, _)) = self.0.iter().filter(|(_, units)| **units < 0).min() {
+            // Prefer an order whose released units no other one needs.
+            let is_spare = |it: &StockChange| {
+                it.taken > 0 || self.of(it.promotion_id.as_str()) + it.taken >= 0
+            };
+            let position = booked
+                .iter()
+                .rposition(|booking| booking.takes_from(id) && booking.stock.iter().all(is_spare))
+                .or_else(|| booked.iter().rposition(|booking| booking.takes_from(id)))
+                .expect("a booking has taken the missing units");
+
+            let booking = booked.remove(position);
+            self.undo(&booking);
+            pending.push(booking);
+        }
+
+        pending.reverse();
+        booked
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
     use qiang_engine::UnixMs;
 
     use super::*;
 
     fn order(id: &str) -> PaidOrder {
         PaidOrder {
+            row: 2,
             order_id: id.to_owned(),
             pin: id.to_owned(),
             ip: [0; 4].into(),
@@ -233,7 +310,7 @@ mod tests {
         ];
         assert_eq!(short_promotions(&bookings), ["A".to_owned()].into());
 
-        let plan = Plan::of(bookings, vec![hold("h", 1, "A", 5)]);
+        let plan = Plan::of(bookings, Some(vec![hold("h", 1, "A", 5)]));
         assert_eq!(summary(&plan), ["swapped grown lost", "", ""]);
         assert_eq!(plan.released, [("A".parse().unwrap(), 2)].into());
     }
@@ -246,7 +323,10 @@ mod tests {
             booking(&y, true, &[("B", 1, 0), ("A", -1, 0)]),
             booking(&z, true, &[("C", 1, 1), ("B", -1, 0)]),
         ];
-        assert_eq!(summary(&Plan::of(bookings, vec![hold("h", 1, "A", 1)])), ["z y x", "", ""]);
+        assert_eq!(
+            summary(&Plan::of(bookings, Some(vec![hold("h", 1, "A", 1)]))),
+            ["z y x", "", ""]
+        );
     }
 
     #[test]
@@ -262,6 +342,91 @@ mod tests {
             hold("other", 1, "B", 1),
             hold("spared", 2, "B", 1),
         ];
-        assert_eq!(summary(&Plan::of(bookings, holds)), ["small", "early other", "large"]);
+        assert_eq!(summary(&Plan::of(bookings, Some(holds))), ["small", "other early", "large"]);
+    }
+
+    #[test]
+    fn two_orders_swap_their_units_although_a_third_wants_one_of_them() {
+        let [third, x, y] = ["third", "x", "y"].map(order);
+        let bookings = || {
+            vec![
+                booking(&third, true, &[("B", 1, 0), ("C", -1, 0)]),
+                booking(&x, true, &[("B", 1, 0), ("A", -1, 0)]),
+                booking(&y, true, &[("A", 1, 0), ("B", -1, 0)]),
+            ]
+        };
+
+        let plan = Plan::of(bookings(), Some(Vec::new()));
+        assert_eq!(summary(&plan), ["x y", "", "third"]);
+        assert_eq!(plan.swapping, [&y]);
+        assert_eq!(summary(&Plan::of(bookings(), None)), ["", "", "third x y"]);
+    }
+
+    const SALES: [&str; 3] = ["A", "B", "C"];
+
+    /// The units of each of the [`SALES`].
+    type Units = [i64; 3];
+
+    fn plus(units: Units, sign: i64, other: Units) -> Units {
+        std::array::from_fn(|at| units[at] + sign * other[at])
+    }
+
+    fn fits(stock: Units) -> bool {
+        stock.iter().all(|units| *units >= 0)
+    }
+
+    /// Plans orders that take or release the units of `taken`, and runs the plan as a node would.
+    fn check_plan(remaining: Units, taken: &[Units], held: Option<&[Units]>) {
+        let orders: Vec<_> = (0..taken.len()).map(|at| order(&at.to_string())).collect();
+        let taken_by = |order: &PaidOrder| taken[order.order_id.parse::<usize>().unwrap()];
+        let held_by = |hold: &Hold| held.unwrap()[hold.order_id.parse::<usize>().unwrap()];
+        let bookings = orders.iter().map(|order| {
+            let changes = (0..3).map(|at| (SALES[at], taken_by(order)[at], remaining[at]));
+            let changes = changes.map(|(id, units, left)| (id, units, left.cast_unsigned()));
+            booking(order, true, &changes.filter(|change| change.1 != 0).collect::<Vec<_>>())
+        });
+        let to_hold = |(at, units): (usize, &Units)| Hold {
+            order_id: at.to_string(),
+            pay_by: None,
+            items: SALES.iter().map(ToString::to_string).zip(*units).collect(),
+            pooled: Vec::new(),
+        };
+        let holds = held.map(|held| held.iter().enumerate().map(to_hold).collect());
+        let plan = Plan::of(bookings.collect(), holds);
+        assert_eq!(plan.orders.len() + plan.sold_out.len(), orders.len());
+        assert!(held.is_some() || plan.swapping.is_empty());
+
+        let mut stock = plan.expiring.iter().fold(remaining, |sum, it| plus(sum, 1, held_by(it)));
+        for order in &plan.swapping {
+            stock = plus(stock, -1, taken_by(order).map(|units| units.min(0)));
+        }
+        for order in &plan.orders {
+            let least = if plan.swapping.contains(order) { 0 } else { i64::MIN };
+            stock = plus(stock, -1, taken_by(order).map(|units| units.max(least)));
+            assert!(fits(stock), "order {} finds no units", order.order_id);
+        }
+        assert!(plan.expiring.iter().all(|hold| !fits(plus(stock, -1, held_by(hold)))));
+
+        // No refused order would fit now, even if the other holds expired.
+        let all_holds = held.unwrap_or_default().iter();
+        let most = all_holds.fold(remaining, |sum, units| plus(sum, 1, *units));
+        let left = plan.orders.iter().fold(most, |sum, order| plus(sum, -1, taken_by(order)));
+        assert!(plan.sold_out.iter().all(|(order, _)| !fits(plus(left, -1, taken_by(order)))));
+
+        let all_fit = fits(taken.iter().fold(most, |sum, units| plus(sum, -1, *units)));
+        assert!(held.is_none() || !all_fit || plan.sold_out.is_empty());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+        #[test]
+        fn one_run_books_everything_that_fits_and_expires_no_more_than_it_must(
+            remaining in prop::array::uniform3(0..2_i64),
+            taken in prop::collection::vec(prop::array::uniform3(-2..3_i64), 1..7),
+            held in prop::option::of(prop::collection::vec(prop::array::uniform3(0..2_i64), 0..4)),
+        ) {
+            check_plan(remaining, &taken, held.as_deref());
+        }
     }
 }

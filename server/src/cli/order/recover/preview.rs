@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use qiang_consumers::program::terminal::printable;
 use qiang_engine::PromotionId;
+use qiang_sheets::paid_orders::AddedRows;
 
-use super::compare::{Difference, Finding};
+use super::difference::{Difference, Finding};
 use super::plan::{Hold, Plan};
+use super::sales::Sales;
 use crate::cli::cells::{money_cell, shown, time_cell};
 use crate::cli::output::table;
 
@@ -19,8 +21,8 @@ struct Sum {
     cents: u64,
 }
 
-pub(super) fn text(plan: &Plan<'_>, differences: &[Difference]) -> String {
-    let mut parts = vec![totals(plan)];
+pub(super) fn text(plan: &Plan<'_>, sales: &Sales, differences: &[Difference]) -> String {
+    let mut parts = vec![totals(plan, sales)];
     if !plan.released.is_empty() {
         let row =
             |(id, units): (&PromotionId, &u64)| vec![printable(id.as_str()), units.to_string()];
@@ -39,8 +41,25 @@ pub(super) fn text(plan: &Plan<'_>, differences: &[Difference]) -> String {
         ));
     }
 
+    if !plan.swapping.is_empty() {
+        let ids: Vec<&str> = plan.swapping.iter().map(|order| order.order_id.as_str()).collect();
+        parts.push(format!(
+            "These paid orders expire before they are booked, because they swap units with others: {}",
+            printable(&ids.join(", "))
+        ));
+    }
+
     parts.push(unbooked(differences));
     parts.join("\n\n")
+}
+
+pub(super) fn added_rows(added: &AddedRows) -> String {
+    let columns: Vec<&str> = added.columns.iter().map(String::as_str).collect();
+    printable(&format!(
+        "Rows that are added to an equal row, because they differ in {}: {}",
+        columns.join(", "),
+        added.count
+    ))
 }
 
 /// How many orders the booking leaves as they are, and why.
@@ -73,7 +92,7 @@ pub(super) fn question(plan: &Plan<'_>) -> String {
 }
 
 /// The totals by sale and unit price. The price of an uneven total is rounded down.
-fn totals(plan: &Plan<'_>) -> String {
+fn totals(plan: &Plan<'_>, sales: &Sales) -> String {
     let mut sums: BTreeMap<_, Sum> = BTreeMap::new();
     for line in plan.orders.iter().flat_map(|order| &order.items) {
         let total = line.total.as_ref();
@@ -89,6 +108,7 @@ fn totals(plan: &Plan<'_>) -> String {
         .map(|((id, price), sum)| {
             vec![
                 printable(id.as_str()),
+                shown(sales.price(id).map(|own| money_cell(own.promotion_cents, &own.currency))),
                 shown(price.map(|(currency, cents)| money_cell(cents, currency))),
                 sum.orders.to_string(),
                 sum.units.to_string(),
@@ -96,7 +116,7 @@ fn totals(plan: &Plan<'_>) -> String {
             ]
         })
         .collect();
-    table(&["PROMOTION", ">UNIT PRICE", ">ORDERS", ">UNITS", ">TOTAL"], &rows)
+    table(&["PROMOTION", ">SALE PRICE", ">PAID PRICE", ">ORDERS", ">UNITS", ">TOTAL"], &rows)
 }
 
 fn hold_row(hold: &Hold) -> Vec<String> {
