@@ -26,6 +26,10 @@ const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when t
     and recover the paid orders that it lacks. If the old cluster was itself recovered or restored after the two \
     parted, it can still win when they first meet. In that case, run this command again afterwards.";
 
+/// The prompt on a side that has lost. It refuses a recovery until it has won.
+const RECOVER_AFTERWARDS: &str = "This side sells at once, although it may lack paid orders. So keep buyers out first. \
+    After the take-over, hold expiry, recover those orders, and only then let buyers in.";
+
 /// What a take-over does on the responding node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -174,8 +178,10 @@ fn confirmation_text(view: &ClusterView, step: Step) -> String {
         .filter(|other| has_lost && other.standing != StandingView::Lost)
         .map(|other| loss_of(other, view))
         .collect();
-    if view.replacement.is_some() && step != Step::Win {
-        lines.push(REPLACED_LOSE.to_owned());
+    match step {
+        Step::Win => {}
+        Step::SellInstead => lines.push(RECOVER_AFTERWARDS.to_owned()),
+        Step::LetBuyersIn | Step::KeepSelling => lines.push(REPLACED_LOSE.to_owned()),
     }
 
     let orders = view.generation.as_ref().map_or(0, |generation| generation.orders);

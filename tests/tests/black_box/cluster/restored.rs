@@ -132,6 +132,51 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
 }
 
 #[test]
+fn a_loser_recovers_the_paid_orders_of_the_other_side_in_the_sequence_of_the_manual() {
+    let mut loser = Node::start();
+    loser.promotion("watch").quantity(3).create();
+    loser.grab("bob", "bob").of("watch", 1).replace(1).granted();
+    let backup = back_up(&loser);
+    loser.kill();
+
+    let mut winner = restored(&backup, &["--replace"]);
+    winner.restart();
+    take_over(&winner);
+    winner.grab("cai", "cai").of("watch", 2).granted();
+    for id in ["bob", "cai"] {
+        winner.order(id).confirm().expect(200);
+    }
+    list_as_peer(&mut loser, &winner);
+    loser.launch(false);
+    loses_without_selling(&loser);
+
+    let file = loser.scratch("paid.csv");
+    let rows = "order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency\n\
+                bob,bob,::1,web,watch,1,,\ncai,cai,::1,web,watch,2,,\n";
+    fs::write(&file, rows).expect("a file");
+    loser.cli(&["raft", "take-over"]).fails_naming(2, &["After the take-over, hold expiry"]);
+
+    let page = include_str!("../../../../docs/operations/split-brain.md");
+    let (_, section) = page.split_once("### Reverse a verdict").expect("the section");
+    let (section, _) = section.split_once("\n## ").expect("its end");
+    let mut states = Vec::new();
+    for command in section.split('`').filter_map(|code| code.strip_prefix("qiang ")) {
+        let command = command.replace("paid.csv", file.to_str().expect("UTF-8"));
+        let arguments: Vec<&str> = command.split(' ').chain(["--yes"]).collect();
+        loser.cli(&arguments).ok();
+
+        let view = loser.get("/v1/config").expect(200).to_string();
+        let is_held = view.contains("\"expiry_held_until\":\"");
+        states.push((is_held, loser.promotion_by_id("watch").number("confirmed")));
+    }
+    assert_eq!(states, [(false, 0), (true, 0), (true, 3), (false, 3)]);
+
+    loses_without_selling(&winner);
+    loser.grab("dan", "dan").of("watch", 1).refused(409, "sold_out");
+    loser.grab("dan", "dan").of("A", 1).granted();
+}
+
+#[test]
 fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_secret() {
     let secret = |name: &str| Node::builder().env("QIANG_PEER__SECRET", &name.repeat(40));
     let source = secret("p").start();
