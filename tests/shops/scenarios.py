@@ -11,7 +11,7 @@ from qiang import ApiError, Draw, FeedPosition, Limits, Price, WaitingList
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from shop.catalogue import CURRENCY, PRODUCTS
 from shop.checkout import SETTLE_MARGIN
-from shop.sentences import REFUSALS
+from shop.sentences import REFUSALS, order_limit_note
 from stage import SALE, WITHIN_S, Stage, eventually
 
 MUG, LAMP, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "lamp", "cable", "sneakers"))
@@ -878,7 +878,8 @@ async def a_limit_names_the_products_of_its_sale_or_pool(s: Stage) -> None:
     for code, limits in (("order_limit", {"per_order": 1}), ("missing_key", {"per_key": {"device": 1}})):
         await s.qiang.merge_promotion(pool, limits={"per_order": None, **limits})
         assert await s.checks_out(ann) == code
-        assert ann.messages == [f"{title}: {REFUSALS[code]}" for title in ("Mug", "Desk lamp")], ann.messages
+        sentence = order_limit_note(1) if code == "order_limit" and isinstance(ann, ShopBuyer) else REFUSALS[code]
+        assert ann.messages == [f"{title}: {sentence}" for title in ("Mug", "Desk lamp")], ann.messages
     await s.pays(await s.reserves(ann, mug=0, lamp=0), 2 * SALE, cable=2)
 
 

@@ -20,7 +20,7 @@ from qiang import ApiError, AsyncClient, AsyncSalesView, Granted, QiangError, Re
 from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
-from .sentences import line_notes, refusal_sentence
+from .sentences import line_notes, order_limit_note, refusal_sentence
 from .shortage import SHORTAGES, USED_UP, as_refusal, possible_units, refused_sales, stopped_if_rate_is_zero
 
 # How long a buyer waits for qiang. After a timeout she tries again, with the same order number.
@@ -131,6 +131,10 @@ class Checkout:
             sales = refused_sales([it async for it in promotions], refusal)
 
         notes = line_notes(items, sales, refusal)
+        if refusal.code == "order_limit" and refusal.promotion_id:
+            # Neither the refusal nor the view has this limit.
+            sale = await self.qiang.get_promotion(refusal.promotion_id, timeout=RESERVE_TIMEOUT_S)
+            notes = dict.fromkeys(notes, order_limit_note(sale.limits.per_order))
         if refusal.code not in SHORTAGES:
             # After `sku_mismatch`, that SKU loses its sale even if it is held, or the cart would be stuck.
             return CartRefusal(refusal.code, held, [refusal.sku_id] if refusal.sku_id else [], notes=notes)

@@ -145,7 +145,8 @@ def check_database(path: str) -> None:
 
 def announce(port: int, arguments: argparse.Namespace) -> None:
     print(f"shop:    http://127.0.0.1:{port}")
-    print(f"console: {arguments.qiang[0]}/console")
+    # The demo's first node is the leader, which the user may kill.
+    print(f"console: {arguments.qiang[-1]}/console")
     print("Ctrl-C stops the shop.", flush=True)
 
 

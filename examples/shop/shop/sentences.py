@@ -99,6 +99,13 @@ def line_notes(lines: list[Line], sales: Collection[str], refusal: Refusal) -> d
     return {sku: shortage_note(refusal.code, units[sku], is_shared) for sku in wanted if units[sku] < wanted[sku]}
 
 
+def order_limit_note(limit: int | None) -> str:
+    """Staff may have removed the limit since the refusal."""
+    if limit is None:
+        return refusal_sentence("order_limit")
+    return f"Your cart exceeded the sale's limit of {limit} per order. {FEWER_OR_NONE}"
+
+
 def shortage_note(code: str, units: int, is_shared: bool) -> str:
     if units:
         return f"The sale could give you only {units}, so we have reduced your cart."

@@ -207,7 +207,8 @@ def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:
         and {
             "reason": offer.reason,
             "sale_cents": offer.price.promotion_cents if offer.price else product.usual_cents,
-            "available": offer.available,
+            # A sold-out sale may still have units, which a strict waiting list keeps.
+            "available": 0 if offer.reason == "sold_out" else offer.available,
             "total": offer.total_quantity,
             "limit": offer.limit_per_pin,
             "starts_at": offer.starts_at and offer.starts_at.isoformat(),

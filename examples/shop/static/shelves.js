@@ -38,6 +38,9 @@ function noteOf({ reason, limit }) {
   return limit === null ? "" : `Limit ${limit} per buyer`;
 }
 
+/** @type {(sale: Sale, now: number) => string} */
+const endOf = ({ ends_at }, now) => (ends_at ? `Ends in ${countdown(ends_at, now)}` : "While stock lasts");
+
 /** @type {(card: HTMLElement, product: Product, sale: Sale | null, currency: string) => void} */
 function drawProduct(card, { sku, title, usual_cents, price_cents, buyable }, sale, currency) {
   const image = find("img", card);
@@ -68,14 +71,19 @@ export function drawShelves(products, currency, now) {
   const coming = sales.filter(({ reason }) => reason === "not_started");
   const running = sales.filter((sale) => !coming.includes(sale));
   const startsAt = earliest(coming.map((sale) => sale.starts_at));
-  const endsAt = earliest(running.map((sale) => sale.ends_at));
+  // The banner can count down only to an end that all its sales share. Otherwise each product has its own.
+  const hasOneEnd = new Set(running.map((sale) => sale.ends_at)).size === 1;
+
   for (const product of products) {
     const { sku, sale } = product;
     const isNext = sale && coming.includes(sale) && sale.starts_at === startsAt;
     const shelf = sale && running.includes(sale) ? "running" : isNext ? "next" : "everyday";
-    drawProduct(elementOf("product", sku, find(`#${shelf} ul`)), product, shelf === "everyday" ? null : sale, currency);
+    const card = elementOf("product", sku, find(`#${shelf} ul`));
+    drawProduct(card, product, shelf === "everyday" ? null : sale, currency);
+    setText(find(".ends", card), sale && shelf === "running" && !hasOneEnd ? endOf(sale, now) : "");
   }
-  setText(find("#running .clock"), endsAt ? `Ends in ${countdown(endsAt, now)}` : "While stock lasts");
+
+  setText(find("#running .clock"), hasOneEnd && running[0] ? endOf(running[0], now) : "");
   setText(find("#next .clock"), startsAt ? `Starts in ${countdown(startsAt, now)}` : "");
   for (const shelf of ["#running", "#next", "#everyday"]) find(shelf).hidden = !find(`${shelf} li`);
 }

@@ -3,6 +3,7 @@
 // Invariants:
 // - The page never decides that a sale has started or an order has expired. It shows what the shop reports.
 // - Pay is offered only while the cart shows exactly the goods and prices of her order.
+// - Every request ends within its timeout, so a lost connection becomes a message.
 
 import * as carts from "./cart.js";
 import { countdown, elementOf, find, money, setText } from "./display.js";
@@ -42,6 +43,9 @@ import { drawShelves } from "./shelves.js";
  */
 
 const POLL_MS = 500;
+const POLL_TIMEOUT_MS = 4000;
+/** Longer than the shop waits for qiang, so that its own response usually comes first. */
+const ACTION_TIMEOUT_MS = 8000;
 /** How long the cart's buttons are disabled after a tap has moved them. That is longer than a double tap. */
 const DOUBLE_TAP_MS = 800;
 
@@ -54,7 +58,7 @@ let isBusy = false;
 let failure;
 /** The ids of the orders that have changed since her last action. */
 const changedOrders = new Set();
-/** When Pay last appeared, or a line was removed. Another button may then be under her finger. */
+/** When Pay appeared, a line was removed, or the cart grew over Add. Another button may then be under her finger. */
 let buttonsMovedAt = -Infinity;
 let wasPaying = false;
 /** Numbers the refreshes, so that a slow response cannot replace a newer one. */
@@ -162,10 +166,13 @@ function ordersWithNews(before, { orders, currency }) {
 /** @returns {Promise<void>} */
 async function refresh() {
   const number = ++refreshes;
+  const signal = AbortSignal.timeout(POLL_TIMEOUT_MS);
   try {
-    let response = await fetch("api/page");
-    if (response.status === 401)
-      response = await fetch("api/sign-in", { method: "POST" }).then(() => fetch("api/page"));
+    let response = await fetch("api/page", { signal });
+    if (response.status === 401) {
+      await fetch("api/sign-in", { method: "POST", signal });
+      response = await fetch("api/page", { signal });
+    }
     if (!response.ok) throw new Error(response.statusText);
     /** @type {Page} */
     const latest = await response.json();
@@ -178,7 +185,7 @@ async function refresh() {
     clockOffsetMs = Date.parse(page.now) - Date.now();
     find("#outage").hidden = true;
   } catch {
-    find("#outage").hidden = false;
+    if (number === refreshes) find("#outage").hidden = false;
   }
   draw();
 }
@@ -199,7 +206,8 @@ async function act({ method, path, body, onEnd, isDone, ifUnknown = NO_RESPONSE 
   /** @type {Refusal | undefined} */
   let refusal;
   try {
-    const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
+    const signal = AbortSignal.timeout(ACTION_TIMEOUT_MS);
+    const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null, signal });
     // After a server error, the request may still take effect, so it is no refusal.
     if (response.status >= 500) throw new Error(response.statusText);
     refusal = response.ok ? undefined : await response.json();
@@ -272,6 +280,18 @@ function addProduct(sku) {
     };
   }
   draw();
+
+  if (isUnderDock(find(`#product-${sku} button`))) {
+    buttonsMovedAt = performance.now();
+    draw();
+  }
+}
+
+/** @type {(element: HTMLElement) => boolean} */
+function isUnderDock(element) {
+  const box = element.getBoundingClientRect();
+  const dock = find("#dock").getBoundingClientRect();
+  return dock.top < box.bottom && box.top < dock.bottom && dock.left < box.right;
 }
 
 /**

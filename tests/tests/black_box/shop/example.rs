@@ -344,7 +344,7 @@ fn a_refused_checkout_changes_the_cart_or_names_the_product_until_that_is_no_lon
     pool.patch(&json!({"add_quantity": 8, "limits": {"per_order": 1}})).expect(200);
     page.press("Add for ¥199.00: Wireless earbuds");
     page.press("Add for ¥10.00: Mug").press("Add for ¥10.00: Mug");
-    check_out(&page, "Mug: Your cart exceeded the sale's limit per order. Please remove it");
+    check_out(&page, "Mug: Your cart exceeded the sale's limit of 1 per order. Please remove it");
     page.does_not_see("Wireless earbuds:");
     pool.patch(&json!({"limits": {"per_order": null, "per_ip": 1}})).expect(200);
     check_out(&page, "Mug: Your network would have exceeded the sale's limit per IP address");
@@ -412,6 +412,67 @@ fn on_a_phone_in_landscape_a_refusal_stays_in_view_and_the_buttons_suit_a_finger
     }
 }
 
+/// Makes the page's next request to this path hang, as on a lost connection, until it is aborted.
+fn stall_once(page: &Browser, path: &str) {
+    page.until(&format!(
+        "const send = fetch;
+        return window.fetch = (url, options) => {{
+            if (!url.endsWith('{path}')) return send(url, options);
+            window.fetch = send;
+            return new Promise((_, reject) => options?.signal?.addEventListener('abort', reject));
+        }}"
+    ));
+}
+
+#[test]
+fn a_request_that_hangs_ends_with_a_message_and_the_page_catches_up() {
+    let Some((page, _shop, node)) = open_shop(1280) else {
+        return;
+    };
+    let speakers = node.promotion_by_id("speaker-sale");
+
+    page.until(
+        "const outage = document.querySelector('#outage');
+        new MutationObserver(() => window.outageText ||= !outage.hidden && outage.textContent)
+            .observe(outage, {attributes: true});
+        return true",
+    );
+    stall_once(&page, "api/page");
+    assert!(page.until("return window.outageText").contains("The shop is not responding"));
+
+    check_out(page.press("Add for ¥199.00: Wireless earbuds"), "Reserved for you");
+    stall_once(&page, "/pay");
+    page.press("Pay ¥199.00");
+    speakers.stop().expect(200);
+    page.sees("We do not know yet whether your payment has arrived").sees("Not on sale right now");
+    page.press("Pay ¥199.00").sees("Your order is confirmed").does_not_see("We do not know yet");
+}
+
+#[test]
+fn a_shelf_shows_only_free_units_and_its_own_end_and_a_double_tap_removes_nothing() {
+    let Some((page, _shop, node)) = open_shop(390) else {
+        return;
+    };
+
+    let enabled = page.until(
+        "const add = find('button', 'Add for ¥45.00: Mug');
+        scrollBy(0, add.getBoundingClientRect().bottom - document.querySelector('#dock').offsetTop);
+        add.click();
+        return `${document.querySelectorAll('#checkout button:enabled').length} enabled`",
+    );
+    assert_eq!(enabled, "0 enabled");
+
+    let sale = node.promotion("cable").with("sku_ids", json!(["cable"])).channels(&["web"]);
+    let list = json!({"max": 10, "strict": true});
+    sale.quantity(4).price(2900, 1000).with("waiting_list", list).create();
+    page.sees("4 of 4 left While stock lasts").sees("Limit 1 per buyer Ends in");
+    page.until("return !document.querySelector('#running .clock').textContent");
+
+    node.grab("o-1", "ann").of("cable", 2).channel("web").granted();
+    assert_eq!(node.grab("o-2", "bob").of("cable", 3).channel("web").waits(), Some(1));
+    page.sees("0 of 4 left The sale has sold out");
+}
+
 #[test]
 fn every_refusal_and_every_refund_has_a_sentence() {
     if !has_python_venv() {
@@ -435,6 +496,8 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let mut shop = Shop::start(&[&[demo_port.as_str()], &terms[..]].concat());
     let qiang = Client::new(&format!("127.0.0.1:{}", port + 3));
     let earbuds = qiang.promotion_by_id("earbuds-sale");
+    // The console must outlive the leader, which is node 1.
+    assert_eq!(shop.printed("console:"), format!("http://127.0.0.1:{}/console", port + 3));
 
     let on_sale = "Add for ¥199.00: Wireless earbuds";
     let left = |units: u32| format!("Wireless earbuds ¥199.00 ¥399.00 50% off {units} of 2 left");
