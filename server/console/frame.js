@@ -71,8 +71,15 @@ function nodeName({ cluster, problem }) {
 /** @param {Known} known */
 const isCutOff = ({ cluster, problem }) => cluster && !problem?.isSilence && lacksQuorum(cluster);
 
-/** @param {Known} known */
-const replaced = ({ cluster, problem }) => cluster && !problem?.isSilence && adviceIfReplaced(cluster);
+/**
+ * A role that may not read the cluster learns only that the node is out of it.
+ * @param {Known} known
+ */
+function replaced({ cluster, problem }) {
+  if (problem?.isSilence) return null;
+  if (may("read_cluster")) return cluster && adviceIfReplaced(cluster);
+  return currentToken()?.out_of_cluster && t("frame.out_of_cluster");
+}
 
 /** @param {Known} known */
 const whyNothing = (known) =>

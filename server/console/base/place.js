@@ -29,11 +29,15 @@ export const forgetAccount = (pin) => keepAccounts([...accounts()].filter(([, ac
 
 export const forgetAccounts = () => sessionStorage.removeItem(ACCOUNTS);
 
-/** @type {(hash: string) => Place} */
+/**
+ * An alias that this tab does not know stays in `buyer`, so that the view cannot be mistaken for one without a filter.
+ * @type {(hash: string) => Place}
+ */
 export function placeOf(hash) {
   const [view, query] = hash.slice(1).split("?");
   const { buyer, ...shown } = Object.fromEntries(new URLSearchParams(query));
-  return { ...shown, pin: shown.pin ?? accounts().get(buyer), view };
+  const pin = shown.pin ?? accounts().get(buyer);
+  return pin ? { ...shown, pin, view } : { ...shown, buyer, view };
 }
 
 /** @type {(view: string, shown?: Query) => string} */

@@ -1,7 +1,7 @@
 // What can be done with an order, and with its buyer.
 
 import { currentToken, may } from "../base/access.js";
-import { api } from "../base/api.js";
+import { api, Problem } from "../base/api.js";
 import { sum } from "../base/format.js";
 import { forgetAccount, linkTo } from "../base/place.js";
 import { openDialog } from "../parts/dialog.js";
@@ -179,6 +179,15 @@ function giveBack({ order, among, titles }, deed) {
 /** @type {(pin: Maybe<string>) => Child} */
 export const eraseButton = (pin) => pin && may("erase_buyers") && button(t("erase.button"), () => erase(pin), "danger");
 
+/**
+ * The usual advice is to cancel the open orders, which the console does not offer before a take-over.
+ * @type {(thrown: unknown) => never}
+ */
+function adviseTakeOver(thrown) {
+  const mustWait = Problem.of(thrown).code === "open_orders" && currentToken()?.awaits_take_over;
+  throw mustWait ? objection(t("erase.awaits_take_over")) : thrown;
+}
+
 /** @param {string} pin */
 function erase(pin) {
   let count = 0;
@@ -191,7 +200,7 @@ function erase(pin) {
     // An account with very many orders takes several requests.
     send: async () => {
       for (;;) {
-        const { erased_orders, done } = await api.eraseBuyer(pin);
+        const { erased_orders, done } = await api.eraseBuyer(pin).catch(adviseTakeOver);
         count += erased_orders;
         if (done) forgetAccount(pin);
         if (done && count === 0) throw objection(t("erase.none"));

@@ -44,6 +44,8 @@ export function editOrder(order, among, titles) {
   let changes = {};
   /** @type {Map<string, string>} */
   let newTitles = new Map();
+  /** What the buyer owes if the changes take effect. */
+  let charge = "";
 
   const dialog = openDialog({
     title: t("change.title", { id }),
@@ -83,13 +85,17 @@ export function editOrder(order, among, titles) {
       current = await readToChange(id, among);
       checkConflicts(changes, order, current);
       if (take) newTitles = await loadTitles([take]);
-      return [...aboutTransfer(current, changes), ...(await aboutUnits(current, changes))];
+
+      const taken = await takenUnits(current, changes);
+      charge = chargeOf(current, changes, taken);
+      return [...aboutTransfer(current, changes), ...aboutUnits(current, changes, taken)];
     },
     send: () => api.changeOrder(id, among, changes),
     done: (saved) => {
       remindToCollect(current, saved, new Map([...titles, ...newTitles]));
       return outcomeText(current, saved);
     },
+    ifDone: () => charge && t("edit.collect_if_done", { amount: charge }),
   });
 
   suggestSales(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0], state === "confirmed");
@@ -149,14 +155,22 @@ function takenUnits(order, changes) {
 }
 
 /**
- * What a change refunds, charges or closes, or what a swap at the price paid gives away.
- * @type {(order: Order, changes: Schemas["OrderChange"]) => Promise<Question[]>}
+ * What a paid order costs more with the `taken` units. The empty text if there is nothing to collect.
+ * @type {(order: Order, changes: Schemas["OrderChange"], taken: Parameters<typeof costOf>[0]) => string}
  */
-async function aboutUnits(order, changes) {
+function chargeOf(order, changes, taken) {
+  if (order.state !== "confirmed" || changes.keep_price) return "";
+  return amountsText(excess(costOf([...keptUnits(order, changes), ...taken]), totalsOf(order)));
+}
+
+/**
+ * What a change refunds, charges or closes, or what a swap at the price paid gives away.
+ * @type {(order: Order, changes: Schemas["OrderChange"], taken: Parameters<typeof costOf>[0]) => Question[]}
+ */
+function aboutUnits(order, changes, taken) {
   if (!changes.items && !changes.take) return [];
 
   const kept = keptUnits(order, changes);
-  const taken = await takenUnits(order, changes);
   const before = totalsOf(order);
 
   if (changes.keep_price) {

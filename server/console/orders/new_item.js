@@ -1,4 +1,6 @@
 // The sale from which an exchange takes its new units: finding it by its title, and whether it sells.
+//
+// Invariant: a pool is never the new item. It has no goods of its own, and usually no price.
 
 import { Problem } from "../base/api.js";
 import { element, show } from "../base/dom.js";
@@ -6,6 +8,7 @@ import { now } from "../base/time.js";
 import { mistake, objection } from "../parts/refusal.js";
 import { identity } from "../promotions/cells.js";
 import { findPromotions, isOpen, readPromotions } from "../promotions/find.js";
+import { withoutPools } from "../promotions/pools.js";
 import { reasonsOf } from "../promotions/standing.js";
 import { sentences, t } from "../texts/language.js";
 
@@ -27,6 +30,20 @@ async function findSales(search, { withEnded, matches = () => true, signal }) {
 }
 
 /**
+ * The sale with this ID, or none.
+ * @type {(id: string, signal?: AbortSignal) => Promise<Promotion[]>}
+ */
+async function findById(id, signal) {
+  try {
+    return [...(await readPromotions([id], signal)).values()];
+  } catch (thrown) {
+    // A title may be too long for an ID, which the node refuses.
+    if (Problem.of(thrown).code !== "invalid_request") throw thrown;
+    return [];
+  }
+}
+
+/**
  * Suggests sales while somebody types, and identifies the one whose ID was typed.
  * @type {(input: HTMLInputElement, withEnded: boolean) => void}
  */
@@ -44,13 +61,13 @@ export function suggestSales(input, withEnded) {
     if (!search) return;
 
     // The form works without the suggestions, so a failure is not reported.
-    const [byId, found] = await Promise.all([
-      readPromotions([search], signal).catch(() => null),
-      findSales(search, { withEnded, signal }).catch(() => []),
-    ]);
+    const [[sale], found] = await Promise.all(
+      [findById(search, signal), findSales(search, { withEnded, signal })].map((sales) =>
+        sales.then((all) => withoutPools(all, signal)).catch(() => []),
+      ),
+    );
     if (signal.aborted) return;
 
-    const sale = byId?.get(search);
     show(chosen, sale && identity(sale));
     show(
       options,
@@ -65,19 +82,17 @@ export function suggestSales(input, withEnded) {
  * @type {(typed: string, isSwap: boolean) => Promise<string>}
  */
 export async function idOfSale(typed, isSwap) {
-  // A title may be too long for an ID, which the node refuses.
-  const byId = await readPromotions([typed]).catch((thrown) => {
-    if (Problem.of(thrown).code !== "invalid_request") throw thrown;
-  });
-  if (byId?.has(typed)) return typed;
-
   /** @param {Promotion} sale */
   const matches = ({ title }) => title.trim().toLowerCase() === typed.toLowerCase();
-  const all = await findSales(typed, { withEnded: true, matches });
-  const found = !isSwap && all.some(isOpen) ? all.filter(isOpen) : all;
+  const byId = await findById(typed);
+  const named = byId.length > 0 ? byId : await findSales(typed, { withEnded: true, matches });
+  if (named.length === 0) throw mistake("take", t("mistake.no_sale", { typed }));
 
-  if (found.length !== 1)
-    throw mistake("take", t(found.length > 0 ? "mistake.several_sales" : "mistake.no_sale", { typed }));
+  const items = await withoutPools(named);
+  if (items.length === 0) throw mistake("take", t("mistake.pool_as_item", { typed }));
+
+  const found = !isSwap && items.some(isOpen) ? items.filter(isOpen) : items;
+  if (found.length > 1) throw mistake("take", t("mistake.several_sales", { typed }));
   return found[0].promotion_id;
 }
 

@@ -26,7 +26,7 @@ import {
   subheading,
   table,
 } from "../parts/parts.js";
-import { explain } from "../parts/refusal.js";
+import { explain, objection } from "../parts/refusal.js";
 import { auditTrail, itemsIn, loadAudit } from "../promotions/audit.js";
 import { named } from "../promotions/cells.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -141,6 +141,7 @@ export async function load(place, signal) {
       return { asked, order, audit, titles: await loadTitles(ids, signal) };
     }
     if (!may("find_orders")) return { asked };
+    if (place.buyer) return { asked, problem: objection(t("orders.unknown_alias")) };
     const list = await loadPage(place, signal);
     return { asked, list, titles: await loadTitles(list.orders.flatMap(promotionsOf), signal) };
   } catch (thrown) {
@@ -198,7 +199,7 @@ function listed({ orders: loaded, next }, titles, place) {
       link(order.order_id, "orders", { order: order.order_id }),
       [
         badge(statusOf(order)),
-        order.reason && order.reason !== "expired" && !mayBeCalledOff(order) && small(reasonText(order)),
+        order.reason && order.reason !== "expired" && small(reasonText(order)),
         order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order, titles) })),
         order.state === "waiting" && small(positionOf(order)),
       ],

@@ -22,6 +22,7 @@ import { explain, pathOf } from "./refusal.js";
  *   called again whenever the subject or a field changes.
  * @param {Remark | false} [asked.remark]
  * @param {(Field | Fieldset)[]} [asked.fields]
+ * @param {(values: Values) => Maybe<string | false>} [asked.preview] The result of the fields, above the buttons.
  * @param {string | false | ((values: Values) => string)} asked.action Without one there is nothing to do but to read.
  * @param {boolean} [asked.danger]
  * @param {boolean} [asked.isGlobal] It belongs to no page, so it stays open when the address changes.
@@ -29,6 +30,7 @@ import { explain, pathOf } from "./refusal.js";
  * @param {(values: Values, tell: (progress: string) => void, state: { shown: State, current: State }) =>
  *   Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
+ * @param {() => Maybe<string | false>} [asked.ifDone] What remains to do if a request without a response took effect.
  */
 export function openDialog({
   title,
@@ -36,16 +38,19 @@ export function openDialog({
   about = [],
   remark,
   fields = [],
+  preview,
   action,
   danger,
   isGlobal,
   doubts,
   send,
   done,
+  ifDone,
 }) {
   const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
   const name = element("div", { class: "about" });
   const description = element("div", { class: "about" }, Array.isArray(about) && paragraphs(about));
+  const result = element("p", { class: "preview" });
   const question = element("div", { role: "alert" });
   const outcome = element("div", { role: "alert" });
   const submit = element("button", { class: danger ? "danger" : "main" }, typeof action === "string" && action);
@@ -58,6 +63,7 @@ export function openDialog({
     const values = valuesOf(form);
     if (shown) show(name, subject?.name?.(shown));
     if (typeof about === "function" && shown) show(description, paragraphs(about(shown, values)));
+    show(result, preview?.(values));
     if (typeof action === "function") show(submit, action(values));
   }
 
@@ -137,8 +143,10 @@ export function openDialog({
     if (!dialog.open) present(dialog);
 
     const wrong = fieldOf(problem, all);
-    const texts = [explain(problem, wrong?.label), mayBeDone && paragraph(null, t("dialog.may_be_done"))];
-    show(outcome, element("div", { class: "notice trouble" }, texts));
+    const advice = mayBeDone && paragraphs([t("dialog.may_be_done"), ifDone?.()]);
+    show(outcome, element("div", { class: "notice trouble" }, explain(problem, wrong?.label), advice));
+    // The warnings were about a request that had not been sent yet.
+    if (mayBeDone) show(question);
     if (wrong) focus(form, wrong.name);
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
@@ -157,7 +165,7 @@ export function openDialog({
     name,
     description,
     element("div", { class: "fields", oninput }, fields.map(drawField)),
-    element("footer", {}, question, outcome, buttons),
+    element("footer", {}, result, question, outcome, buttons),
   );
 
   form.addEventListener("invalid", ({ target }) => unfold(target), { capture: true });

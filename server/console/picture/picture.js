@@ -9,6 +9,7 @@ import { clockOf, dateOf, HOUR_MS, MINUTE_MS, now, span, time } from "../base/ti
 import { paragraph, small, subheading, tiles } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
 import { startOf } from "../promotions/find.js";
+import { freeUnitsOf } from "../promotions/standing.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { bars, curve } from "./chart.js";
 
@@ -128,12 +129,14 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
  * @type {(timeline: Timeline, sale: Sale) => [name: string, value: Child, note: string]}
  */
 function sellOut(timeline, { promotion, pools }) {
+  const name = t("picture.first_sold_out");
+  const hasUnits = freeUnitsOf(promotion) > 0;
+
   const [first] = [timeline, ...pools]
     .flatMap(({ promotion_id, sold_out_at }) => (sold_out_at ? { promotion_id, at: sold_out_at } : []))
     .sort((one, other) => one.at.localeCompare(other.at));
   // The timeline has only the sell-outs in which an order took the last unit.
-  if (!first)
-    return [t("picture.sold_out"), "–", t(promotion.available > 0 ? "picture.not_sold_out" : "picture.emptied")];
+  if (!first) return [name, "–", t(hasUnits ? "picture.not_sold_out" : "picture.emptied")];
 
   const { promotion_id: pool, at } = first;
   const clock = element("time", { datetime: at }, clockOf(at), " ", small(dateOf(at)));
@@ -141,9 +144,7 @@ function sellOut(timeline, { promotion, pools }) {
   const how =
     pool === promotion.promotion_id ? t("picture.took", { span: span(tookMs) }) : t("picture.pool_sold_out", { pool });
 
-  return promotion.available > 0
-    ? [t("picture.first_sold_out"), clock, t("picture.restocked", { how })]
-    : [t("picture.sold_out"), clock, how];
+  return [name, clock, hasUnits ? t("picture.restocked", { how }) : how];
 }
 
 /**

@@ -14,6 +14,7 @@ import { withWarnings } from "./doubts.js";
 import { hasPendingDraw, isOpen } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 import { questionsAboutOverlaps } from "./overlaps.js";
+import { scheduleText } from "./schedule.js";
 import { isOwnDraw, reasonsNow, reasonsWithout } from "./standing.js";
 import { subjectOf } from "./subject.js";
 
@@ -157,6 +158,7 @@ function goOn(promotion) {
     subject: subjectOf(promotion, hasEnded, aboutReopening),
     about: (shown) => [...aboutReopening(shown), shown.remaining > 0 && strong(t("go_on.set_aside"))],
     fields: [timeField("ends_at", t("terms.ends"), null, t("hint.never"))],
+    preview: ({ ends_at }) => scheduleText({ starts_at: promotion.starts_at, ends_at: fromField(ends_at) }),
     action: t("go_on.button"),
     doubts: async (values, current) => {
       const changes = newEnd(values);

@@ -4,6 +4,7 @@ import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, toAmount } from "../base/format.js";
 import { span, time } from "../base/time.js";
+import { amountsText, byPrice, costOf } from "../orders/cells.js";
 import { link, moment, pages, paragraph, stateName, subheading, table } from "../parts/parts.js";
 import { FIELDS } from "../texts/fields.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -69,7 +70,10 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
     cells: [
       moment(entry.at),
       entry.by ?? t("audit.no_token"),
-      [actionText(entry), entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })]],
+      [
+        actionText(entry, entries[at + 1]),
+        entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
+      ],
       details(entry, { ...context, currency: currencies[at] }).map((text) => text && element("div", {}, text)),
     ],
   }));
@@ -85,25 +89,45 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
 }
 
 /**
- * The node records an exchange for cheaper units as a refund, and a move as any other change.
- * @param {Schemas["AuditEntry"]} entry
+ * The node records an exchange for cheaper units as a refund, a move as any other change, and every step of a call-off
+ * as a call-off.
+ * @type {(entry: Schemas["AuditEntry"], previous?: Schemas["AuditEntry"]) => string}
  */
-function actionText({ action, items = [], changes }) {
+function actionText({ action, items = [], changes, released }, previous) {
+  if (released) return t(released.paid_orders > 0 ? "audited.orders_refunded" : "audited.orders_released");
+  if (action === "promotion.called_off" && previous?.action === action) return t("audited.call_off_continued");
   if (action === "order.refunded" && items.some(({ taken }) => taken)) return t("audited.order_exchanged_refunded");
   if (changes.some(({ field }) => field === "position")) return t("audited.order_moved");
   return textIfKnown(`audited.${action.replace(".", "_")}`) ?? action;
 }
 
 /** @type {(entry: Schemas["AuditEntry"], context: Context) => Maybe<string | false>[]} */
-function details({ action, changes, released, handed_over, restocked }, { currency = "", titles }) {
+function details({ action, changes, items = [], released, handed_over, restocked }, { currency = "", titles }) {
   const shown = changes.filter(({ field }) => !IMPLIED.includes(field));
   const options = { isNew: action === "promotion.created", titles, oldCurrency: currencyBefore(changes, currency) };
+  const total = items.some(({ taken }) => taken) && totalOf(items);
+
   return [
     ...shown.map((change) => changeText(change, currency, options)),
+    total && t("audit.new_total", { amount: total }),
     released && t("audit.released", released),
     handed_over && action !== "order.handed_over" && t("audited.order_handed_over"),
     restocked === false && t("audit.not_restocked"),
   ];
+}
+
+/**
+ * What the units cost that an order keeps after a change. The record lacks the prices of those that it has released.
+ * @param {Schemas["ChangeItem"][]} items
+ */
+function totalOf(items) {
+  const kept = items.map(({ quantity, price_cents, currency, ...item }) => ({
+    ...item,
+    quantity: quantity ?? 0,
+    price_cents: price_cents ?? undefined,
+    currency: currency ?? undefined,
+  }));
+  return amountsText(costOf(kept.flatMap(byPrice)));
 }
 
 /**

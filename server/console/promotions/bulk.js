@@ -9,15 +9,16 @@ import { placeOf } from "../base/place.js";
 import { fromField, movedOnClock, now, onClockMs, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
-import { button, strong } from "../parts/parts.js";
+import { button, list, strong } from "../parts/parts.js";
 import { mistake, objection, refusalText } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
-import { names } from "./cells.js";
+import { nameAndId, names } from "./cells.js";
 import { aboutDraws } from "./closing.js";
 import { questionsAboutChanges } from "./doubts.js";
 import { hasPendingDraw, isOpen, isUnused, mayMove, readPromotions } from "./find.js";
 import { checkEnd } from "./form.js";
 import { findMembers, remarkOnMembers } from "./pools.js";
+import { scheduleText } from "./schedule.js";
 import { readAllSame, subjectOfAll } from "./subject.js";
 
 /** @type {Set<string>} */
@@ -226,12 +227,15 @@ function reschedule(promotions) {
   const ids = idsOf(promotions);
   const otherPools = new Set(promotions.flatMap(({ pools = [] }) => pools).filter((id) => !ids.includes(id)));
 
-  /** @param {Promotion[]} shown */
-  function about(shown) {
+  /** @type {(shown: Promotion[], values: Values) => Child[]} */
+  function about(shown, values) {
     const moved = idsOf(shown.filter((one, at) => isOpen(one) && scheduleOf(one) !== scheduleOf(promotions[at])));
     const ended = idsOf(shown.filter((one) => !isOpen(one)));
     return [
-      names(shown.filter(isOpen)),
+      list(
+        shown.filter(isOpen).map((one) => [nameAndId(one), " ", strong(resultText(one, shown, values))]),
+        "names schedules",
+      ),
       moved.length > 0 && strong(t("reschedule.moved", { ids: moved.join(", ") })),
       ended.length > 0 && strong(t("bulk.ended", { ids: ended.join(", ") })),
       shown.length > 1 && t("reschedule.shifts", { time: time(startsOf(shown)[0]) }),
@@ -265,6 +269,19 @@ function reschedule(promotions) {
       }),
     done: (count) => batch.report(t("bulk.done", { count })),
   });
+}
+
+/**
+ * The times that a promotion will have. It keeps its own as long as the entered ones would be refused.
+ * @type {(promotion: Promotion, all: Promotion[], values: Values) => string}
+ */
+function resultText(promotion, all, values) {
+  try {
+    return scheduleText(newSchedule(promotion, all, values), promotion);
+  } catch (thrown) {
+    if (!(thrown instanceof Problem)) throw thrown;
+    return scheduleText({}, promotion);
+  }
 }
 
 /**

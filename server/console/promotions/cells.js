@@ -23,13 +23,16 @@ export const titleAndId = (id, titles) => (titles?.get(id) ? `${titles.get(id)} 
 
 /** @typedef {Pick<Promotion, "promotion_id"> & Partial<Pick<Promotion, "title" | "starts_at" | "created_at">>} Named */
 
+/** @param {Named} promotion */
+export const nameAndId = ({ promotion_id: id, title }) => (title?.trim() ? `${title} (${id})` : id);
+
 /**
  * `Green tea (tea-1) · Starts: 2027-11-11 10:00:00`. An ID alone may name a day that the sale has left.
  * @param {Named} promotion
  */
-export function identity({ promotion_id: id, title, starts_at, created_at }) {
-  const name = title?.trim() ? `${title} (${id})` : id;
-  const start = starts_at ?? created_at;
+export function identity(promotion) {
+  const name = nameAndId(promotion);
+  const start = promotion.starts_at ?? promotion.created_at;
   return start ? `${name} · ${t("word.named", { name: t("terms.starts"), text: time(start) })}` : name;
 }
 
@@ -54,13 +57,14 @@ export function stock({ original, added, remaining }) {
 }
 
 /**
- * Notes for a table: the units that its pools still allow, the waiting orders, and the units kept for them.
+ * The stock in a table, with the units that a new buyer can get, the waiting orders, and the units kept for them.
  * @type {(promotion: Promotion) => Child}
  */
-export function stockNotes(promotion) {
+export function stockCell(promotion) {
   const { remaining, waiting, kept } = promotion;
   const available = availableOf(promotion);
   return [
+    stock(promotion),
     available < remaining && small(t("counter.only_available", { available })),
     Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
     kept && small(t("counter.are_kept", kept)),

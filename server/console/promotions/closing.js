@@ -3,6 +3,7 @@
 // Invariant: a dialog names all that it takes away, also from the members of a pool. Stop ends a
 // mistake that is still selling, so it never waits for the members.
 
+import { currentToken } from "../base/access.js";
 import { api, Problem } from "../base/api.js";
 import { sum } from "../base/format.js";
 import { linkTo } from "../base/place.js";
@@ -174,6 +175,7 @@ export function callOff(promotion, notice) {
     fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
     action: t("call_off.action"),
     danger: true,
+    doubts: () => (currentToken()?.awaits_take_over ? [t("call_off.awaits_take_over")] : []),
     send: ({ refund }, tell, { shown }) => closeAndRefund(shown.promotion, Boolean(refund), tell),
     done: (text) => text,
   });

@@ -19,9 +19,10 @@ import {
 } from "../parts/parts.js";
 import { loadPicture, picture } from "../picture/picture.js";
 import { t } from "../texts/language.js";
-import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
+import { flags, limit, named, prices, stockCell } from "./cells.js";
 import { doubtsOfSales } from "./doubts.js";
 import { byStart, endOf, findPromotions, isOpen, pageOf, startOf } from "./find.js";
+import { exceptPoolsOf, withoutPools } from "./pools.js";
 import { loadExchanged, revenueCells, revenueTiles } from "./revenue.js";
 import { stateOf } from "./standing.js";
 import { weekGrid, weekOf } from "./week.js";
@@ -65,12 +66,15 @@ export async function load(place, signal) {
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>
     startOf(one) < from ? "earlier" : "own",
   );
-  await loadExchanged([...own, ...earlier], signal);
-  return { date, week: found, doubts: doubtsOfSales(found), own, earlier, timeline };
+
+  // A pool's counters include the orders of members on other days, and even in other weeks.
+  const sold = exceptPoolsOf(own, found).filter(({ granted }) => granted > 0);
+  const [rated] = await Promise.all([withoutPools(sold, signal), loadExchanged([...own, ...earlier], signal)]);
+  return { date, week: found, doubts: doubtsOfSales(found), own, earlier, rated, timeline };
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export function show({ date, week, doubts, own, earlier, timeline }, place) {
+export function show({ date, week, doubts, own, earlier, rated, timeline }, place) {
   const { rows, next } = pageOf([...own, ...earlier], place.after);
   const figures = [
     t("counter.remaining"),
@@ -99,7 +103,7 @@ export function show({ date, week, doubts, own, earlier, timeline }, place) {
       " ",
       earlier.length > 0 && small(t("day.earlier", { count: earlier.length })),
     ]),
-    own.some(({ granted }) => granted > 0) && tiles(revenueTiles(own)),
+    own.some(({ granted }) => granted > 0) && tiles(revenueTiles(own, rated)),
     rows.length
       ? table(
           title(),
@@ -138,7 +142,7 @@ function row(promotion, date, doubts) {
     named(promotion),
     [badge(stateOf(promotion)), flags(doubts)],
     when(startOf(promotion)),
-    [stock(promotion), stockNotes(promotion)],
+    stockCell(promotion),
     ...revenueCells(promotion),
     prices(promotion),
     limit(promotion.limits.per_pin),

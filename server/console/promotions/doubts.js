@@ -7,7 +7,7 @@ import { money } from "../base/format.js";
 import { now, time } from "../base/time.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { isOpen } from "./find.js";
-import { overlappingAmong, questionsAboutOverlaps } from "./overlaps.js";
+import { overlappingAmong, overlapTexts, questionsAboutOverlaps } from "./overlaps.js";
 
 const PREVIEW_WITHIN_MS = 4000;
 
@@ -16,6 +16,9 @@ const DISCOUNT_FACTOR_MAX = 20;
 
 /** With these codes, the node has not checked a promotion. */
 const UNCHECKED = ["unavailable", "overloaded"];
+
+/** These warnings name no sale, so a form lists the row's `overlaps` instead. */
+const ABOUT_OVERLAPS = ["overlaps", "new_overlap"];
 
 /**
  * The warnings that a page can show without a request. Absent terms give none.
@@ -97,10 +100,13 @@ export async function questionsAboutNew(promotions, newPools = []) {
   if (!rows) return [t("question.unchecked")];
   const questions = promotions.flatMap((promotion, at) => [
     ...(rows[at].pool_warnings ?? []).map(poolText),
-    ...rows[at].warnings.map((doubt) => question(doubt, promotion)),
+    ...rows[at].warnings.filter((doubt) => !ABOUT_OVERLAPS.includes(doubt)).map((doubt) => question(doubt, promotion)),
     ...(promotion.ends_at ? [] : [t("question.no_end")]),
   ]);
-  return [...new Set(questions)];
+  const overlaps = promotions.flatMap(({ promotion_id: id }, at) =>
+    (rows[at].overlaps ?? []).map((other) => ({ id, other })),
+  );
+  return [...new Set(questions), ...overlapTexts(overlaps)];
 }
 
 /**

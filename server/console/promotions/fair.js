@@ -3,12 +3,12 @@
 
 import { element } from "../base/dom.js";
 import { count, namesIn } from "../base/format.js";
-import { fromField } from "../base/time.js";
+import { fromField, time } from "../base/time.js";
 import { timeField } from "../parts/fields.js";
 import { link, momentAndHowFar } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
-import { hasPendingDraw, isUnused } from "./find.js";
+import { hasPendingDraw, isUnused, readPromotions } from "./find.js";
 import { limitFacts, limitFields, listOptionFacts, listOptionFields, listOptionsOf, OTHER_LIMITS } from "./limits.js";
 import { availableOf } from "./standing.js";
 
@@ -67,6 +67,20 @@ export function fairTermsOf(values) {
     draw: at ? { at } : undefined,
     pools: pools === undefined ? undefined : namesIn(pools),
   };
+}
+
+/**
+ * A grab enters only the draw of the promotion that it names. So until a pool's draw, its members refuse every entry.
+ * @param {Pick<Terms, "pools" | "waiting_list" | "starts_at">} terms
+ */
+export async function questionsAboutPoolDraws({ pools = [], waiting_list, starts_at }) {
+  if (!waiting_list) return [];
+
+  // The preview of the other terms already reports a node that is too busy, and saving reports a wrong pool.
+  const found = await readPromotions(pools).catch(() => null);
+  return [...(found?.values() ?? [])]
+    .filter((pool) => hasPendingDraw(pool) && (starts_at ?? "") < (pool.draw?.at ?? ""))
+    .map(({ promotion_id, draw }) => t("question.pool_draw", { pool: promotion_id, time: time(draw?.at) }));
 }
 
 /** @type {(promotion: Promotion) => [name: string, value: string, note: string][]} */

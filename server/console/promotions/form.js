@@ -14,12 +14,13 @@ import { callerRateFields, promotionRateOf, rateFields, stopsSales } from "../pa
 import { mistake, objection, refusalText } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { questionsAboutChanges, questionsAboutNew, withWarnings } from "./doubts.js";
-import { fairFields, fairTermsOf } from "./fair.js";
+import { fairFields, fairTermsOf, questionsAboutPoolDraws } from "./fair.js";
 import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
 import { lacksSku, lastCurrency, questionAboutSku, remember } from "./remembered.js";
 import { createAll, findNew, isRepeated, questionsAboutSlots, repeated, repeatFields } from "./repeat.js";
 import { asInForm, mergePatch, rebase } from "./save.js";
+import { followStart, scheduleText } from "./schedule.js";
 import { nameOf } from "./subject.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
@@ -72,6 +73,8 @@ export function createPromotion(model) {
       }),
       fairFields(terms),
     ],
+    // Only the node can work out the slots of a repeat, so a question shows their times.
+    preview: (values) => !isRepeated(values) && scheduleText(timesOf(values)),
     action: t("create.action"),
     doubts: async (values) => {
       const promotion = promotionOf(values);
@@ -79,7 +82,7 @@ export function createPromotion(model) {
         ? questionsAboutRepeat(promotion, values).catch(blamePools(promotion))
         : questionsAboutNew([promotion]));
       const aboutSku = lacksSku(promotion) ? questionAboutSku() : spacedSkus(terms, promotion);
-      return [...aboutSales, ...zeroRate(promotion), ...aboutSku];
+      return [...aboutSales, ...(await questionsAboutPoolDraws(promotion)), ...zeroRate(promotion), ...aboutSku];
     },
     send: async (values) => {
       const promotion = promotionOf(values);
@@ -92,10 +95,7 @@ export function createPromotion(model) {
     done: (text) => text,
   });
 
-  if (!model) return;
-  const start = Date.parse(model.starts_at ?? model.created_at);
-  if (model.ends_at) keepDistance(dialog, "ends_at", Date.parse(model.ends_at) - start);
-  if (model.draw) keepDistance(dialog, "draw.at", Date.parse(model.draw.at) - start);
+  if (model) followStart(dialog, model);
 }
 
 /**
@@ -165,18 +165,12 @@ const spacedSkus = (before, { sku_ids = [] }) =>
     .map((sku) => t("question.spaced_sku", { sku }));
 
 /**
- * The end or the draw of a duplicate moves with its start, until the user enters another time.
- * @type {(dialog: HTMLDialogElement, name: string, distanceMs: number) => void}
+ * The times that were entered. A start that has no field, or is still the one that was `opened`, is undefined.
+ * @type {(values: Values, opened?: Promotion) => Pick<Terms, "starts_at" | "ends_at">}
  */
-function keepDistance(dialog, name, distanceMs) {
-  const [start, later] = dialog.querySelectorAll(/** @type {"input"} */ (`[name=starts_at], [name='${name}']`));
-  let moved = later.value;
-  start.addEventListener("input", () => {
-    if (!start.value || later.value !== moved) return;
-    later.value = toField(Date.parse(start.value) + distanceMs);
-    moved = later.value;
-    later.dispatchEvent(new Event("input", { bubbles: true }));
-  });
+function timesOf({ starts_at, ends_at }, opened) {
+  const keepsStart = starts_at === undefined || (opened && toField(starts_at) === toField(opened.starts_at));
+  return { starts_at: keepsStart ? undefined : fromField(starts_at), ends_at: fromField(ends_at) };
 }
 
 /** @param {Editable} promotion */
@@ -205,6 +199,7 @@ export function changePromotion(promotion) {
       ...laterFields(asInForm(promotion)),
       fairFields(promotion, promotion),
     ],
+    preview: (values) => scheduleText(timesOf(values, promotion), promotion),
     action: t("word.save"),
     doubts: async (values) => {
       const edited = changed(values);
@@ -214,7 +209,8 @@ export function changePromotion(promotion) {
       const questions = await questionsAboutChanges([current], () => changes);
       const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
       const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : spacedSkus(current, changes);
-      const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes)];
+      const aboutDraws = changes.pools || changes.waiting_list ? await questionsAboutPoolDraws(after) : [];
+      const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes), ...aboutDraws];
       return [...repriced(asInForm(current), changes), ...questions, ...zeroRate(changes), ...aboutBuyers, ...aboutSku];
     },
     send: async (values) => {
@@ -233,6 +229,7 @@ export function changePromotion(promotion) {
     done: (saved) => withWarnings(t("change.done", { id }), saved),
   });
   const before = termsOf(valuesOf(dialog.querySelector("form")), promotion);
+  followStart(dialog, promotion);
 }
 
 /**

@@ -21,9 +21,9 @@ import {
   stateChoice,
   table,
 } from "../parts/parts.js";
-import { t } from "../texts/language.js";
+import { sentences, t } from "../texts/language.js";
 import { bulkActions, chosenOf, selectable } from "./bulk.js";
-import { named, prices, stock, stockNotes } from "./cells.js";
+import { named, prices, stockCell } from "./cells.js";
 import { byStart, findPromotions, isOpen, pageOf, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
@@ -119,7 +119,7 @@ export function show({ promotions, matches, members, next, readings, asked }, pl
     cells: [
       may("change_promotions") ? selectable(promotion, named(promotion)) : named(promotion),
       badge(stateOf(promotion)),
-      [stock(promotion), stockNotes(promotion)],
+      stockCell(promotion),
       count(promotion.held),
       ...revenueCells(promotion),
       count(readings.get(promotion.promotion_id)?.pace),
@@ -128,7 +128,10 @@ export function show({ promotions, matches, members, next, readings, asked }, pl
     ],
   }));
 
-  const none = place.state || place.search || place.after ? "promotions.no_match" : "promotions.none";
+  const none =
+    place.state || place.search || place.after
+      ? t("promotions.no_match")
+      : sentences(t("promotions.none"), may("change_promotions") && t("promotions.create_one"));
   return [
     heading(
       title(),
@@ -140,7 +143,7 @@ export function show({ promotions, matches, members, next, readings, asked }, pl
     ),
     filters(place, asked !== place),
     rows.length > 0 && may("change_promotions") && bulkActions(promotions, matches, members),
-    rows.length ? table(title(), columns, rows) : paragraph("empty", t(none)),
+    rows.length ? table(title(), columns, rows) : paragraph("empty", none),
     pages(place, next),
   ];
 }

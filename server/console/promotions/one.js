@@ -23,12 +23,15 @@ import { loadPicture, loadPoolPictures, picture } from "../picture/picture.js";
 import { sentences, t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
-import { hasTwoPrices, limit, named, saleTime, stock } from "./cells.js";
+import { hasTwoPrices, limit, named, saleTime, stock, stockCell } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
 import { byStart, endOf, isOpen, isUnused, startOf } from "./find.js";
 import { loadFirstMembers } from "./pools.js";
 import { loadExchanged, revenueTiles } from "./revenue.js";
 import { reasonsNow, stateOf } from "./standing.js";
+
+/** @import { Problem } from "../base/api.js" */
+/** @import { FirstMembers } from "./pools.js" */
 
 /** How many records of the history are searched for the latest change of the price. */
 const PRICE_SEARCH_ENTRIES = 100;
@@ -48,10 +51,10 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  const [pools, hasOriginalPrice, members] = await Promise.all([
+  const [pools, hasOriginalPrice, search] = await Promise.all([
     timeline && loadPoolPictures(promotion, place, signal),
     may("change_promotions") && findOriginalPrice(promotion, signal),
-    loadFirstMembers(promotion, signal),
+    loadFirstMembers(promotion),
     loadExchanged([promotion], signal),
   ]);
 
@@ -59,7 +62,7 @@ export async function load(place, signal) {
   const filter = { promotion_id: id, action: may("read_audit") ? null : "promotion" };
   const audit =
     (may("read_audit") || may("change_promotions")) && (await loadAudit(filter, promotion.version, place, signal));
-  return { promotion: { ...promotion, hasOriginalPrice }, members, timeline, pools: pools || [], audit };
+  return { promotion: { ...promotion, hasOriginalPrice }, search, timeline, pools: pools || [], audit };
 }
 
 /**
@@ -84,9 +87,12 @@ async function findOriginalPrice({ promotion_id, price, version }, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ promotion, members, timeline, pools, audit }, place) => [
-  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion, mayDiscard(promotion, members))),
-  standing(promotion, Boolean(members?.length)),
+export const show = ({ promotion, search, timeline, pools, audit }, place) => [
+  heading(
+    promotion.title.trim() || promotion.promotion_id,
+    actions(promotion, mayDiscard(promotion, search, timeline)),
+  ),
+  standing(promotion, search),
   tiles([
     [t("counter.remaining"), stock(promotion)],
     ...fairTiles(promotion),
@@ -95,7 +101,7 @@ export const show = ({ promotion, members, timeline, pools, audit }, place) => [
     ...revenueTiles([promotion]),
     saleTime(promotion),
   ]),
-  members && members.length > 0 && memberTable(members),
+  search.members && search.members.length > 0 && memberTable(search.members),
   timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"], { promotion, pools }),
   subheading(t("terms.terms")),
   terms(promotion),
@@ -103,18 +109,25 @@ export const show = ({ promotion, members, timeline, pools, audit }, place) => [
   audit && auditTrail(audit, place, { currency: promotion.price?.currency }),
 ];
 
-/** @type {(promotion: Promotion, members: Promotion[] | null) => boolean} */
-const mayDiscard = (promotion, members) => may("change_promotions") && isUnused(promotion) && members?.length === 0;
+/**
+ * An order that has left a waiting list or a draw is in no counter of the promotion, but its timeline has it.
+ * @type {(promotion: Promotion, search: FirstMembers, timeline: Timeline | Problem | false) => boolean}
+ */
+function mayDiscard(promotion, { members }, timeline) {
+  const hadWaitingOrders = timeline && "totals" in timeline && timeline.totals.waiting;
+  return may("change_promotions") && isUnused(promotion) && !hadWaitingOrders && members?.length === 0;
+}
 
-/** @type {(promotion: Promotion, isPool: boolean) => Child} */
-function standing(promotion, isPool) {
+/** @type {(promotion: Promotion, search: FirstMembers) => Child} */
+function standing(promotion, { members, hasFailed }) {
   const state = stateOf(promotion);
   const reasons = reasonsNow(promotion);
 
   return [
     paragraph("lead", badge(state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
     reasons.length > 0 && paragraph(state === "blocked" ? "notice trouble" : "note", sentences(...reasons)),
-    isPool && paragraph("note", t("members.about")),
+    Boolean(members?.length) && paragraph("note", t("members.about")),
+    !members && paragraph("note", t(hasFailed ? "members.unknown" : "members.searching")),
   ];
 }
 
@@ -131,7 +144,7 @@ function memberTable(members) {
       cells: [
         named(member),
         badge(stateOf(member)),
-        stock(member),
+        stockCell(member),
         count(member.held),
         count(member.confirmed),
         momentAndHowFar(startOf(member)),

@@ -77,9 +77,19 @@ export async function questionsAboutOverlaps(promotions, changesOf) {
     all
       .slice(at + 1)
       .filter((other) => overlaps(one.after, other.after) && !overlaps(one.before, other.before))
-      .map((other) => t("question.overlaps_other", { id: one.after.promotion_id, other: other.after.promotion_id })),
+      .map((other) => ({ id: one.after.promotion_id, other: other.after.promotion_id })),
   );
+  return overlapTexts(added);
+}
 
-  const unnamed = added.length - NAMED_MAX;
-  return unnamed > 0 ? [...added.slice(0, NAMED_MAX), t("question.more_overlaps", { count: unnamed })] : added;
+/**
+ * One sentence for each of the first pairs of overlapping sales. A pair may be given in both directions.
+ * @param {{ id: string, other: string }[]} pairs
+ */
+export function overlapTexts(pairs) {
+  const unique = Map.groupBy(pairs, ({ id, other }) => [id, other].sort().join("\n"));
+  const texts = [...unique.values()].map(([pair]) => t("question.overlaps_other", pair));
+
+  const unnamed = texts.length - NAMED_MAX;
+  return unnamed > 0 ? [...texts.slice(0, NAMED_MAX), t("question.more_overlaps", { count: unnamed })] : texts;
 }

@@ -1,10 +1,11 @@
 // Finds the members of pools. A promotion does not show whether it has any, so the node is asked.
 
+import { placeOf } from "../base/place.js";
 import { ROWS } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { findPromotions, isOpen, isUnused, readByIds } from "./find.js";
 
-/** How long a page waits for members. Without them, it lists none and offers no Discard button. */
+/** How long a page waits for members, so that a slow search does not delay its Stop button. */
 const PAGE_WAIT_MS = 1000;
 
 /** @typedef {{ promotion_id: string, pools?: string[] }} Candidate */
@@ -25,18 +26,51 @@ export async function findMembers(promotions, signal) {
   return [...(await readByIds("pools", ids, signal)).values()];
 }
 
-/** @param {AbortSignal} signal */
-const withPageDeadline = (signal) => AbortSignal.any([signal, AbortSignal.timeout(PAGE_WAIT_MS)]);
+/**
+ * Those of the promotions that are not a pool of any of the `members`.
+ * @type {(promotions: Promotion[], members: Promotion[]) => Promotion[]}
+ */
+export function exceptPoolsOf(promotions, members) {
+  const pools = new Set(members.flatMap(({ pools = [] }) => pools));
+  return promotions.filter(({ promotion_id }) => !pools.has(promotion_id));
+}
+
+/** @type {(promotions: Promotion[], signal?: AbortSignal) => Promise<Promotion[]>} */
+export const withoutPools = async (promotions, signal) =>
+  exceptPoolsOf(promotions, await findMembers(promotions, signal));
+
+/** @typedef {{ members?: Promotion[], hasFailed?: boolean }} FirstMembers It is empty until the first search ends. */
+
+/** @type {{ id: string, latest: FirstMembers, running?: Promise<void> } | undefined} The search of the open page. */
+let pageSearch;
+
+addEventListener("hashchange", () => {
+  if (placeOf(location.hash).id !== pageSearch?.id) pageSearch = undefined;
+});
 
 /**
- * The first members of a promotion, for its page. Null if they cannot be read.
- * @type {(promotion: Promotion, signal: AbortSignal) => Promise<Promotion[] | null>}
+ * The first members of a promotion, for its page. A slow search continues, and a later round gets its result.
+ * @type {(promotion: Promotion) => Promise<FirstMembers>}
  */
-export async function loadFirstMembers(promotion, signal) {
-  if (!mayBePool(promotion)) return [];
+export async function loadFirstMembers(promotion) {
+  if (!mayBePool(promotion)) return { members: [] };
 
-  const filter = { pools: [promotion.promotion_id], enough: ROWS + 1 };
-  return findPromotions(filter, () => true, withPageDeadline(signal)).catch(() => null);
+  const id = promotion.promotion_id;
+  if (pageSearch?.id !== id) pageSearch = { id, latest: {} };
+  const search = pageSearch;
+
+  search.running ??= findPromotions({ pools: [id], enough: ROWS + 1 }, () => true)
+    .then(
+      (members) => ({ members }),
+      () => ({ hasFailed: true }),
+    )
+    .then((result) => {
+      search.latest = result;
+      search.running = undefined;
+    });
+
+  await Promise.race([search.running, new Promise((resolve) => setTimeout(resolve, PAGE_WAIT_MS))]);
+  return search.latest;
 }
 
 /**
@@ -44,7 +78,7 @@ export async function loadFirstMembers(promotion, signal) {
  * @type {(chosen: Promotion[], signal: AbortSignal) => Promise<KnownMembers>}
  */
 export const loadMembers = (chosen, signal) =>
-  findMembers(chosen.filter(isUnused), withPageDeadline(signal)).then(
+  findMembers(chosen.filter(isUnused), AbortSignal.any([signal, AbortSignal.timeout(PAGE_WAIT_MS)])).then(
     (members) => ({ checked: new Set(chosen.map(({ promotion_id }) => promotion_id)), members }),
     () => ({ checked: new Set(), members: [] }),
   );

@@ -6,7 +6,7 @@ import { api, Problem } from "../base/api.js";
 import { clockOf, DAY_MS, dateOf, now, span, time, ZONE } from "../base/time.js";
 import { strong } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
-import { t, textIfKnown } from "../texts/language.js";
+import { sentences, t, textIfKnown } from "../texts/language.js";
 import { isOpen, readPromotions } from "./find.js";
 
 const PREVIEW_WITHIN_MS = 8000;
@@ -111,6 +111,8 @@ export function questionsAboutSlots(slots, skipped) {
   const starts = slots.map(({ starts_at }) => time(starts_at)).sort();
   const ends = slots.map(({ ends_at }) => time(ends_at)).sort();
   const size = t("repeat.size", { count: slots.length, from: starts[0], to: ends.at(-1) });
+  const spans = new Set(slots.map((slot) => span(Date.parse(slot.ends_at ?? "") - Date.parse(slot.starts_at ?? ""))));
+  const durations = t("word.named", { name: t("terms.duration"), text: [...spans].join(" / ") });
 
   const overnight = slots.filter(isOvernight).slice(0, 1).map(aboutOvernight);
   const moved = slots
@@ -118,7 +120,7 @@ export function questionsAboutSlots(slots, skipped) {
     .map(({ starts_at, ends_at }) => t("repeat.skipped_time", { from: time(starts_at), to: time(ends_at) }));
   const leftOut = skipped > 0 ? [t("sheet.skipped_slots", { count: skipped })] : [];
 
-  return [size, ...overnight, ...moved, ...leftOut].map((text) => strong(text));
+  return [sentences(size, durations), ...overnight, ...moved, ...leftOut].map((text) => strong(text));
 }
 
 /** @param {Schemas["SheetProblem"]} problem */

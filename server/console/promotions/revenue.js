@@ -74,17 +74,6 @@ function paidAndRefunded(promotions) {
 }
 
 /**
- * The sum of a counter. A unit that a member takes from a pool is counted once.
- * @type {(promotions: Promotion[], counter: (promotion: Promotion) => number) => number}
- */
-function units(promotions, counter) {
-  const ids = new Set(promotions.map(({ promotion_id }) => promotion_id));
-  /** @param {Promotion} promotion */
-  const listedPools = ({ pools = [] }) => pools.filter((id) => ids.has(id)).length;
-  return sum(promotions.map((promotion) => counter(promotion) * (1 - listedPools(promotion))));
-}
-
-/**
  * The share of the granted units that is paid. It is rounded down, so 100% means all. An exchanged unit is left out,
  * because its replacement was granted too. There is no rate until `loadExchanged` has read the timelines.
  * @type {(promotions: Promotion[]) => string}
@@ -93,8 +82,9 @@ function paymentRate(promotions) {
   if (promotions.some(({ promotion_id, returned }) => returned > 0 && !timelines.has(promotion_id))) return "–";
   /** @param {Promotion} promotion */
   const exchanged = ({ promotion_id, returned }) => Math.min(timelines.get(promotion_id)?.exchanged ?? 0, returned);
-  const granted = units(promotions, (promotion) => promotion.granted - exchanged(promotion));
-  return granted ? `${Math.floor((100 * units(promotions, ({ confirmed }) => confirmed)) / granted)}%` : "–";
+  const granted = sum(promotions.map((promotion) => promotion.granted - exchanged(promotion)));
+  const paid = sum(promotions.map(({ confirmed }) => confirmed));
+  return granted ? `${Math.floor((100 * paid) / granted)}%` : "–";
 }
 
 /** @param {Promotion[]} promotions */
@@ -113,8 +103,11 @@ export const revenueCells = (promotion) => [
   [element("span", { class: "amount" }, net([promotion])), isIncomplete([promotion]) && small(t("counter.incomplete"))],
 ];
 
-/** @type {(promotions: Promotion[]) => [name: string, value: string, note: string][]} */
-export const revenueTiles = (promotions) => [
+/**
+ * The payment rate is that of `rated`, which must not have both a pool and its members.
+ * @type {(promotions: Promotion[], rated?: Promotion[]) => [name: string, value: string, note: string][]}
+ */
+export const revenueTiles = (promotions, rated = promotions) => [
   [t("counter.revenue"), net(promotions), paidAndRefunded(promotions)],
-  [t("counter.payment_rate"), paymentRate(promotions), aboutPaymentRate(promotions)],
+  [t("counter.payment_rate"), paymentRate(rated), aboutPaymentRate(rated)],
 ];

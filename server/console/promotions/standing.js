@@ -65,7 +65,16 @@ export const reasonsWithout = (promotion, lifted) =>
   promotion.obstacles ? reasonsOf(promotion, ({ code, pool }) => code !== lifted || !!pool) : [t("standing.unknown")];
 
 /**
- * The node counts units as available even if a pool or a rate limit refuses every grab.
+ * The node's `available` includes the units that are kept for waiting orders, here or in a pool.
  * @param {Promotion} promotion
  */
-export const availableOf = (promotion) => (stateOf(promotion) === "blocked" ? 0 : promotion.available);
+export function freeUnitsOf({ available, remaining, kept, obstacles = [] }) {
+  if (obstacles.some(({ code }) => code === "sold_out")) return 0;
+  return Math.min(available, remaining - (kept?.units ?? 0));
+}
+
+/**
+ * The units that every page shows as available. There are none if a pool or a rate limit refuses every grab.
+ * @param {Promotion} promotion
+ */
+export const availableOf = (promotion) => (stateOf(promotion) === "blocked" ? 0 : freeUnitsOf(promotion));

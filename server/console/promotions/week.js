@@ -7,7 +7,8 @@ import { link, small, stateName } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { flags } from "./cells.js";
 import { startOf } from "./find.js";
-import { stateOf } from "./standing.js";
+import { exceptPoolsOf } from "./pools.js";
+import { availableOf, stateOf } from "./standing.js";
 
 /** The most sales in one cell. The list of the day has all of them. */
 const SALES_MAX = 4;
@@ -38,8 +39,7 @@ const dayName = (date) =>
  */
 export function weekGrid(promotions, doubts, chosen) {
   const dates = weekOf(chosen);
-  const pools = new Set(promotions.flatMap(({ pools = [] }) => pools));
-  const sales = promotions.filter((one) => dates.includes(dateOf(startOf(one))) && !pools.has(one.promotion_id));
+  const sales = exceptPoolsOf(promotions, promotions).filter((one) => dates.includes(dateOf(startOf(one))));
   const slots = [...Map.groupBy(sales, slotOf)].sort(([one], [other]) => one.localeCompare(other));
 
   const days = dates.map((date) =>
@@ -78,9 +78,9 @@ function cell(sales, doubts, date) {
     const state = stateOf(sale);
     return element(
       "div",
-      { class: `sale ${state}` },
+      { class: `sale ${state}`, title: sale.title.trim() || null },
       link(sale.title.trim() || sale.promotion_id, "promotion", { id: sale.promotion_id }),
-      small(stateName(state), " · ", t("week.left", sale)),
+      small(stateName(state), " · ", t("week.left", { available: availableOf(sale) })),
       flags(doubtsOf(sale)),
     );
   });

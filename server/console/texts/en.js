@@ -35,10 +35,12 @@ export const en = {
   "frame.needs_quorum": "This page is unavailable until the cluster has a quorum. No data has been deleted.",
   "frame.old": "Last updated at {time}. Retrying automatically.",
   "frame.other_nodes": "Other nodes:",
+  "frame.out_of_cluster":
+    "This node takes no part in the cluster, and may have been replaced. Ask an operator for the address of another node.",
   "held.operator": "Expiry is held until {time}. Unpaid orders keep their stock, and can still be paid.",
   "held.outage": "Expiry is held until {time} after an outage, so that delayed payments can be confirmed.",
   "frame.awaits_take_over":
-    "This cluster was restored or recovered, and sells nothing yet. Recover the paid orders first, and then run qiang raft take-over.",
+    "This cluster was restored or recovered, and sells nothing yet. First recover the paid orders with qiang order recover, and then run qiang raft take-over. The steps are in docs/operations/restore.md.",
   "frame.lowered": "Load shedding is on. Traffic limits are at {degraded_percent}%, so more requests are declined.",
   "dialog.close": "Close",
   "dialog.try_again": "Try again",
@@ -106,7 +108,8 @@ export const en = {
   "promotions.search": "Search by ID, title or SKU",
   "promotions.searching": "Searching…",
   "promotions.not_deleted": "All except deleted",
-  "promotions.none": "No promotions yet. Create one, or import a spreadsheet.",
+  "promotions.none": "No promotions yet.",
+  "promotions.create_one": "Create one, or import a spreadsheet.",
   "promotions.no_match": "No promotions found. Try changing the search or filters.",
   "promotions.is_now": "Promotion {id} now has the status “{state}”.",
   "promotions.replaced": "Someone has replaced this promotion with another one that has the same ID: {sale}.",
@@ -175,7 +178,7 @@ export const en = {
   "counter.revenue_means_incomplete": "{paid} paid, {refunded} refunded. Earlier payments may be missing.",
   "counter.incomplete": "Incomplete",
   "counter.payment_rate": "Payment rate",
-  "counter.payment_rate_means": "Paid units ÷ reserved units.",
+  "counter.payment_rate_means": "Paid units ÷ total reserved.",
   "counter.payment_rate_twice": "A late payment reserves its units a second time.",
   "counter.pace": "Units/s",
   "counter.starts_in": "Starts in",
@@ -189,6 +192,7 @@ export const en = {
   "terms.terms": "Details",
   "terms.starts": "Starts",
   "terms.ends": "Ends",
+  "terms.duration": "Duration",
   "terms.price_now": "Current price",
   "terms.minutes_to_pay": "Payment window (minutes)",
   "terms.rate": "Rate limit",
@@ -208,6 +212,7 @@ export const en = {
   "audit.empty": "No changes yet.",
   "audit.stale": "This node is still catching up. Recent changes may be missing.",
   "audit.released": "Released {units|unit|units}. Unpaid orders: {held_orders}. Paid orders: {paid_orders}.",
+  "audit.new_total": "Value of the order afterwards: {amount}",
   "audit.not_restocked": "Items were not restocked.",
   "audit.units_of": "Quantity of {id}",
   "audit.pay_by": "Payment due",
@@ -218,6 +223,9 @@ export const en = {
   "audited.promotion_resumed": "Resumed",
   "audited.promotion_reopened": "Reopened",
   "audited.promotion_called_off": "Called off",
+  "audited.call_off_continued": "Call-off continued",
+  "audited.orders_released": "Unpaid orders cancelled",
+  "audited.orders_refunded": "Paid orders refunded",
   "audited.promotion_deleted": "Deleted",
   "audited.order_refunded": "Order refunded",
   "audited.order_recovered": "Paid order recovered",
@@ -267,6 +275,7 @@ export const en = {
   "mistake.in_the_order": "This item is already in the order. Edit its quantity above.",
   "mistake.no_sale": "No promotion has the ID or the title “{typed}”.",
   "mistake.several_sales": "Several promotions have the title “{typed}”. Select one from the list.",
+  "mistake.pool_as_item": "“{typed}” is a stock pool, not an item. Enter one of the promotions that sell from it.",
   "mistake.keys": "Enter each key once with its value, such as card=fp_8Xq2.",
   "mistake.digits": "{currency} allows {digits} decimal places.",
   "mistake.not_a_number": "“{typed}” is not a number. Enter only digits, with a point before any decimals.",
@@ -291,12 +300,13 @@ export const en = {
   "question.limit_above_quantity": "A purchase limit is higher than the quantity, so it has no effect.",
   "question.key_added": "The limits have a new key. Every checkout will fail until your shop sends that key.",
   "question.unchecked": "The node could not check these values for common mistakes. Review them before you continue.",
-  "question.overlaps": "Another promotion sells the same SKU at the same time, from separate stock.",
   "question.overlaps_other": "{id} would sell a SKU at the same time as {other}, from separate stock.",
   "question.more_overlaps": "{count|more pair|more pairs} of sales would overlap too.",
   "question.no_end": "There is no end date, so the sale runs until you stop it.",
   "question.missed_draw":
     "The time of the draw, {time}, has passed. There will be no draw, and the fastest customers get the units.",
+  "question.pool_draw":
+    "The stock pool {pool} has a draw at {time}. Until then, this sale declines every order and entry. A draw belongs on the members, not on their pool.",
   "question.no_sku": "There is a price but no SKU, so no product page will find this sale.",
   "question.spaced_sku": "“{sku}” will be saved as one SKU. If you mean several, separate them with commas.",
   "question.uses_no_skus": "Our shop uses no SKUs. Do not ask again in this browser",
@@ -458,6 +468,8 @@ export const en = {
     "This is a stock pool, so these figures include the orders of its {count|member|members}. Nobody can buy from them any more:",
   "call_off.shop":
     "qiang moves no money and stops no shipment. Unless your shop reads qiang's change feed, cancel the paid orders in the shop.",
+  "call_off.awaits_take_over":
+    "This cluster waits for its take-over, so orders that show as reserved may have been paid. A call-off cancels them too. Recover the paid orders first.",
   "call_off.refund": "Also cancel paid orders",
   "call_off.action": "Call off sale",
   "call_off.progress": "Releasing units: {left} left…",
@@ -748,12 +760,11 @@ export const en = {
   "picture.title": "Sales activity",
   "picture.nothing": "No activity yet.",
   "picture.missing": "Node {nodes} did not respond. Requests declined there are not included.",
-  "picture.sold_out": "Sold out at",
   "picture.first_sold_out": "First sold out at",
   "picture.took": "{span} after the first order",
   "picture.restocked": "{how}. Units have been released or added since",
   "picture.not_sold_out": "Stock has not sold out",
-  "picture.emptied": "No units are left, but no order took the last one",
+  "picture.emptied": "No units are available, but no order took the last one",
   "picture.pool_sold_out": "The stock pool {pool} sold out",
   "picture.grabs": "Requests",
   "picture.grabs_means": "Accepted or declined, across all promotions",
@@ -820,6 +831,8 @@ export const en = {
   "orders.partial": "Only the {count} orders of this page are sorted. Filter the orders to sort all matches.",
   "orders.none": "No orders found.",
   "orders.no_more": "No more orders found.",
+  "orders.unknown_alias":
+    "This link is for one customer, but this tab does not know which. It is from another tab, or from before a sign-out or an erasure. Search for the customer ID.",
   "orders.unfinished": "Not all orders have been searched yet. Go to the next page to keep searching.",
   "order.id": "Order ID",
   "order.is_now": "Order {id} now has the status “{state}”.",
@@ -869,6 +882,7 @@ export const en = {
   "edit.charge":
     "The order will cost {amount} more. Do not collect it yet, because the new units can still be declined.",
   "edit.collect": "Collect {amount} from the customer",
+  "edit.collect_if_done": "If the order has its new units, collect {amount} from the customer.",
   "edit.collect_about":
     "Order {id} has its new units, and {amount} more is recorded as paid. qiang takes no money, so collect it in your shop now.",
   "edit.swap":
@@ -920,13 +934,15 @@ export const en = {
   "erase.none":
     "No order has this customer ID, so no order was changed. Check the ID. If its orders were already deleted, it is now erased from the change feed.",
   "erase.again": "Erased from {count|order|orders}, but some data is left. Run the erasure again.",
+  "erase.awaits_take_over":
+    "This customer has open orders, which may have been paid. Erase the data after the paid orders are recovered and the cluster has taken over.",
 
   // The cluster
   "checks.title": "Ready for a sale?",
   "checks.check": "Check",
   "checks.detail": "Result",
   "check.nodes": "Nodes",
-  "check.redundancy": "Redundancy",
+  "check.redundancy": "Placement of voters",
   "check.versions": "Versions",
   "check.leader": "Leader",
   "check.clocks": "Clocks",
@@ -986,11 +1002,12 @@ export const en = {
   "health.replaced_remedy":
     "Open the console of a node in the cluster that continues. Do not start a recovery here. If no other cluster sells, run `qiang status --server {server}`.",
   "quorum.lost": "No quorum is reachable from this node. Sales are unavailable without a quorum.",
-  "quorum.in_short": "Restore the missing nodes. If a data centre is permanently lost, use qiang raft recover.",
+  "quorum.in_short":
+    "Start the missing nodes, or repair the network. If a data centre is permanently lost, use qiang raft recover.",
   "quorum.recovering": "A recovery has not finished. If none is running now, run qiang raft recover again.",
   "quorum.what_to_do": "How to fix this",
   "quorum.bring_back":
-    "Restore node {nodes}, or the network connection. Sales then resume automatically, with no data loss.",
+    "Start node {nodes}, or repair the network connection. Sales then resume automatically, with no data loss.",
   "quorum.recover":
     "Only if data centre {dc} is permanently lost: make sure it is powered off and stays off, because nodes cannot distinguish an outage from a network failure. Then run this command in one data centre only, in a shell that has the cluster's token and CA (admin.env):",
   "quorum.primary_lost":
@@ -1029,7 +1046,8 @@ export const en = {
   "move.about": "Sales pause briefly during the transfer. Clients that retry are not affected.",
   "move.action": "Move the leader to {dc}",
   "move.done": "Moving the leader to data centre {dc}.",
-  "primary.alone": "Grabs are stored in one data centre, {dc}, since {since}. Restore the other data centre.",
+  "primary.alone":
+    "Grabs are stored in one data centre, {dc}, since {since}. Start the other data centre, or repair its network.",
   "primary.waiting":
     "Sales are paused, because the primary has not reached the other data centre since it started. Start that data centre, or continue alone.",
   "primary.button": "Make primary",

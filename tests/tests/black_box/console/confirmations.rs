@@ -91,8 +91,12 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
 
     page.sees("6 units have been paid for").press("Also cancel paid orders");
     page.press("Call off sale").sees("6 paid units refunded");
+    page.sees("Paid orders refunded Released 6 units").sees("Call-off continued");
     page.open(node, "orders?order=o-5").sees("Reason Sale called off Items");
     page.open(node, "orders?order=o-3").sees("Not selected, or the sale was closed first");
+
+    // The node would refuse to discard a sale that has had an entry.
+    page.open(node, "promotion?id=box").sees("Waiting list sign-ups").does_not_see("Discard");
 }
 
 fn a_new_member_makes_a_dialog_ask_again(page: &Browser, node: &Node) {

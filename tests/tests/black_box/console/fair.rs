@@ -78,6 +78,7 @@ fn a_change_keeps_the_terms_that_it_does_not_edit(page: &Browser, node: &Node) {
 
 fn an_exchange_serves_the_waiting_list(page: &Browser, node: &Node) {
     node.promotion("medium").quantity(1).with("waiting_list", json!({"max": 10})).create();
+    node.promotion("seat").pools(&["hall"]).create();
     node.grab("o-1", "ann").of("medium", 1).granted();
     assert_eq!(node.grab("o-2", "bob").of("medium", 1).waits(), Some(1));
     assert_eq!(node.grab("o-3", "cy").of("medium", 1).waits(), Some(2));
@@ -87,7 +88,7 @@ fn an_exchange_serves_the_waiting_list(page: &Browser, node: &Node) {
         .sees("Customer ID ann")
         .press("Edit")
         .fill("medium", "0")
-        .fill("Promotion ID of the new item", "hall")
+        .fill("Promotion ID of the new item", "seat")
         .fill("Quantity of the new item", "3");
     page.press("Save").sees("hall does not have enough stock");
     page.fill("Quantity of the new item", "2").press("Save").sees("Changes to o-1 saved");

@@ -89,7 +89,10 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.press("Create").sees("Choose another ID");
     page.fill("Promotion ID", "tea-2")
         .press("Create")
-        .sees("sells the same SKU at the same time")
+        .sees(
+            "tea-2 would sell a SKU at the same time as tea, from separate stock. I have reviewed",
+        )
+        .does_not_see("beside another sale")
         .press(CONFIRMATION)
         .press("Create")
         .sees("Starts 2099-11-11 00:00:00");
@@ -254,7 +257,7 @@ fn a_duplicate_keeps_the_duration_of_the_original_and_rejects_truncated_skus() {
         .fill("Ends", "2099-11-12T00:00")
         .fill("Starts", "2099-11-11T08:00");
     page.press("Create")
-        .sees("Another promotion sells the same SKU")
+        .sees("long would sell a SKU at the same time as morning")
         .press(CONFIRMATION)
         .press("Create")
         .sees("Ends 2099-11-12 00:00:00");

@@ -18,6 +18,7 @@ fn a_page_says_what_became_of_a_sale_or_an_order() {
     a_cancel_keeps_its_reason(&page, &node);
     the_total_includes_what_was_refunded(&page, &node);
     a_restocked_sale_explains_its_sell_out(&page, &node);
+    a_link_that_has_lost_its_customer_lists_nobody(&page, &node);
 }
 
 fn a_deleted_sale_keeps_its_revenue(page: &Browser, node: &Node) {
@@ -80,7 +81,7 @@ fn a_cancel_keeps_its_reason(page: &Browser, node: &Node) {
     cancel("o-3").press(DEDUCT).sees_in("Reason", "stock").fill("Reason", "downstream");
     page.press("Cancel without restocking").sees("Reason Processing failed");
 
-    page.open(node, "orders?promotion=mug").sees("o-2 Cancelled").does_not_see("called off");
+    page.open(node, "orders?promotion=mug").sees("o-2 Cancelled Sale called off, or no stock");
 }
 
 fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
@@ -97,6 +98,7 @@ fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
     node.order("o-4").change(&exchange).expect(200);
     page.open(node, "orders?order=o-4").sees("Items exchanged, with a refund");
     page.sees("Total CN¥40.00").sees("Total after refunds CN¥25.00");
+    page.sees("Value of the order afterwards: CN¥25.00");
     page.does_not_see("Order refunded");
     page.until("return !find('dt', 'Closed')");
 
@@ -107,10 +109,31 @@ fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
 fn a_restocked_sale_explains_its_sell_out(page: &Browser, node: &Node) {
     let sale = node.promotion("last").quantity(1).create();
     node.grab("o-5", "ed").of("last", 1).granted();
-    page.open(node, "promotion?id=last").sees("after the first order").sees("Sold out at");
+    page.open(node, "promotion?id=last").sees("after the first order").sees("First sold out at");
+    page.does_not_see("Units have been released");
 
     sale.merge(&json!({"add_quantity": 1})).expect(200);
     node.order("o-5").cancel("user").expect(200);
     page.sees("First sold out at").sees("Units have been released or added since");
-    page.sees("Paid units ÷ reserved units. A late payment reserves its units a second time");
+    page.sees("Paid units ÷ total reserved. A late payment reserves its units a second time");
+}
+
+fn a_link_that_has_lost_its_customer_lists_nobody(page: &Browser, node: &Node) {
+    let lists_nobody = || {
+        page.sees("this tab does not know which").does_not_see("Export");
+        page.until("return !front.querySelector('table')");
+    };
+    page.open(node, "orders?pin=ed").sees("o-5 Cancelled").does_not_see("o-4");
+
+    // A new tab has the address, but an empty storage.
+    page.until("sessionStorage.clear(); return location.hash.includes('buyer=')");
+    page.reload();
+    lists_nobody();
+
+    page.fill("Customer ID", "ed").press("Search").sees("o-5 Cancelled");
+    page.fill("Status", "cancelled")
+        .press("Search")
+        .until("return location.hash.includes('state')");
+    page.press("Erase personal data").press("Erase permanently").sees("o-4 Refunded").back();
+    lists_nobody();
 }

@@ -92,9 +92,21 @@ fn a_replaced_node_says_so(page: &Browser, replaced: &mut Node) {
 
     for view in ["promotions", "cluster"] {
         page.open(replaced, view).reload().sees("This node was replaced");
-        page.does_not_see("No quorum is reachable").does_not_see("Restore ");
+        page.does_not_see("No quorum is reachable").does_not_see("Start node");
         page.does_not_see("until the cluster has a quorum").does_not_see("take-over");
     }
+
+    // The page gets a changed copy of the token, which may not read the cluster.
+    page.until(
+        "const real = fetch;
+        return window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (url.pathname !== '/v1/token') return response;
+            return Response.json({...await response.json(), permissions: ['read_promotions']}, response);
+        }",
+    );
+    page.open(replaced, "promotions").sees("This node takes no part in the cluster");
+    page.does_not_see("Retrying automatically");
 
     let checked = replaced.cli(&["check"]).stdout;
     assert!(checked.contains("was replaced") && !checked.contains("Start it or"), "{checked}");
@@ -129,7 +141,7 @@ fn a_follower_reports_a_lost_quorum_although_it_reaches_its_leader() {
     }
     wait_until_reads_fail(cluster.node(2));
     page.open(cluster.node(2), "promotions").sees("unavailable until the cluster has a quorum");
-    page.press("How to fix this").sees("Node 1, 2: Not serving").sees("Restore node 3, 4");
+    page.press("How to fix this").sees("Node 1, 2: Not serving").sees("Start node 3, 4");
     page.open(cluster.node(2), "sheet")
         .upload("sale.csv", b"id,quantity\ntea,5\n")
         .sees("The cluster is temporarily unavailable.")
@@ -183,10 +195,10 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
     );
 
     let advice = "Node 2 may have the only copy of some orders. Keep it running";
-    page.sees(advice).does_not_see("Restore node 2");
+    page.sees(advice).does_not_see("Start node 2");
     page.sees("start the voters that are down, wait ten seconds, and then ask each");
-    page.press("Promotions").sees(advice).does_not_see("Restore the missing nodes");
-    page.sees("Restore node 3, or the network connection");
+    page.press("Promotions").sees(advice).does_not_see("Start the missing nodes");
+    page.sees("Start node 3, or repair the network connection");
 }
 
 #[test]

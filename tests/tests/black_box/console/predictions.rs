@@ -60,6 +60,23 @@ fn money_is_collected_only_for_an_exchange_that_was_granted(page: &Browser, node
     exchange("limited").sees("exceeds the limit per customer").does_not_see("Collect CN¥");
     exchange("tv").sees("Collect CN¥389.00 from the customer").sees("ann Items TV (tv) × 1");
     page.press("Close");
+
+    // The response to the next exchange is lost.
+    page.until(
+        "const real = fetch;
+        return window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (options.method !== 'PATCH') return response;
+            window.fetch = real;
+            throw new TypeError();
+        }",
+    );
+    page.open(node, "orders?order=o-2").sees("limited 1").press("Edit").fill("limited", "0");
+    page.fill(NEW_ITEM, "tv").fill("Quantity of the new item", "2").press("Save");
+    page.press(CONFIRMATION)
+        .press("Save")
+        .sees("If the order has its new units, collect CN¥399.00");
+    page.does_not_see("Do not collect it yet").press("Close");
 }
 
 fn an_exchange_reuses_the_last_unit_of_a_pool(page: &Browser, node: &Node) {
@@ -160,4 +177,13 @@ fn an_open_dialog_learns_of_the_wait_for_a_take_over(page: &Browser, node: &Node
 
     page.press("Refund and restock").sees("until the cluster has taken over");
     assert_eq!(node.order("o-1").view()["state"], "confirmed");
+
+    node.grab("unpaid", "zoe").of("cap", 1).granted();
+    page.press("Close").open(node, "orders?pin=zoe").sees("qiang order recover");
+    page.press("Erase personal data").press("Erase permanently").sees("which may have been paid");
+    page.does_not_see("Cancel them first").press("Close");
+
+    page.open(node, "promotion?id=cap").press("Call off").press("Call off sale");
+    page.sees("orders that show as reserved may have been paid").sees(CONFIRMATION);
+    assert_eq!(node.order("unpaid").view()["state"], "held");
 }

@@ -108,9 +108,10 @@ fn a_sign_out_and_a_revocation_leave_no_account_behind(page: &Browser, node: &No
     page.press("Sign out").fill("Access token", &token("support")).press("Sign in");
     page.sees("support (support)").back();
     page.until("return location.hash.includes('buyer=') && !location.hash.includes('bob')");
-    page.sees("o-1").sees_in("Customer ID", "");
+    page.sees("this tab does not know which").does_not_see("o-1").sees_in("Customer ID", "");
 
-    page.press("o-2").sees("Customer ID bob").press("Edit").sees_in("Customer ID", "bob");
+    page.open(node, "orders?order=o-2").sees("Customer ID bob");
+    page.press("Edit").sees_in("Customer ID", "bob");
     page.until("sessionStorage.setItem('qiang.token', 'revoked'); return true");
     page.sees("Sign in with an access token");
     page.until(

@@ -20,6 +20,7 @@ fn a_slip_in_an_order_is_questioned() {
 
     a_transfer_names_both_accounts(&page, &node);
     a_dialog_shows_the_new_buyer_and_items(&page, &node);
+    a_pool_is_never_the_new_item(&page, &node);
     a_swap_states_both_prices(&page, &node);
 }
 
@@ -48,6 +49,27 @@ fn a_dialog_shows_the_new_buyer_and_items(page: &Browser, node: &Node) {
     node.order("o-2").change(&grown).expect(200);
     page.press("Cancel order").sees("Review the text above");
     page.sees("Customer ID di Items Cap (cap) × 1, Big TV (tv) × 1").press("Close");
+}
+
+fn a_pool_is_never_the_new_item(page: &Browser, node: &Node) {
+    const SUGGESTED: &str =
+        "return [...front.querySelectorAll('option')].map((one) => one.value).join()";
+    let pool = node.promotion("shirts").with("title", "Shirt stock").create();
+    node.promotion("large").with("title", "Shirt L").price(700, 700).pools(&["shirts"]).create();
+
+    page.open(node, "orders?order=o-1")
+        .sees("Customer ID bob")
+        .press("Edit")
+        .fill("Cap (cap)", "0");
+    assert_eq!(page.fill(NEW_ITEM, "Shirt").until(SUGGESTED), "large");
+    for typed in ["shirts", "Shirt stock"] {
+        page.fill(NEW_ITEM, typed).press("Save").sees(&format!("“{typed}” is a stock pool"));
+        page.does_not_see("Amount to refund");
+    }
+
+    // The pool of repeated slots has their title.
+    pool.merge(&json!({"title": "Shirt L"})).expect(200);
+    page.fill(NEW_ITEM, "Shirt L").press("Save").sees("Amount to refund: CN¥13.00").press("Close");
 }
 
 fn a_swap_states_both_prices(page: &Browser, node: &Node) {
@@ -112,7 +134,7 @@ fn a_repeat_states_its_size(page: &Browser, node: &Node) {
 
     page.fill("Every day until", "2099-01-11").press("Create");
     page.sees("This creates 7 sales, from 2099-01-05 20:00:00 to 2099-01-12 10:00:00");
-    page.sees("ends on the next day, and lasts 14 h");
+    page.sees("Duration: 14 h").sees("ends on the next day, and lasts 14 h");
     assert_eq!(node.promotion_by_id("day-20990105-2000").response().status, 404);
 
     page.fill("Time slots", "02:30-05:00").fill("Every day until", "2099-03-30").press("Create");

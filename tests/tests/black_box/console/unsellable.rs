@@ -49,6 +49,13 @@ fn the_form_remembers_the_currency_and_whether_the_shop_uses_skus() {
     page.press("Save").sees(NO_SKU).press("Close");
     new_sale(&page, &node, "sock").fill("SKUs", "sock-1").press("Create").sees("sock created");
     assert_eq!(currency("sock"), "EUR");
+
+    node.promotion("raffle")
+        .with("waiting_list", json!({"max": 10}))
+        .with("draw", json!({"at": "2099-11-11T13:00:00Z"}))
+        .create();
+    new_sale(&page, &node, "shoe").fill("Stock pools", "raffle").fill("Waiting list size", "10");
+    page.press("Create").sees("The stock pool raffle has a draw at 2099-11-11 21:00:00");
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/sheet_rows.js" "promotions/sheet_questions.js" "promotions/save.js"
     "promotions/remembered.js" "promotions/repeat.js" "promotions/week.js"
     "promotions/closing.js" "promotions/overlaps.js" "promotions/pools.js" "promotions/standing.js"
-    "promotions/subject.js"
+    "promotions/schedule.js" "promotions/subject.js"
     "orders/actions.js" "orders/cells.js" "orders/edit.js" "orders/new_item.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
     "cluster/checks.js" "cluster/primary.js" "cluster/view.js"

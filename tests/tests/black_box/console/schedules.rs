@@ -1,0 +1,57 @@
+//! A dialog shows the start, the end and the duration that will result.
+
+use qiang_tests::{Browser, Node};
+use serde_json::json;
+
+/// All steps share one browser, because starting it takes longer than they do.
+#[test]
+fn a_dialog_shows_the_times_that_it_will_save() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+
+    the_end_and_the_draw_follow_an_edited_start(&page, &node);
+    a_reschedule_shows_the_times_of_each_sale(&page, &node);
+}
+
+fn the_end_and_the_draw_follow_an_edited_start(page: &Browser, node: &Node) {
+    let sale = node
+        .promotion("noon")
+        .with("starts_at", "2099-11-18T04:00:00Z")
+        .with("ends_at", "2099-11-18T05:00:00Z")
+        .with("waiting_list", json!({"max": 10}))
+        .with("draw", json!({"at": "2099-11-18T04:30:00Z"}))
+        .create();
+
+    page.open(node, "promotion?id=noon").press("Edit").fill("Starts", "2099-11-11T12:00");
+    page.sees("Starts: 2099-11-11 12:00:00 · Ends: 2099-11-11 13:00:00 · Duration: 1 h");
+    page.press("Save").sees("Changes to noon saved").sees("Ends 2099-11-11 13:00:00");
+    assert_eq!(sale.view()["draw"]["at"], "2099-11-11T04:30:00.000Z");
+
+    // An end that was entered stays.
+    page.press("Edit").fill("Ends", "2099-11-11T14:00").fill("Starts", "2099-11-10T12:00");
+    page.sees("Starts: 2099-11-10 12:00:00 · Ends: 2099-11-11 14:00:00 · Duration: 1 day 2 h");
+    page.fill("Starts", "").sees("Starts: Immediately · Ends: 2099-11-11 14:00:00").press("Close");
+}
+
+fn a_reschedule_shows_the_times_of_each_sale(page: &Browser, node: &Node) {
+    for day in 11..15 {
+        node.promotion(&format!("day-{day}"))
+            .with("starts_at", format!("2099-11-{day}T02:00:00Z"))
+            .with("ends_at", format!("2099-11-{day}T04:00:00Z"))
+            .create();
+    }
+
+    page.open(node, "promotions?search=day-").press("Select all").press("Reschedule");
+    page.fill("Starts", "2099-11-21T10:00");
+    page.sees("day-14 Starts: 2099-11-24 10:00:00 · Ends: 2099-11-24 12:00:00 · Duration: 2 h");
+
+    // The end is meant for the last sale, but applies to the first.
+    page.fill("Ends", "2099-11-24T12:00");
+    page.sees(
+        "day-14 Starts: 2099-11-24 10:00:00 · Ends: 2099-11-27 12:00:00 · Duration: 3 days 2 h",
+    );
+    page.press("Reschedule").sees("4 promotions updated");
+    assert_eq!(node.promotion_by_id("day-14").view()["ends_at"], "2099-11-27T04:00:00.000Z");
+}
