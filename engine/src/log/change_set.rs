@@ -84,6 +84,27 @@ pub struct ShardRecords {
     pub records: Vec<FlowRecord>,
 }
 
+impl ShardRecords {
+    /// Encodes the records, each with the order details that it has in the change set `whole`.
+    fn encode_with_details_from(&self, whole: &[u8]) -> Result<EncodedRecords, DecodeError> {
+        let mut all_records =
+            ChangeSet::records_of(self.shard_index, whole)?.into_iter().enumerate();
+        let all_details: BTreeMap<usize, OrderDetails> =
+            details_of(self.shard_index, whole)?.into_iter().collect();
+
+        let mut encoded = EncodedRecords::default();
+        for record in &self.records {
+            let original = all_records.find(|(_, original)| original == record);
+            if let Some(details) = original.and_then(|(position, _)| all_details.get(&position)) {
+                codec::put(&encoded.count, &mut encoded.details);
+                encoded.details_writer.put_long(details, &mut encoded.details);
+            }
+            encoded.push(record);
+        }
+        Ok(encoded)
+    }
+}
+
 /// How the records of purchases and their order details are written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -153,6 +174,15 @@ impl EncodedRecords {
         self.audit.len() - start
     }
 
+    /// Adds those of `marks` that belong to these records, which are on `shard_index`.
+    fn push_marks(&mut self, shard_index: ShardIndex, marks: &[(ShardIndex, AuditMark)]) {
+        for (shard, mark) in marks {
+            if *shard == shard_index && mark.records.start < self.count {
+                codec::put(mark, &mut self.audit);
+            }
+        }
+    }
+
     /// How much larger the long encoding would be, in bytes.
     fn omitted_bytes(&self) -> usize {
         self.short_writer.omitted_bytes + self.details_writer.omitted_bytes
@@ -207,35 +237,40 @@ const SECTION_HEADER_BYTES: usize = 1 + 4;
 impl ChangeSet {
     /// Encodes the records in the long encoding.
     pub fn encode(&self) -> Bytes {
-        self.encode_with(Encoding::Long, &[])
+        self.encode_with(Encoding::Long)
     }
 
-    /// Encodes this change set with the matching audit marks from `whole`, another encoded change
-    /// set. On each shard, this change set's records must be a prefix of the records in `whole`.
+    /// Encodes this change set with the matching order details and audit marks from `whole`,
+    /// another encoded change set. On each shard, this change set's records must be a prefix of the
+    /// records in `whole`, apart from purges and other bookkeeping that it omits.
     pub fn encode_as_part_of(&self, whole: &[u8]) -> Result<Bytes, DecodeError> {
         Self::peek(whole)?;
-        Ok(self.encode_with(Encoding::Long, &marks_in(whole)?))
+        let marks = marks_in(whole)?;
+
+        let mut encoded = Vec::new();
+        for section in &self.sections {
+            let mut part = section.encode_with_details_from(whole)?;
+            part.push_marks(section.shard_index, &marks);
+            encoded.push(part);
+        }
+        Ok(self.join_sections(&encoded))
     }
 
-    pub(super) fn encode_with(
-        &self,
-        encoding: Encoding,
-        marks: &[(ShardIndex, AuditMark)],
-    ) -> Bytes {
+    pub(super) fn encode_with(&self, encoding: Encoding) -> Bytes {
         let encode = |section: &ShardRecords| {
             let mut encoded = EncodedRecords { encoding, ..EncodedRecords::default() };
             section.records.iter().for_each(|record| encoded.push(record));
-            for (shard, mark) in marks {
-                if *shard == section.shard_index && mark.records.start < encoded.count {
-                    codec::put(mark, &mut encoded.audit);
-                }
-            }
             encoded
         };
 
         let encoded: Vec<EncodedRecords> = self.sections.iter().map(encode).collect();
+        self.join_sections(&encoded)
+    }
+
+    /// `encoded` has the records of each of this change set's sections.
+    fn join_sections(&self, encoded: &[EncodedRecords]) -> Bytes {
         let shards = self.sections.iter().map(|section| section.shard_index);
-        Self::join(self.change_set_id, self.prev_id, shards.zip(&encoded))
+        Self::join(self.change_set_id, self.prev_id, shards.zip(encoded))
     }
 
     /// Builds a change set from these records. The records of each shard keep their order.

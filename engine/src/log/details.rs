@@ -182,7 +182,7 @@ pub(crate) struct DetailsWriter {
 
 impl DetailsWriter {
     /// Appends long details.
-    pub(crate) fn put_long(&mut self, details: &NewDetails<'_>, out: &mut Vec<u8>) {
+    pub(crate) fn put_long(&mut self, details: &OrderDetails<impl Serialize>, out: &mut Vec<u8>) {
         let OrderDetails { pin, items, prices, more } = details;
         codec::put(&(pin, items), out);
         self.prices.put(prices, out);

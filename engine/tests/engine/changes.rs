@@ -183,6 +183,13 @@ fn assert_cuts(before: &Replica, change_set: &Bytes, after: &Replica) {
 
         let kept = events.iter().zip(&starts).filter(|(_, start)| **start < count);
         let kept: Vec<ChangeEvent> = kept.map(|(event, _)| event.clone()).collect();
+        let part = cut.encode_as_part_of(change_set).unwrap();
+        let part_events = events_in(&part).unwrap();
+        assert_eq!(part_events.len(), kept.len());
+        for event in &part_events {
+            assert!(kept.contains(event), "the cut has changed {event:?}");
+        }
+
         for id in PROMOTIONS.map(promotion_id) {
             let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
             let remaining = i64::try_from(promotion.counters.remaining).unwrap();

@@ -109,7 +109,7 @@ proptest! {
     #[test]
     fn both_encodings_have_the_same_records_and_the_same_long_size(change_set in change_sets(40)) {
         let long = change_set.encode();
-        let short = change_set.encode_with(Encoding::Short, &[]);
+        let short = change_set.encode_with(Encoding::Short);
 
         prop_assert_eq!(ChangeSet::decode(&short).unwrap(), change_set);
         prop_assert_eq!(scanned(&short).unwrap(), scanned(&long).unwrap());
@@ -125,7 +125,7 @@ proptest! {
 
     #[test]
     fn a_damaged_short_change_set_that_decodes_can_be_scanned(change_set in change_sets(6)) {
-        let intact = change_set.encode_with(Encoding::Short, &[]);
+        let intact = change_set.encode_with(Encoding::Short);
         for position in 0..intact.len() {
             let cut = ChangeSet::decode(&intact[..position]);
             prop_assert!(cut.ok().as_ref() != Some(&change_set));
@@ -167,7 +167,7 @@ fn repeated_bookings(counts: &[usize]) -> Bytes {
     let sections = (0..).zip(counts).map(section).collect();
 
     let id = ChangeSetId::default();
-    ChangeSet { change_set_id: id, prev_id: id, sections }.encode_with(Encoding::Short, &[])
+    ChangeSet { change_set_id: id, prev_id: id, sections }.encode_with(Encoding::Short)
 }
 
 #[test]
