@@ -22,6 +22,11 @@ const HEADROOM_BYTES: u64 = 4 << 20;
 /// hysteresis, a sale could stop and resume with every reading.
 const RESUME_DIVISOR: u64 = 16;
 
+/// The free space with which a node has room for more orders, even if it was full before.
+pub fn room_bytes(needed_bytes: u64) -> u64 {
+    needed_bytes + 2 * HEADROOM_BYTES + needed_bytes / RESUME_DIVISOR
+}
+
 /// A node's disk at the last reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStatus {
@@ -60,7 +65,7 @@ impl DiskBudget {
         // An unfinished snapshot keeps a node from becoming full. It does not give a full node
         // room, because the finished snapshot will keep its space.
         let is_full = if was_full {
-            free_bytes < needed_bytes + 2 * HEADROOM_BYTES + needed_bytes / RESUME_DIVISOR
+            free_bytes < room_bytes(needed_bytes)
         } else {
             free_bytes.saturating_add(reading.temporary_bytes) < needed_bytes + HEADROOM_BYTES
         };

@@ -153,31 +153,46 @@ pub(super) struct Source<'a> {
     pub(super) history: Option<EarlierHistory>,
 }
 
+/// The result of [`restore_state`].
+pub(super) struct NewCluster {
+    pub(super) cluster_id: String,
+    /// The cursor of the newest log entry for which the disk had no room, if there is one.
+    pub(super) no_room_until: Option<u64>,
+}
+
 /// Like [`restore`], but from state in memory instead of a file. The new log gets the entries of
-/// `segments`, which are sorted newest first. Returns the new cluster's id.
+/// `segments`, which are sorted newest first, as far as the disk has room for them.
 pub(super) fn restore_state(
     source: &Source<'_>,
     replica: &mut Replica,
     [sales_cut, meta_cut]: [Cut; 2],
     segments: impl Iterator<Item = Segment>,
     options: &RestoreOptions,
-) -> Result<String, RestoreError> {
+) -> Result<NewCluster, RestoreError> {
     options.check()?;
     let cluster_id = new_cluster_id(source.cluster_id, source.meta, options);
+
+    let mut omitted_index = None;
     create(&cluster_id, options, |store| {
         raise_format(store)?;
         write_shards(store, replica, &sales_cut, options)?;
+        write_meta(store, source, &meta_cut, options)?;
 
-        store
+        // The old changes come last, because they get only the space that is left.
+        let has_room = |bytes| archived_log::has_room(store, bytes);
+        omitted_index = store
             .log(SALES_GROUP)
             .map_err(io::Error::other)
             .and_then(|log| {
-                archived_log::copy(&log, sales_cut.index, replica.last_change_set, segments)
+                let last_change_set = replica.last_change_set;
+                archived_log::copy(&log, sales_cut.index, last_change_set, segments, has_room)
             })
             .map_err(|error| write_error(&sales_cut, error))?;
-        write_meta(store, source, &meta_cut, options)
+        Ok(())
     })?;
-    Ok(cluster_id)
+
+    let no_room_until = omitted_index.map(|index| *cursors_of(index).end());
+    Ok(NewCluster { cluster_id, no_room_until })
 }
 
 /// A new id for a cluster that is restored from the cluster `source_id`, whose state is `meta`.
@@ -492,6 +507,12 @@ impl Restored {
     /// The header of the restored backup.
     pub fn header(&self) -> &Header {
         &self.contents.header
+    }
+
+    /// The position of the restored state, as a cursor of the old cluster's change feed.
+    pub fn cursor(&self) -> u64 {
+        let header = self.header();
+        *cursors_of(self.contents.last_cut(header.cuts[0]).index).end()
     }
 }
 

@@ -17,9 +17,9 @@ use qiang_engine::shard::ShardSet;
 use qiang_engine::{ChangeSetId, Replica, Shard, UnixMs};
 
 use super::format::{BackupError, Cut, Header, Reader, damaged};
-use super::restore::{RestoreError, RestoreOptions, Source, restore_state};
+use super::restore::{NewCluster, RestoreError, RestoreOptions, Source, restore_state};
 use super::segment::{
-    LogPosition, Segment, SegmentEntry, decided_at, last_event_at, last_use_at, unreadable,
+    LogPosition, Segment, SegmentEntry, decided_at, first_use_at, last_event_at, unreadable,
 };
 use super::{open, read_meta_state, undecodable};
 use crate::base::cluster::history::EarlierHistory;
@@ -49,6 +49,8 @@ pub struct BaseSummary {
     pub position: LogPosition,
     /// The change set that the next change set must follow.
     pub last_change_set: ChangeSetId,
+    /// Whether the cluster was waiting for its take-over.
+    pub awaits_take_over: bool,
 }
 
 impl BaseSummary {
@@ -64,6 +66,7 @@ impl BaseSummary {
                 config_version: meta.config_version(),
             },
             last_change_set: head.last_change_set,
+            awaits_take_over: meta.lineage.awaits_take_over(),
             header,
         })
     }
@@ -135,6 +138,8 @@ pub struct RestoredPoint {
     pub held_orders: usize,
     /// How many of the held orders are past their payment deadline.
     pub overdue_orders: usize,
+    /// If the disk had no room for all old changes: the cursor after which the change feed starts.
+    pub no_room_until: Option<u64>,
 }
 
 impl RollForward {
@@ -202,20 +207,41 @@ impl RollForward {
             self.at = at;
         }
 
-        // The base backup may be older than its generation's beginning. A generation that waits
-        // counts no client changes until its take-over.
-        let has_only_waited = self.meta.lineage.awaits_take_over()
-            && self.replica.last_change_set.client_changes() == changes_before;
-        if !has_only_waited && let Some(at) = last_use_at(&change_sets)? {
-            let generation = &mut self.meta.lineage.generation;
-            *generation = generation.as_ref().map(|generation| generation.begun(at));
-        }
+        let has_client_change = self.replica.last_change_set.client_changes() != changes_before;
+        self.infer_beginning(&change_sets, has_client_change)?;
 
         let known_version = self.meta.config_version();
         let configs =
             segment.configs.iter().filter(|config| config.version > known_version).cloned();
         Arc::make_mut(&mut self.meta.versions).extend(configs);
         self.meta.protocol = self.meta.protocol.max(segment.protocol);
+        Ok(())
+    }
+
+    /// Lets a generation begin that had not begun at its base backup. Segments do not record that
+    /// time. The estimate must never be too late: the restored cluster would then seem to have
+    /// newer sales than its source, and would stop the source.
+    fn infer_beginning(
+        &mut self,
+        change_sets: &[(u64, Bytes)],
+        has_client_change: bool,
+    ) -> Result<(), BackupError> {
+        let lineage = &mut self.meta.lineage;
+        let Some(generation) = lineage.generation.as_ref().filter(|known| !known.has_begun) else {
+            return Ok(());
+        };
+
+        // A generation that waits counts client changes only after its take-over, which may have
+        // been at any time since its creation.
+        let began_at = if lineage.awaits_take_over() {
+            has_client_change.then_some(generation.created_at)
+        } else {
+            first_use_at(change_sets)?
+        };
+
+        if let Some(at) = began_at {
+            lineage.generation = Some(generation.begun(at));
+        }
         Ok(())
     }
 
@@ -312,8 +338,11 @@ impl RollForward {
             }
         }
 
+        let NewCluster { cluster_id, no_room_until } =
+            self.create_cluster(history, segments, options)?;
         Ok(RestoredPoint {
-            cluster_id: self.create_cluster(history, segments, options)?,
+            cluster_id,
+            no_room_until,
             cursor: self.cursor,
             at: self.at,
             config_version: self.meta.config_version(),
@@ -324,13 +353,12 @@ impl RollForward {
         })
     }
 
-    /// Returns the new cluster's id.
     fn create_cluster(
         &mut self,
         history: &str,
         segments: impl Iterator<Item = Segment>,
         options: &RestoreOptions,
-    ) -> Result<String, RestoreError> {
+    ) -> Result<NewCluster, RestoreError> {
         if options.is_copy() {
             let source = Source { cluster_id: &self.source_id, meta: &self.meta, history: None };
             let cuts = [self.cut, self.meta_cut];

@@ -191,14 +191,15 @@ pub(super) fn decided_at(index: u64, bytes: &[u8]) -> Result<Option<UnixMs>, Bac
 pub(super) fn last_event_at(
     change_sets: &[(u64, impl AsRef<[u8]>)],
 ) -> Result<Option<UnixMs>, BackupError> {
-    last_matching_at(change_sets, |_| true)
+    first_matching_at(change_sets.iter().rev(), |_| true)
 }
 
-/// Like [`last_event_at`], but without expiries, which happen in a cluster that no client uses.
-pub(super) fn last_use_at(
+/// The time of the first event other than an expiry, which happens even if no client uses the
+/// cluster.
+pub(super) fn first_use_at(
     change_sets: &[(u64, impl AsRef<[u8]>)],
 ) -> Result<Option<UnixMs>, BackupError> {
-    last_matching_at(change_sets, |event| {
+    first_matching_at(change_sets.iter(), |event| {
         let ChangeEvent::Order(order) = event else {
             return true;
         };
@@ -209,11 +210,11 @@ pub(super) fn last_use_at(
     })
 }
 
-fn last_matching_at(
-    change_sets: &[(u64, impl AsRef<[u8]>)],
+fn first_matching_at<'a, B: AsRef<[u8]> + 'a>(
+    change_sets: impl Iterator<Item = &'a (u64, B)>,
     counts: fn(&ChangeEvent) -> bool,
 ) -> Result<Option<UnixMs>, BackupError> {
-    for (index, bytes) in change_sets.iter().rev() {
+    for (index, bytes) in change_sets {
         let events = events_in(bytes.as_ref()).map_err(|error| unreadable(*index, &error))?;
         // The event's own time would not do, because a recovered payment has an earlier one.
         if events.iter().any(counts) {

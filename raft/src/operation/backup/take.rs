@@ -128,6 +128,14 @@ impl Node {
             sleep(POLL_INTERVAL).await;
         }
 
+        // Right after a forced recovery, the backup would not show that the cluster waits.
+        while self.has_unrecorded_wait() {
+            if Instant::now() >= until {
+                return Err(TakeError::NoLeader(group_label(META_GROUP)));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+
         // An archiver must not follow a generation that has lost.
         if self.groups().shards.permit.is_refused() {
             return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
@@ -189,6 +197,11 @@ impl Node {
     pub async fn claim_space_for_sales(&self) -> io::Result<SpaceClaim> {
         let groups = self.groups().clone();
         blocking(move || claim_snapshot_space(&groups)).await?
+    }
+
+    fn has_unrecorded_wait(&self) -> bool {
+        let identity = self.store().identity();
+        self.groups().meta_state.borrow().lineage.predates_lost_orders(&identity)
     }
 
     fn check_holds_all(&self) -> Result<(), TakeError> {

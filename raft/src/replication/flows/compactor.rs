@@ -307,6 +307,25 @@ pub struct DiskNeed {
 }
 
 impl DiskNeed {
+    /// The need of a node whose next snapshot takes `next_bytes`. Blocks on the disk.
+    pub fn of(store: &Store, next_bytes: u64) -> Self {
+        // The first new snapshot replaces the older of the two that are kept.
+        let kept_snapshots = store.snapshots(SALES_GROUP).list();
+        let replaced_bytes = match kept_snapshots.as_deref() {
+            Ok([.., older, _]) => older.bytes,
+            _ => 0,
+        };
+
+        let log_bytes = store.log_needed_bytes(next_bytes);
+        DiskNeed {
+            log_bytes,
+            flush_bytes: store.flush_needed_bytes(next_bytes),
+            // Free space falls by whole files, and by several at once while flushes lag.
+            slack_bytes: (log_bytes / 2).min(2 * next_bytes),
+            snapshots_bytes: next_bytes + next_bytes.saturating_sub(replaced_bytes),
+        }
+    }
+
     pub fn total_bytes(&self) -> u64 {
         self.log_bytes + self.snapshots_bytes + self.slack_bytes
     }
@@ -314,23 +333,7 @@ impl DiskNeed {
 
 /// Estimates this node's need. Blocks on the disk.
 pub fn disk_need(groups: &Groups) -> DiskNeed {
-    let next_bytes = next_snapshot_bytes(groups);
-
-    // The first new snapshot replaces the older of the two that are kept.
-    let kept_snapshots = groups.store.snapshots(SALES_GROUP).list();
-    let replaced_bytes = match kept_snapshots.as_deref() {
-        Ok([.., older, _]) => older.bytes,
-        _ => 0,
-    };
-
-    let log_bytes = groups.store.log_needed_bytes(next_bytes);
-    DiskNeed {
-        log_bytes,
-        flush_bytes: groups.store.flush_needed_bytes(next_bytes),
-        // Free space falls by whole files, and by several at once while flushes lag.
-        slack_bytes: (log_bytes / 2).min(2 * next_bytes),
-        snapshots_bytes: next_bytes + next_bytes.saturating_sub(replaced_bytes),
-    }
+    DiskNeed::of(&groups.store, next_snapshot_bytes(groups))
 }
 
 /// Makes an idle leader write a no-op entry. Expired flows are deleted only when two snapshots

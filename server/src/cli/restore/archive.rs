@@ -146,6 +146,15 @@ pub(super) async fn run(
             cursor_text(restored.last_cursor)
         ));
     }
+    if let Some(cursor) = point.no_room_until {
+        print_stderr(format_args!(
+            "the disk has no room for all old changes beside the node's reserve. The restored \
+             orders are complete, but the change feed lacks the changes up to the cursor {}. If a \
+             sink needs them, free some space, such as that of earlier attempts in lost+found, and \
+             restore again",
+            cursor_text(cursor)
+        ));
+    }
     if point.is_config_uncertain {
         print_stderr(format_args!(
             "the archive lacks the configuration versions after {}, so a later one may have been in \

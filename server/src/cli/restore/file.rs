@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use qiang_consumers::archive::cursor_text;
 use qiang_consumers::program::Failure;
 use qiang_consumers::sink::{self, DatabaseLogin, DatabaseUrl};
 use qiang_raft::backup::{RestoreError, RestoreOptions, Restored, restore};
@@ -23,11 +24,12 @@ pub(super) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Re
         return out.json(&restored_json(&restored, &options).to_string());
     }
     out.text(&format!(
-        "{} is node {} of the new cluster {}, as it was in the {}\nStart it{}",
+        "{} is node {} of the new cluster {}, as it was in the {} (cursor {})\nStart it{}",
         options.data_dir.display(),
         options.node_id,
         restored.cluster_id,
         describe_backup(restored.header()),
+        cursor_text(restored.cursor()),
         node.how_to_start(options.node_id),
     ))
 }
@@ -63,6 +65,7 @@ fn restored_json(restored: &Restored, options: &RestoreOptions) -> Value {
         "node_id": options.node_id,
         "data_dir": options.data_dir.to_string_lossy(),
         "revision": restored.contents.meta.cluster.revision + 1,
+        "cursor": cursor_text(restored.cursor()),
         "backup": header_json(restored.header()),
     })
 }

@@ -75,7 +75,8 @@ impl NewNodeArgs {
             )));
         }
 
-        let defaults = NodeConfig::default();
+        // The disk reserve that the restore leaves free depends on the node's storage settings.
+        let storage = qiang_storage::Options { wal_warm_bytes: 0, ..config.storage_options() };
         Ok(RestoreOptions {
             data_dir: self.data_dir.clone(),
             node_id: config.node.id,
@@ -85,7 +86,7 @@ impl NewNodeArgs {
                 name: config.node_name(),
                 dc: self.dc.clone().unwrap_or(config.node.dc),
             },
-            storage: qiang_storage::Options { wal_warm_bytes: 0, ..defaults.storage_options() },
+            storage,
             purpose: if self.is_copy() {
                 RestorePurpose::Copy
             } else {
