@@ -39,7 +39,8 @@ struct DatabaseArgs {
     #[arg(long)]
     print_schema: bool,
     /// Repair tables that followed another history or that lack purged flows, then continue. Flows
-    /// that the cluster does not have are saved to this file, and the tables to a backup next to it
+    /// that the cluster does not have are saved to this file, and the tables to a backup next to
+    /// it. After a restore or a forced recovery, it waits for `qiang raft take-over`
     #[arg(long, value_name = "FILE")]
     reconcile: Option<PathBuf>,
     /// Reconcile even if the cluster has none of the tables' promotions, or if the tables cannot be

@@ -6,7 +6,9 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::generation_view::{GenerationView, OtherGenerationView, ReplacementView};
+use super::generation_view::{
+    EarlierHistoryView, GenerationView, OtherGenerationView, ReplacementView,
+};
 use super::time::Time;
 
 /// As in the alert `QiangCertificateExpires`.
@@ -56,6 +58,9 @@ pub struct ClusterView {
     pub other_generations: Vec<OtherGenerationView>,
     /// Set if the responding node's generation is a replacement.
     pub replacement: Option<ReplacementView>,
+    /// The change feeds that the cluster continues after restores, oldest first.
+    #[serde(default)]
+    pub earlier_histories: Vec<EarlierHistoryView>,
     /// Whether new grabs are refused because too few nodes have disk space.
     #[serde(default)]
     pub disk_full: bool,

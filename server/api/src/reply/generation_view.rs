@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::cursor::Cursor;
 use super::time::Time;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -17,6 +18,14 @@ pub struct GenerationView {
     pub began_at: Option<Time>,
     /// The orders that it stores. An order with items on several shards counts on each.
     pub orders: u64,
+}
+
+/// A change feed that a restored cluster continues.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EarlierHistoryView {
+    pub history: String,
+    /// The last cursor that names the same change in both histories.
+    pub shared_until: Cursor,
 }
 
 /// How a replacement stands against the generations that it replaces.

@@ -3,16 +3,41 @@
 use std::collections::BTreeSet;
 
 use qiang_api::reply::cluster_view::{ClusterView, GroupView};
+use qiang_api::reply::generation_view::EarlierHistoryView;
 
 use super::Client;
 use crate::program::Failure;
 use crate::program::terminal::printable;
+
+/// A cluster's change feed, and its relation to the feeds of earlier clusters.
+pub(crate) struct FeedStatus {
+    pub(crate) history: String,
+    /// Whether the operator may still discard the cluster, and restore another.
+    pub(crate) awaits_take_over: bool,
+    pub(crate) earlier_histories: Vec<EarlierHistoryView>,
+}
 
 impl Client {
     /// With `local`, the node contacts no other node.
     pub async fn cluster(&self, local: bool) -> Result<ClusterView, Failure> {
         let query = if local { "?local=true" } else { "" };
         self.get(&format!("/v1/cluster{query}")).await?.read()
+    }
+
+    /// Which change feed the cluster has, and whether it waits for its take-over.
+    pub(crate) async fn feed_status(&self) -> Result<FeedStatus, Failure> {
+        // Any node returns its status, even an empty one. So first fail over to one with a feed.
+        let history = self.history().await?;
+        let view = self.cluster(true).await?;
+
+        let is_current = view.generation.as_ref().is_some_and(|known| known.history == history);
+        if !is_current {
+            let server = self.server();
+            return Err(Failure::Server(format!("{server} does not know its generation yet")));
+        }
+
+        let awaits_take_over = view.awaits_take_over();
+        Ok(FeedStatus { history, awaits_take_over, earlier_histories: view.earlier_histories })
     }
 
     /// The committed log index of each shard. It is `u64::MAX` if the shard has no known leader

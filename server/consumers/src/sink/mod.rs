@@ -5,7 +5,8 @@
 //! URL, and `kafka` sends them to a topic. `progress` and `metrics` report the position and lag.
 //! The webhook and Kafka sinks keep their checkpoint in a `state` file, and count their `backlog`.
 //! They can also deliver change events instead of flows: `feed` defines that choice, and
-//! `change_source` reads them. They `resume` after a restore.
+//! `change_source` reads them. They `resume` after a restore, once the cluster has had its
+//! `take_over`.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
@@ -21,6 +22,7 @@ mod resume;
 mod source;
 mod sql;
 mod state;
+mod take_over;
 mod webhook;
 
 use std::collections::BTreeMap;

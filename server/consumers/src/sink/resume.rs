@@ -7,21 +7,16 @@
 //!   return, and its history would continue.
 //! - A gap is skipped only if the operator names it.
 
-use std::time::Duration;
-
 use qiang_api::reply::cursor::Cursor;
 use serde::Deserialize;
-use tokio::time::sleep;
 
 use super::feed::Feed;
 use super::state::{PastHistory, SinkState, StateFile};
+use super::take_over::TakeOverWait;
 use crate::client::url::url_encode;
 use crate::client::{Client, until_responds};
 use crate::program::Failure;
 use crate::program::terminal::{print_stderr, print_warning};
-
-/// How often the sink asks whether a restored cluster has taken over.
-const TAKE_OVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) const OTHER_HISTORY: &str = "other_history";
 const FLOWS_FORGOTTEN: &str = "flows_forgotten";
@@ -126,7 +121,7 @@ impl ResumeOptions {
 
 /// Moves the checkpoint to the cluster's history, if that is another one.
 async fn follow_restore(client: &Client, state: &mut SinkState) -> Result<(), Failure> {
-    let mut is_waiting = false;
+    let mut wait = TakeOverWait::default();
     loop {
         let Some(Refusal::OtherHistory { history, awaits_take_over, shared_until, restored_until }) =
             refusal_of(client, state, 0, 0).await?
@@ -147,11 +142,7 @@ async fn follow_restore(client: &Client, state: &mut SinkState) -> Result<(), Fa
             )));
         }
 
-        if !is_waiting {
-            print_warning("the cluster was restored, so the sink waits for `qiang raft take-over`");
-            is_waiting = true;
-        }
-        sleep(TAKE_OVER_POLL_INTERVAL).await;
+        wait.pause().await;
     }
 }
 

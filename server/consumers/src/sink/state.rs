@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::feed::Feed;
+use super::take_over::TakeOverWait;
 use super::{FlowOptions, begin};
-use crate::client::Client;
 use crate::client::flow_reader::FlowFilter;
+use crate::client::{Client, until_responds};
 use crate::program::{AtomicFile, Failure};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// The histories that the sink has followed before restores, oldest first.
+    /// The histories from before restores, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) past: Vec<PastHistory>,
     /// The feed that the cursors belong to. A file without this field is for flows.
@@ -88,7 +89,8 @@ pub(super) struct StateFile {
 }
 
 impl StateFile {
-    /// Locks and reads the file. If it does not exist, creates it at the `--from` position.
+    /// Locks and reads the file. If it does not exist, creates it at the `--from` position, but not
+    /// while the cluster waits for its take-over.
     pub(super) async fn open(
         path: &Path,
         client: &Client,
@@ -101,16 +103,7 @@ impl StateFile {
         let mut state = if let Some(state) = read(path)? {
             state
         } else {
-            let (history, cursors) = begin(client, flows.from).await?;
-            let state = SinkState {
-                history,
-                past: Vec::new(),
-                feed,
-                cursors,
-                offsets: BTreeMap::new(),
-                promotion: promotion.clone(),
-                sink: format!("{:016x}", rand::random::<u64>()),
-            };
+            let state = SinkState::first(client, feed, flows).await?;
             file.write(&state)?;
             state
         };
@@ -162,6 +155,40 @@ impl StateFile {
 }
 
 impl SinkState {
+    /// The checkpoint of a sink that has no file. It may have lost the file together with the
+    /// cluster, so the changes from before a restore keep their message ids.
+    async fn first(client: &Client, feed: Feed, flows: &FlowOptions) -> Result<Self, Failure> {
+        // Fix the position before the wait. Otherwise `--from now` would skip the first sales.
+        let (mut history, mut cursors) = begin(client, flows.from).await?;
+
+        let mut wait = TakeOverWait::default();
+        let earlier_histories = loop {
+            let status = until_responds(|| client.feed_status()).await?;
+            if status.history != history {
+                // The operator has discarded that cluster, and has restored another.
+                (history, cursors) = until_responds(|| begin(client, flows.from)).await?;
+            } else if status.awaits_take_over {
+                wait.pause().await;
+            } else {
+                break status.earlier_histories;
+            }
+        };
+
+        let past = earlier_histories
+            .into_iter()
+            .map(|earlier| PastHistory { history: earlier.history, until: earlier.shared_until.0 })
+            .collect();
+        Ok(SinkState {
+            history,
+            past,
+            feed,
+            cursors,
+            offsets: BTreeMap::new(),
+            promotion: flows.promotion().map(|(id, _)| id),
+            sink: format!("{:016x}", rand::random::<u64>()),
+        })
+    }
+
     /// The history in the message id of the change with this cursor.
     pub(super) fn history_of(&self, cursor: u64) -> &str {
         let past = self.past.iter().find(|past| cursor <= past.until);

@@ -29,17 +29,24 @@ use crate::client::flow_reader::HttpFlowReader;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 use crate::sink::flow::SinkFlow;
+use crate::sink::take_over::history_after_take_over;
 
 use qiang_api::reply::cursor::Cursor;
 
 impl SqlSession<'_> {
     /// Repairs the tables. Flows that the cluster does not have are saved to `lost`.
+    ///
+    /// It first waits for the cluster's take-over. Until then, the operator needs the untouched
+    /// tables to find the lost changes, or to restore again.
     pub(super) fn reconcile(
         &mut self,
         stored: &TablePosition,
         lost: &Path,
     ) -> Result<TablePosition, SessionEnd> {
-        let (history, _) = self.end_of_feed()?;
+        // Report a wrong address at once, because the wait outlasts an unreachable cluster.
+        self.end_of_feed()?;
+        let history = self.request(history_after_take_over(&self.writer.client))?;
+
         let is_same_history = history == stored.history;
         let mut common = TablePosition {
             history,

@@ -162,7 +162,8 @@ impl SqlWriter {
                     let repair = "--reconcile FILE repairs the tables and continues";
                     if failure.has_code("other_history") {
                         print_warning(format_args!(
-                            "{REBUILD_ADVICE}. After a restore, a rebuild or a recovery, {repair}"
+                            "{REBUILD_ADVICE}. After a restore, a rebuild or a recovery, and its \
+                             take-over, {repair}"
                         ));
                     } else if failure.has_code("flows_forgotten") {
                         print_warning(repair);

@@ -1,11 +1,14 @@
 //! The generations of a cluster, as `GET /v1/cluster` shows them.
 
 use qiang_api::reply::cluster_view::{NotSellingView, SecondLifeView};
+use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::generation_view::{
-    GenerationView, OtherGenerationView, ReplacementView, StandingView,
+    EarlierHistoryView, GenerationView, OtherGenerationView, ReplacementView, StandingView,
 };
 use qiang_api::reply::time::Time;
-use qiang_raft::{AWAITS_TAKE_OVER, LineageStatus, OtherGeneration, Replacement, Side, Standing};
+use qiang_raft::{
+    AWAITS_TAKE_OVER, Cluster, LineageStatus, OtherGeneration, Replacement, Side, Standing,
+};
 use qiang_storage::node_number;
 
 pub(super) fn generation_view(side: &Side) -> GenerationView {
@@ -42,6 +45,16 @@ pub(super) fn replacement_view(replacement: Replacement) -> ReplacementView {
         awaits_take_over: replacement.awaits_take_over,
         old_side_can_win: replacement.old_side_can_win,
     }
+}
+
+pub(super) fn earlier_history_views(cluster: &Cluster) -> Vec<EarlierHistoryView> {
+    let histories = cluster.earlier_histories.0.iter().flatten();
+    histories
+        .map(|earlier| EarlierHistoryView {
+            history: earlier.id.clone(),
+            shared_until: Cursor(earlier.shared_until),
+        })
+        .collect()
 }
 
 /// The cause for not selling, if this replacement waits for its operator.

@@ -23,7 +23,8 @@ use qiang_raft::{
 use qiang_storage::node_number;
 
 use super::generation_view::{
-    generation_view, other_view, replacement_view, second_life, take_over_view,
+    earlier_history_views, generation_view, other_view, replacement_view, second_life,
+    take_over_view,
 };
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
@@ -183,6 +184,7 @@ impl ClusterReport {
             generation: generations.map(|lineage| generation_view(&lineage.own)),
             other_generations: others.map(other_view).collect(),
             replacement: self.replacement.map(replacement_view),
+            earlier_histories: earlier_history_views(&self.cluster),
         }
     }
 
