@@ -5,6 +5,8 @@
 //! - An idle mark is stored only if a node has confirmed that the leaders' logs end where the
 //!   series ends. The archiver's own clock never advances it.
 //! - A series' later base backups are stored only once the segments have reached their position.
+//! - Nothing is pruned while the newest base backup is of a cluster that waits for its take-over.
+//!   The operator may discard that cluster, and restore an earlier series again.
 //!
 //! An idle cluster produces no segments. Instead, the archiver writes an empty file, an *idle
 //! mark*, once in ten intervals (`--interval`). Its name holds the time up to which the archive is
@@ -58,6 +60,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// While nothing changes, the archiver writes an idle mark once in this many intervals. Marks stay
 /// until they are pruned, because a copy tool fails if a file that it has listed disappears.
 const INTERVALS_PER_IDLE_MARK: u32 = 10;
+
+/// How often the archiver asks whether a waiting cluster has taken over.
+const TAKE_OVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options of the archiver. `qiang archive --help` describes each.
 #[derive(Debug)]
@@ -152,11 +157,11 @@ impl<'a> Archiver<'a> {
             };
 
             match resumed {
-                Ok(tail) => {
+                Ok((tail, base)) => {
                     if self.options.base_now {
                         self.base_wanted.notify_one();
                     }
-                    self.extend(tail).await?;
+                    self.extend(tail, &base).await?;
                 }
                 Err(Failure::Check(damage) | Failure::Server(damage)) => {
                     self.metrics.on_loss();
@@ -168,58 +173,57 @@ impl<'a> Archiver<'a> {
 
         // Whenever a series cannot be continued, start the next one.
         loop {
-            let tail = self.start_series().await?;
-            self.extend(tail).await?;
+            let (tail, base) = self.start_series().await?;
+            self.extend(tail, &base).await?;
         }
     }
 
     /// Verifies the files that a restore of the end of `series` reads. New segments would be
-    /// useless behind a gap or a damaged file.
-    async fn resume(&self, series: ArchiveSeries) -> Result<Tail, Failure> {
+    /// useless behind a gap or a damaged file. Returns its end and its newest base backup.
+    async fn resume(&self, series: ArchiveSeries) -> Result<(Tail, BaseSummary), Failure> {
         let dir = self.dir.clone();
         blocking(move || {
-            verify_end(&series)?;
+            let base = verify_end(&series)?;
             let tail = Tail::of(&series)?;
             dir.resume(&series)?;
-            Ok(tail)
+            Ok((tail, base))
         })
         .await
     }
 
-    async fn start_series(&self) -> Result<Tail, Failure> {
+    async fn start_series(&self) -> Result<(Tail, BaseSummary), Failure> {
         let number = self.last_series.load(Ordering::Relaxed) + 1;
         let base = self.take_base().await?;
+        let summary = base.summary.clone();
         let tail = Tail {
             series: SeriesDir::new(self.dir.path(), number, &base.history),
-            position: base.summary.position,
-            last_change_set: base.summary.last_change_set,
-            complete_until: base.summary.header.at,
-            base_at: base.summary.header.at,
+            position: summary.position,
+            last_change_set: summary.last_change_set,
+            complete_until: summary.header.at,
         };
 
         self.store_base(&tail.series, base).await?;
         self.last_series.fetch_max(number, Ordering::Relaxed);
         if number > 1 {
-            self.metrics.on_gap(tail.base_at);
+            self.metrics.on_gap(summary.header.at);
         }
-        Ok(tail)
+        Ok((tail, summary))
     }
 
-    /// Adds to a series until it cannot be continued.
-    async fn extend(&self, tail: Tail) -> Result<(), Failure> {
+    /// Adds to a series until it cannot be continued. `base` is its newest base backup.
+    async fn extend(&self, tail: Tail, base: &BaseSummary) -> Result<(), Failure> {
         let series = tail.series.clone();
         let index = tail.position.index;
         let path = series.path.display();
         print_stderr(format_args!("archiving to {path}, after log entry {index}"));
 
         self.metrics.on_complete_until(tail.complete_until);
-        self.metrics.on_base(tail.base_at);
+        self.metrics.on_base(base.header.at);
 
-        let base_age = Duration::from_millis(now().0.saturating_sub(tail.base_at.0));
         let (archived, position) = watch::channel(tail.position);
         let end = tokio::select! {
             end = self.copy_log(tail, &archived) => end?,
-            end = self.renew_bases(&series, base_age, position) => end?,
+            end = self.renew_bases(&series, base, position) => end?,
         };
 
         report_end(series.number, &end);
@@ -358,13 +362,25 @@ impl<'a> Archiver<'a> {
     async fn renew_bases(
         &self,
         series: &SeriesDir,
-        base_age: Duration,
+        newest: &BaseSummary,
         mut archived: watch::Receiver<LogPosition>,
     ) -> Result<SeriesEnd, Failure> {
+        let base_age = Duration::from_millis(now().0.saturating_sub(newest.header.at.0));
         let mut due_in = self.options.base_interval.saturating_sub(base_age);
+        let mut shows_wait = newest.awaits_take_over;
+        // After a failure, the delay must pass although the cluster has taken over.
+        let mut has_failed = false;
+
         loop {
-            self.prune().await;
-            let _ = timeout(due_in, self.base_wanted.notified()).await;
+            if !shows_wait {
+                self.prune().await;
+            }
+
+            // Segments do not record a take-over, so it needs a base backup.
+            tokio::select! {
+                _ = timeout(due_in, self.base_wanted.notified()) => {}
+                () = self.wait_for_take_over(), if shows_wait && !has_failed => {}
+            }
 
             let archived_before = *archived.borrow();
             let base = self.take_base().await?;
@@ -385,9 +401,27 @@ impl<'a> Archiver<'a> {
                 .expect("the sender outlives this function");
 
             due_in = self.options.base_interval;
-            if let Err(failure) = self.store_base(series, base).await {
-                self.retries.tolerate(failure, Duration::ZERO).await?;
-                due_in = due_in.min(BASE_RETRY_AFTER_MAX);
+            let awaits_take_over = base.summary.awaits_take_over;
+            let stored = self.store_base(series, base).await;
+            has_failed = stored.is_err();
+            match stored {
+                Ok(()) => shows_wait = awaits_take_over,
+                Err(failure) => {
+                    self.retries.tolerate(failure, Duration::ZERO).await?;
+                    due_in = due_in.min(BASE_RETRY_AFTER_MAX);
+                }
+            }
+        }
+    }
+
+    async fn wait_for_take_over(&self) {
+        print_stderr("the cluster has not taken over, so nothing is pruned until it has");
+        loop {
+            sleep(TAKE_OVER_POLL_INTERVAL).await;
+
+            // The request for the next segment reports an unreachable cluster.
+            if self.client.feed_status().await.is_ok_and(|status| !status.awaits_take_over) {
+                return;
             }
         }
     }

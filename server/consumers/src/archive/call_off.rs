@@ -14,10 +14,10 @@ use qiang_engine::order::ReturnReason;
 use qiang_engine::record::CallOff;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{ChangeSet, FlowRecord, PromotionId};
-use qiang_raft::backup::LogPosition;
+use qiang_raft::backup::{LogPosition, RestoreTarget};
 
 use super::catalog::{ArchiveSeries, check_no_gap, open_archive};
-use super::restore::{newest_winner, numbered};
+use super::restore::{check_no_attempt, newest_winner, numbered};
 use super::{cursor_after, cursor_text, time_text};
 use crate::client::Client;
 use crate::client::backup::fetch_segment;
@@ -107,6 +107,9 @@ pub fn find_call_off(
     let mut series = numbered(&all, number)?.last().expect("an archive has a series");
     if number.is_none() && !series.dir.lost_to().is_empty() {
         series = newest_winner(&all)?;
+    }
+    if number.is_none() {
+        check_no_attempt(&all, series, RestoreTarget::End)?;
     }
 
     let id = promotion_id;

@@ -6,7 +6,8 @@
 //! only index.
 //!
 //! `lineage` tells whether a series continues an earlier one, and `call_off` finds a call-off.
-//! `verdicts` marks the series of a generation that has lost to another.
+//! `verdicts` marks the series of a generation that has lost to another, and `attempts` recognises
+//! that of a cluster that has never taken over.
 //!
 //! Invariants:
 //! - A file gets its name only when it is complete and synced, and never changes afterwards.
@@ -14,6 +15,7 @@
 //!   one. If the log cannot be continued, a new series starts.
 
 mod archiver;
+mod attempts;
 mod call_off;
 mod catalog;
 mod directory;

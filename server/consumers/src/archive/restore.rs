@@ -3,8 +3,8 @@
 //! Invariant: the restored state is exactly the state at the target. The restore fails and creates
 //! nothing if there is a gap or a damaged file, or if the archive does not cover the target. A
 //! series that lacks the sales of the previous series is restored only if `--series` names it. So
-//! is the end of a generation that has lost to another, and the end of a series that is older than
-//! the end of another.
+//! is a series that shows no take-over after its wait, the end of a generation that has lost to
+//! another, and the end of a series that is older than the end of another.
 //!
 //! If the target is a time and the archive has later changes, the first of them must also be in an
 //! intact segment. That change proves that no earlier change is missing.
@@ -17,6 +17,7 @@ use qiang_raft::backup::{
     RestoreError, RestoreOptions, RestoreTarget, RestoredPoint, RollForward, Segment,
 };
 
+use super::attempts::is_attempt;
 use super::catalog::{ArchiveSeries, BaseFile, check_no_gap, open_archive, unusable};
 use super::lineage::abandoned_before;
 use super::{cursor_after, cursor_text, now, time_text};
@@ -52,6 +53,7 @@ pub fn restore(
     let (mut series, mut base) = choose(numbered(&all, number)?, target)?;
     if number.is_none() {
         (series, base) = skip_losers(&all, (series, base), target)?;
+        check_no_attempt(&all, series, target)?;
     }
     if number.is_none() && target == RestoreTarget::End {
         check_ends_last(&all, series)?;
@@ -198,6 +200,39 @@ fn skip_losers<'a>(
          lacks. Back up that generation, or choose --series {number} to restore without them{}",
         describe(all.iter())
     )))
+}
+
+/// Fails if `chosen` is an [attempt](super::attempts), and names the series from before it.
+pub(super) fn check_no_attempt(
+    all: &[ArchiveSeries],
+    chosen: &ArchiveSeries,
+    target: RestoreTarget,
+) -> Result<(), Failure> {
+    if !is_attempt(all, chosen) {
+        return Ok(());
+    }
+
+    let advice = match series_without_attempts(all, target) {
+        Some(earlier) => format!("choose --series {earlier}"),
+        None => "restore the archive, the backup or the tables that it came from".to_owned(),
+    };
+    let number = chosen.dir.number;
+    Err(Failure::Usage(format!(
+        "series {number} is of a restored or recovered cluster, and shows no take-over. To start \
+         again without that cluster's changes, {advice}. To keep them, choose --series {number}{}",
+        describe(all.iter())
+    )))
+}
+
+/// The number of the series that a restore would use if there had been no attempt.
+fn series_without_attempts(all: &[ArchiveSeries], target: RestoreTarget) -> Option<u64> {
+    let others: Vec<ArchiveSeries> =
+        all.iter().filter(|series| !is_attempt(all, series)).cloned().collect();
+    let chosen = choose(&others, target).or_else(|_| choose(&others, RestoreTarget::End)).ok()?;
+
+    // The winner may be an attempt, which has sold nothing.
+    let (series, _) = skip_losers(&others, chosen, target).unwrap_or(chosen);
+    Some(series.dir.number)
 }
 
 /// Fails if another series ends later than `chosen`, and has lost no verdict. An archiver that

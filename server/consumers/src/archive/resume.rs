@@ -17,8 +17,6 @@ pub(super) struct Tail {
     pub(super) last_change_set: ChangeSetId,
     /// The time up to which the series is known to be complete.
     pub(super) complete_until: UnixMs,
-    /// The time of the newest base backup.
-    pub(super) base_at: UnixMs,
 }
 
 impl Tail {
@@ -55,7 +53,6 @@ impl Tail {
                 None => oldest.verify()?.last_change_set,
             },
             complete_until,
-            base_at: newest.at,
         })
     }
 }

@@ -70,19 +70,20 @@ pub fn verify(
 }
 
 /// Checks the files that a restore of the whole series reads: its newest base backup, and the
-/// segments after it. Returns the first problem.
-pub(super) fn verify_end(series: &ArchiveSeries) -> Result<(), Failure> {
+/// segments after it. Returns that backup's summary, or the first problem.
+pub(super) fn verify_end(series: &ArchiveSeries) -> Result<BaseSummary, Failure> {
     let base = series.bases.last().ok_or_else(|| series.no_base())?;
+    let summary = base.verify()?;
     let mut check = SeriesCheck {
         series,
         problems: Vec::new(),
-        unlinked: vec![(base, base.verify()?)],
+        unlinked: vec![(base, summary.clone())],
         last_change_set: None,
         complete_until: None,
     };
 
     check.check_log(base, &mut || {});
-    check.problems.into_iter().next().map_or(Ok(()), Err)
+    check.problems.into_iter().next().map_or(Ok(summary), Err)
 }
 
 fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesReport {

@@ -78,6 +78,7 @@ fn a_new_history_starts_a_new_series_and_both_stay_restorable() {
     archive.kill();
 
     let successor = archive.restored("successor", &["--until", &start]);
+    successor.cli(&["raft", "take-over", "--yes"]).ok();
     archive.start(&successor.http_address(), &[]);
     archive.wait_for(&successor);
     sell(&successor, "new");

@@ -1,6 +1,7 @@
 //! The continuous archive and point-in-time restore.
 
 mod archiver;
+mod attempts;
 mod damage;
 mod generations;
 mod idle;
@@ -115,6 +116,15 @@ impl Archive {
         cursor
     }
 
+    /// Waits until the archivers have printed `text` this many times.
+    #[track_caller]
+    fn wait_for_log(&self, text: &str, count: usize) {
+        wait_until(WITHIN, text, || {
+            let log = self.log();
+            (log.matches(text).count() >= count).then_some(()).ok_or(log)
+        });
+    }
+
     /// The base backups and segments of all series, sorted by path.
     fn files(&self) -> Vec<PathBuf> {
         let mut files = self.all_files();
@@ -174,6 +184,19 @@ impl Archive {
     pub(crate) fn restored(&self, name: &str, flags: &[&str]) -> Node {
         self.restore(name, flags).ok();
         self.node_on(name)
+    }
+
+    /// Kills and empties `node`, and starts a restored node at its addresses, as the manual does.
+    #[track_caller]
+    pub(crate) fn restore_in_place(&self, node: &mut Node, flags: &[&str]) -> Value {
+        node.kill();
+        fs::remove_dir_all(node.data_dir()).expect("the node's files are deleted");
+
+        let data_dir = node.data_dir().to_str().expect("UTF-8");
+        let restore = self.restore(data_dir, &[flags, &["--peer", &node.peer_address()]].concat());
+        restore.ok();
+        node.restart();
+        restore.json()
     }
 
     pub(crate) fn node_on(&self, name: &str) -> Node {

@@ -2,7 +2,7 @@
 
 use super::{Archive, WITHIN, has_order, number, sell, text};
 use crate::sale::erasure::{LEAVER, assert_shows_no_leaver, erase, sell_to_leaver};
-use qiang_tests::{Node, id_on_shard, parse_rfc3339_ms, rfc3339, run, wait_until};
+use qiang_tests::{Node, SmallDisk, id_on_shard, parse_rfc3339_ms, rfc3339, run, skip, wait_until};
 use serde_json::{Value, json};
 
 fn concurrency(node: &Node) -> Value {
@@ -156,7 +156,7 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
     let archive = Archive::of(&node, &[]);
     let promotions = [id_on_shard("P", 11), id_on_shard("Q", 3)];
     for id in &promotions {
-        node.promotion(id).quantity(100).create();
+        node.promotion(id).quantity(100).price(900, 500).create();
     }
     let cart = |number: u64| {
         let grab = node.grab(&format!("o-{number}"), "alice");
@@ -187,6 +187,9 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
     let kept = restored.changes("&type=order.granted");
     assert_eq!(kept.len(), last + 1);
     assert!(kept.iter().all(|change| entry(change) != entry(&granted[last])));
+    for (kept, original) in kept.iter().zip(&granted) {
+        assert_eq!(kept["items"], original["items"]);
+    }
 }
 
 #[test]
@@ -277,7 +280,7 @@ fn the_archive_of_a_restored_cluster_beats_the_original_only_with_sales_after_it
 
     let meet_original = |name: &str| {
         archive.wait_for(&waiting);
-        archive.restore(name, &[]).ok();
+        archive.restore(name, &["--series", "1"]).ok();
         let mut node = Node::builder().data_dir(&archive.home.path().join(name)).prepare();
         node.set_flags(&["--peers", &original.peer_address()]);
         node.launch(false);
@@ -297,6 +300,67 @@ fn the_archive_of_a_restored_cluster_beats_the_original_only_with_sales_after_it
     sell(&waiting, "sold");
     let _late = meet_original("late");
     loses(&original);
+}
+
+#[test]
+fn a_waiting_restore_does_not_stop_an_idle_production_that_was_once_restored() {
+    let original = Node::start();
+    original.promotion("A").quantity(10).create();
+    let first_archive = Archive::of(&original, &[]);
+    drop(original);
+
+    let production = first_archive.restored("production", &[]);
+    let mut archive = Archive::of(&production, &[]);
+    production.cli(&["raft", "take-over", "--yes"]).ok();
+    wait_past(&rfc3339(0));
+    sell(&production, "sold");
+    archive.wait_for(&production);
+    archive.wait_for_bases(|bases| bases.len() == 2);
+    archive.kill();
+
+    // Without the base backup of the take-over, the restore must infer that time.
+    archive.restore("exact", &[]).ok();
+    let newest = archive.files_ending_in("backup").pop().expect("a base backup");
+    std::fs::remove_file(newest).expect("the file is deleted");
+    archive.restore("inferred", &[]).ok();
+
+    for name in ["exact", "inferred"] {
+        let mut drill = Node::builder().data_dir(&archive.home.path().join(name)).prepare();
+        drill.set_flags(&["--peers", &production.peer_address()]);
+        drill.launch(false);
+        wait_until(WITHIN, "the restored cluster has lost", || {
+            let reason = drill.try_get("/readyz").map_err(|error| error.to_string())?.text;
+            reason.contains("has lost").then_some(()).ok_or(reason)
+        });
+    }
+    production.grab("later", "bob").of("A", 1).granted_within(WITHIN);
+}
+
+#[test]
+fn a_restore_without_room_for_the_old_changes_keeps_the_orders_and_says_so() {
+    let disk = match SmallDisk::mount(100) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&format!("a restore to a small volume: {why}")),
+    };
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    node.promotion("A").quantity(10).create();
+    sell(&node, "old");
+    archive.wait_for(&node);
+    archive.kill();
+    node.kill();
+
+    let data_dir = disk.path().join("data");
+    let data_dir = data_dir.to_str().expect("UTF-8");
+    let restore = archive.restore(data_dir, &[]);
+    restore.ok();
+    let warning = format!("lacks the changes up to the cursor {}", text(&restore.json()["cursor"]));
+    assert!(restore.stderr.contains(&warning), "{restore}");
+
+    let restored = archive.node_on(data_dir);
+    assert!(has_order(&restored, "old") && restored.changes("").is_empty());
+    restored.cli(&["raft", "take-over", "--yes"]).ok();
+    restored.grab("new", "bob").of("A", 1).granted();
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl Sink {
         Self::of(database.sink(&node.http_address(), &["--create-tables"]))
     }
 
-    pub(super) fn of(mut command: Command) -> Self {
+    pub(crate) fn of(mut command: Command) -> Self {
         command.stdout(Stdio::null());
         Sink(command.spawn().expect("a sink"))
     }
@@ -37,7 +37,7 @@ impl Drop for Sink {
 
 /// Waits until the sink has stored the last cursor of every shard.
 #[track_caller]
-pub(super) fn wait_for_all(database: &Database, node: &Node) {
+pub(crate) fn wait_for_all(database: &Database, node: &Node) {
     let ends: BTreeMap<u64, u64> =
         (0..SHARDS).filter_map(|shard| Some((shard, node.flows(shard).last()?.cursor))).collect();
     wait_until(WITHIN, "the tables have all flows", || {

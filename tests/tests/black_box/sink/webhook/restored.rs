@@ -128,6 +128,72 @@ fn a_sink_that_was_behind_delivers_the_rest_with_the_old_ids_after_the_take_over
 }
 
 #[test]
+fn a_sink_without_its_state_file_waits_for_the_take_over_and_keeps_the_old_ids() {
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    let shop = Shop::of(&node);
+    sell(&node, "first");
+    let too_early = archive.wait_for(&node);
+    sell(&node, "second");
+    shop.deliver_all(&node);
+    archive.wait_for(&node);
+    archive.kill();
+    fs::remove_file(&shop.state).expect("the state file");
+
+    let newcomer = Shop {
+        service: Service::start(0),
+        state: node.scratch("newcomer.json"),
+        log: node.scratch("newcomer.log"),
+    };
+
+    // Both sinks start during an attempt that is then discarded.
+    archive.restore_in_place(&mut node, &["--until", &too_early]);
+    let _running = [shop.start(&node, &[]), newcomer.start(&node, &["--from=now"])];
+    for sink in [&shop, &newcomer] {
+        wait_for_text(&sink.log, "waits for `qiang raft take-over`", 1);
+    }
+    archive.restore_in_place(&mut node, &[]);
+    assert!(!shop.state.exists() && !newcomer.state.exists());
+    assert_eq!(shop.service.bodies().len(), 2);
+
+    take_over(&node);
+    sell(&node, "new");
+    assert_eq!(shop.orders(5), ["first", "second", "first", "second", "new"]);
+
+    let requests = shop.service.wait_for(5);
+    let ids: Vec<&String> = requests.iter().map(|request| &request.headers["webhook-id"]).collect();
+    assert_eq!(ids[..2], ids[2..4]);
+    assert_eq!(history_in_id(&requests[4]), history(&node));
+
+    wait_for_text(&newcomer.state, &history(&node), 1);
+    sell(&node, "last");
+    wait_until(WITHIN, "the newcomer delivers the last grant", || {
+        let bodies = newcomer.service.bodies().concat();
+        assert!(!bodies.contains("\"second\""), "{bodies}");
+        bodies.contains("\"last\"").then_some(()).ok_or(bodies)
+    });
+}
+
+#[test]
+fn a_sink_that_starts_from_now_during_the_wait_misses_no_sale() {
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    let shop = Shop::of(&node);
+    sell(&node, "old");
+    archive.wait_for(&node);
+    archive.kill();
+
+    archive.restore_in_place(&mut node, &[]);
+    let _running = shop.start(&node, &["--from=now"]);
+    wait_for_text(&shop.log, "waits for `qiang raft take-over`", 1);
+    node.recovering().grab("recovered", "ann").of("A", 1).granted();
+
+    take_over(&node);
+    sell(&node, "new");
+    assert_eq!(shop.orders(2), ["recovered", "new"]);
+}
+
+#[test]
 fn a_running_sink_delivers_no_copy_that_it_has_read_before_an_erasure() {
     let mut old = Node::start();
     let mut archive = Archive::of(&old, &[]);
