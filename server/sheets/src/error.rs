@@ -16,6 +16,8 @@ pub enum SheetError {
     Damaged(String),
     #[error("it is too large, with {0}: split it into smaller files")]
     TooLarge(String),
+    #[error("it has more than {0} columns: delete the columns that the import does not need")]
+    TooWide(usize),
     #[error("it has no column for {fields}; row {1} reads {2:?}", fields = missing(.0))]
     HeadingsMissing(Box<Layout>, u32, String),
     #[error("the headings in {1} and {2} mean the same")]
@@ -82,7 +84,9 @@ fn problem_of(error: &SheetError, reason: &str) -> Problem {
         SheetError::Empty => Problem::new(400, "file_empty", title, detail),
         SheetError::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
         SheetError::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
-        SheetError::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
+        SheetError::TooLarge(_) | SheetError::TooWide(_) => {
+            Problem::new(400, "file_too_large", title, detail)
+        }
         SheetError::HeadingsMissing(..) => Problem::new(400, "headings_missing", title, detail),
         SheetError::HeadingTwice(..) => Problem::new(400, "heading_twice", title, detail),
         SheetError::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),

@@ -8,14 +8,14 @@ use super::mapping::{Assignment, is_same};
 use super::meaning::Meaning;
 use crate::cell::currency::normalized_with_codes;
 use crate::cell::{Unit, Written, is_one_of, normalized, number, shortened};
-use crate::error::{Result, check_count};
+use crate::error::{Result, SheetError};
 use crate::file::{Cells, Grid};
 
 /// The number of rows that are searched for headings. A title and notes may come first.
 const ROWS_SEARCHED: usize = 50;
 
-/// The maximum number of columns: about ten times the number of fields.
-const COLUMNS_MAX: usize = 256;
+/// The maximum number of columns. A shop system's full export has a few hundred.
+const COLUMNS_MAX: usize = 1024;
 
 /// The words with which a template marks its required and optional columns.
 const REQUIREMENTS: &str = "mandatory|required|optional|conditional mandatory|conditionally required|\
@@ -75,6 +75,9 @@ impl Candidate {
     }
 
     fn of(row: u32, cells: &Cells, mapped: &[Assignment]) -> Self {
+        // A mapped name may be a column's letter, which a row of values can have in a cell.
+        let mapped = if mapped.is_empty() || has_values(cells) { &[] } else { mapped };
+
         let mut known = Vec::new();
         for (at, text) in cells.filled.iter().take(COLUMNS_MAX) {
             let field = mapped
@@ -144,7 +147,9 @@ impl Candidate {
                 cells.filled.iter().map(|(at, _)| *at).filter(|at| *row <= last || fits(*at)),
             );
         }
-        check_count(columns.len(), COLUMNS_MAX, "columns")?;
+        if columns.len() > COLUMNS_MAX {
+            return Err(SheetError::TooWide(COLUMNS_MAX));
+        }
 
         let headings = columns.into_iter().map(|at| Heading::read(grid, &rows, at));
         Ok((last, headings.collect()))

@@ -120,3 +120,29 @@ fn an_update_removes_a_waiting_list_only_if_all_its_cells_are_empty() {
     assert_eq!(list(both, ",yes"), "refused");
     assert_eq!(list("waiting_list_strict", ""), json!({"strict": null}));
 }
+
+#[test]
+fn a_cell_with_the_letter_of_a_mapped_column_is_no_heading() {
+    let file = "Artikel;Anzahl;Klasse\nX1;10;A\nX2;10;B\n";
+    let read = sheet(file, &["sku_ids=A", "quantity=B"]).unwrap();
+    assert_eq!(read.rows.iter().map(super::Row::id).collect::<Vec<_>>(), ["X1", "X2"]);
+}
+
+#[test]
+fn the_sign_of_the_dollar_in_south_america_sets_its_currency() {
+    for file in ["id;qty;Precio U$S\na;1;199\n", "id;qty;Precio\na;1;U$S 199\n"] {
+        let read = sheet(file, &["promotion_price=C"]).unwrap();
+        let expected = json!({"promotion_cents": 19_900, "currency": "USD"});
+        assert_eq!(read.rows[0].term("price"), &expected, "{file}");
+    }
+}
+
+#[test]
+fn a_table_has_at_most_1024_columns() {
+    let read = |columns: usize| {
+        let images: Vec<String> = (2..columns).map(|at| format!("image{at},")).collect();
+        sheet(format!("{}SKU,qty\n{}a,5\n", images.concat(), ",".repeat(columns - 2)), &[])
+    };
+    assert_eq!(read(1024).unwrap().rows[0].term("quantity"), 5);
+    assert!(read(1025).unwrap_err().to_string().contains("1024 columns: delete"));
+}
