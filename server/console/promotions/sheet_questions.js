@@ -7,8 +7,8 @@ import { element, redraw } from "../base/dom.js";
 import { time } from "../base/time.js";
 import { button, link, list, paragraph, strong } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { label } from "./audit.js";
-import { isPending } from "./sheet_rows.js";
+import { changeText, label } from "./audit.js";
+import { isPending, unitsText } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 /** @typedef {Schemas["SheetQuestion"]} Asked */
@@ -39,8 +39,9 @@ const datesOf = ({ starts_at, ends_at }) =>
  * What would happen to the sale of a question.
  * @param {Asked} asked
  */
-function describe({ code, sale, before, others = [], sample }) {
-  const fields = code === "overrides" && sample?.split(", ").map((field) => label(field));
+function describe({ code, sale, before, others = [], sample, changes = [], currency = "", units }) {
+  const edited = code === "overrides" ? sample?.split(", ") : undefined;
+  const fields = edited?.map((field) => (field === "quantity" && units ? unitsText(units) : label(field)));
   return [
     strong(sale.promotion_id),
     ` ${datesOf(sale)}`,
@@ -51,6 +52,7 @@ function describe({ code, sale, before, others = [], sample }) {
       ` ${datesOf(other)}`,
     ]),
     sample && ` · ${fields ? fields.join(", ") : sample}`,
+    changes.map((change) => ` · ${changeText(change, currency)}`),
   ];
 }
 

@@ -137,9 +137,25 @@ const otherLimits = (limits) =>
     (name) => Boolean(limits?.[name]) && small(t("word.named", { name: t(`field.${name}`), text: limits?.[name] })),
   );
 
+/**
+ * Explains a total that staff have changed, so that nobody corrects the sheet to agree with it.
+ * @param {{ total: number, added_by_hand: number }} units
+ */
+export const unitsText = ({ total, added_by_hand: added }) =>
+  t(added > 0 ? "sheet.added_by_hand" : "sheet.removed_by_hand", {
+    name: t("field.quantity"),
+    total: count(total),
+    sheet: count(total - added),
+    units: count(Math.abs(added)),
+  });
+
 /** @type {(difference: Schemas["LivePromotion"]["differences"][number], row: Row) => Node} */
 function differenceText(difference, { promotion, live }) {
   const { field } = difference;
+  if (field === "quantity" && live?.added_by_hand && difference.sheet === live.quantity - live.added_by_hand) {
+    return small(unitsText({ total: live.quantity, added_by_hand: live.added_by_hand }));
+  }
+
   const value = valueText(field, difference.live, live?.price?.currency ?? "");
   const sheet = valueText(field, difference.sheet, promotion?.price?.currency ?? "");
   return element("small", { class: "doubt" }, t("sheet.difference", { name: label(field), value, sheet }));

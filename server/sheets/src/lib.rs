@@ -3,9 +3,9 @@
 //!
 //! An import has three steps. `file` turns bytes into cells, `headings` works out what each column
 //! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
-//! `preview` reports each row to the user, `warnings` says which findings stop an import, and
-//! `questions` lists those. `plan` compares the rows with the promotions of their plan. `write`
-//! implements the export.
+//! `preview` reports each row to the user. `changes` and `warnings` say which changes and findings
+//! stop an import, and `questions` lists those. `plan` compares the rows with the promotions of
+//! their plan. `write` implements the export.
 //!
 //! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
@@ -24,6 +24,7 @@
 //   never reaches an id.
 
 pub mod cell;
+pub mod changes;
 mod error;
 pub mod file;
 #[cfg(any(test, fuzzing))]
@@ -45,6 +46,7 @@ use std::num::NonZero;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use qiang_api::fields::Field;
 use qiang_engine::ids::PlanName;
 use qiang_engine::promotion::Channel;
 use serde::Serialize;
@@ -179,6 +181,9 @@ pub struct Sheet {
     /// Without a plan: the ids of the rows that a filter leaves out.
     #[serde(skip)]
     pub filtered_ids: Vec<String>,
+    /// The fields that the saved mapping reads, and for which the file has no column.
+    #[serde(skip)]
+    pub missing_fields: Vec<Field>,
     /// If promotions with these ids exist, read the file again with [`SheetOptions::existing`].
     #[serde(skip)]
     pub lookups: BTreeSet<String>,
@@ -305,6 +310,7 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
         is_identified_by_sku_and_start: table.is_identified_by_sku_and_start(),
         mapping: table.mapping(),
         filtered_rows: table.filtered_rows,
+        missing_fields: table.missing_fields,
         layout,
         rows,
         plan,

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use qiang_api::fields::Field;
 use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
 use qiang_api::reply::pool_warning::PoolWarning;
@@ -14,10 +15,15 @@ use serde_json::Value;
 
 use super::cell::time::time_of;
 use super::cell::{CellError, shortened};
+use super::changes::{Change, Effect};
 use super::file::cell_name;
 use super::headings::Heading;
 use super::questions::Sale;
-use super::warnings::{Warning, is_changed};
+use super::warnings::Warning;
+
+/// A new sale may have begun this long ago, as when its sheet is imported a day late. An earlier
+/// start is probably a wrong date, and would put the goods on sale at once.
+const START_AGE_MAX: SignedDuration = SignedDuration::from_hours(48);
 
 /// A row and the result of importing it.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -40,9 +46,9 @@ pub struct Row {
     pub pool_warnings: Vec<PoolWarning>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Unread>,
-    /// The changes that an update makes. Each is an object with `field`, `old` and `new`.
+    /// The changes that an update makes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub changes: Vec<Value>,
+    pub changes: Vec<Change>,
     /// Some of the other promotions that sell one of its SKUs at the same time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overlaps: Vec<String>,
@@ -74,13 +80,19 @@ pub struct Row {
     pub lacks_start_time: bool,
     /// The terms whose cells have more decimals than they show.
     #[serde(skip)]
-    pub rounded_terms: Vec<&'static str>,
+    pub rounded_terms: Vec<Field>,
     /// The plan's sales that the row may repeat under a corrected SKU.
     #[serde(skip)]
     pub may_repeat: Vec<Sale>,
     /// In an export: the version that the promotion had.
     #[serde(skip)]
     pub exported_version: Option<u64>,
+    /// The row is from qiang's or a shop's export, which lists sales that have long been running.
+    #[serde(skip)]
+    pub may_be_running: bool,
+    /// The warnings about terms that the row lacks. They apply only to a new sale.
+    #[serde(skip)]
+    pub omissions: Vec<Warning>,
     /// In an export: the warnings about empty cells, which apply only if the row is a copy.
     #[serde(skip)]
     pub exported_omissions: Vec<Warning>,
@@ -199,6 +211,11 @@ impl Row {
         matches!(self.outcome, Outcome::Valid | Outcome::Changed)
     }
 
+    /// What importing the row does, if it [has an effect](Row::has_effect).
+    pub fn effect(&self) -> Effect<'_> {
+        if self.outcome == Outcome::Valid { Effect::Create } else { Effect::Update(&self.changes) }
+    }
+
     /// Whether importing the row may change its promotion or its plan.
     pub fn is_pending(&self) -> bool {
         self.problems.is_empty() && (self.has_effect() || self.plan.unrecorded)
@@ -207,15 +224,12 @@ impl Row {
     /// Records the node's result for this row. For a dry run, it also computes the warnings, so
     /// set `live` first. The dry run refuses the row if it would change the promotion's currency
     /// without naming the new one itself.
-    pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
+    pub fn record(&mut self, outcome: Outcome, changes: Vec<Change>, now: Timestamp) {
         self.outcome = outcome;
         self.changes = changes;
 
-        let converted_from = self
-            .changes
-            .iter()
-            .find(|change| change["field"] == "price.currency")
-            .and_then(|change| change["old"].as_str());
+        let converted_from =
+            self.effect().change(Field::Currency).and_then(|change| change.old.as_str());
         if let Some(current) = converted_from
             && (self.has_implied_currency || self.currencies_of_signs.contains(&current))
             && outcome == Outcome::Changed
@@ -240,36 +254,41 @@ impl Row {
         let Some(promotion) = &self.promotion else {
             return Vec::new();
         };
-        let changes = &self.changes;
+        let effect = self.effect();
         let is_update = self.outcome == Outcome::Changed;
 
-        let mut warnings = Warning::of_changes(promotion, changes, now);
+        let mut warnings = Warning::of_terms(promotion, effect, now);
+        if !is_update {
+            warnings.extend(&self.omissions);
+            warnings.extend(self.has_old_start(now).then_some(Warning::StartedLongAgo));
+        }
         warnings.extend(&self.cell_warnings);
-        warnings.extend(Warning::of_durations(promotion, changes));
-        warnings.extend(changes.iter().filter_map(|change| Warning::of_date(change, now)));
+        warnings.extend(Warning::of_durations(promotion, effect));
 
         // A new price is also compared with an original price that only the promotion has.
         let result = self.resulting_terms();
-        let of_result = Warning::of_changes(result, changes, now);
+        let of_result = Warning::of_terms(result, effect, now);
         warnings.extend(of_result.into_iter().filter(|warning| warning.is_about_price()));
 
-        if result["ends_at"].is_null() && is_changed("ends_at", changes) {
+        if result["ends_at"].is_null() && effect.sets(&[Field::End]) {
             warnings.push(Warning::NoEnd);
-        }
-        if is_update && self.lacks_price && is_changed("price", changes) {
-            warnings.push(Warning::NoPrice);
         }
         // Without a column of SKUs, an existing promotion keeps its own.
         if is_update && promotion.get("sku_ids").is_none() {
             warnings.retain(|warning| *warning != Warning::NoSku);
         }
-        if !self.rounded_terms.iter().any(|term| is_changed(term, changes)) {
+        if !effect.sets(&self.rounded_terms) {
             warnings.retain(|warning| *warning != Warning::RoundedByFormat);
         }
 
         let mut seen = BTreeSet::new();
         warnings.retain(|warning| seen.insert(*warning));
         warnings
+    }
+
+    fn has_old_start(&self, now: Timestamp) -> bool {
+        let is_old = |start| now.duration_since(start) > START_AGE_MAX;
+        !self.may_be_running && self.time("starts_at").is_some_and(is_old)
     }
 
     /// Records what a dry run has found out about other promotions. `id` differs from the row's own

@@ -7,19 +7,22 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
+use qiang_api::fields::Field;
+use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::{OtherSale, PlannedJson};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cell::time::time_of;
-use crate::warnings::{Warning, is_changed};
+use crate::changes::{Change, Circumstances};
+use crate::warnings::Warning;
 use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
 
 /// Promotions in the API's format, by id.
 type Promotions = HashMap<String, Value>;
 
 /// The fields that decide whether two sales overlap.
-const OVERLAP_FIELDS: [&str; 4] = ["starts_at", "ends_at", "sku_ids", "pools"];
+const OVERLAP_FIELDS: [Field; 4] = [Field::Start, Field::End, Field::Skus, Field::Pools];
 
 /// One question about one sale.
 #[derive(Debug, Clone, Serialize)]
@@ -35,9 +38,45 @@ pub struct Question {
     /// The sales that it may repeat or overlap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<Sale>,
-    /// The title that may be garbled, or the fields that lose an edit by hand.
+    /// The title that may be garbled, or the fields that were edited by hand or have no column.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sample: Option<String>,
+    #[serde(flatten)]
+    pub values: Values,
+}
+
+/// The values that a question about an existing sale states.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Values {
+    /// The changes that are no plain corrections.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<Change>,
+    /// The currency of the amounts in `changes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub currency: Option<String>,
+    /// The resulting total, if the row changes a quantity that staff have changed too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub units: Option<Units>,
+}
+
+/// The units that a sale offers, of which staff have added or removed some.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Units {
+    pub total: u64,
+    /// Negative if staff have removed units.
+    pub added_by_hand: i64,
+}
+
+impl Units {
+    /// The units after an import, if staff have changed them.
+    pub fn of(live: &LiveJson) -> Option<Self> {
+        Some(Units { total: live.terms["quantity"].as_u64()?, added_by_hand: live.added_by_hand? })
+    }
+
+    /// The quantity that was imported.
+    pub fn imported(self) -> u64 {
+        self.total.saturating_sub_signed(self.added_by_hand)
+    }
 }
 
 /// A sale and its dates, which are in the API's format.
@@ -83,6 +122,7 @@ struct Surroundings<'a> {
     /// Those of them that a changing row overlaps, unless they are stopped.
     neighbours: HashMap<String, Neighbour>,
     options: &'a SheetOptions,
+    missing_fields: &'a [Field],
     is_export: bool,
     /// Some row's promotion exists. An export that is loaded into another cluster has no such row.
     has_existing: bool,
@@ -102,6 +142,10 @@ impl Sheet {
         let in_file = self.ids_in_file();
         let mut ids: BTreeSet<String> =
             others.chain(&self.filtered_ids).filter(|id| !in_file.contains(*id)).cloned().collect();
+
+        let is_retitled = |row: &&Row| row.effect().change(Field::Title).is_some();
+        let without_sku = changing().filter(is_retitled).filter(|row| !row.has_sku());
+        ids.extend(without_sku.map(|row| row.id().to_owned()));
 
         if self.is_export {
             let changed = changing().filter(|row| row.outcome == Outcome::Changed);
@@ -131,6 +175,7 @@ impl Sheet {
             in_file: self.ids_in_file(),
             neighbours: self.neighbours(),
             options,
+            missing_fields: &self.missing_fields,
             is_export: self.is_export,
             has_existing: self.rows.iter().any(exists),
         };
@@ -139,7 +184,7 @@ impl Sheet {
         for row in &mut self.rows {
             if row.has_effect() {
                 row.compare(&surroundings);
-                let asked = row.warnings.iter().filter(|warning| warning.asks_about(&row.changes));
+                let asked = row.warnings.iter().filter(|warning| warning.asks_about(row.effect()));
                 row.questions = asked.copied().collect();
             } else if has_effect && row.cell_warnings.contains(&Warning::ShortLastLine) {
                 // Rows may be missing after this one, whatever it does itself.
@@ -187,6 +232,7 @@ impl Sheet {
                 before: None,
                 others: Vec::new(),
                 sample: None,
+                values: Values::default(),
             })
             .collect()
     }
@@ -205,6 +251,13 @@ impl Row {
     /// Adds the warnings that depend on the plan and on other promotions.
     fn compare(&mut self, found: &Surroundings<'_>) {
         self.overlaps.retain(|id| !found.pruned.contains(id.as_str()));
+
+        let asked: Vec<Warning> = self.asked_changes(found).iter().map(|(code, _)| *code).collect();
+        for warning in asked {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
 
         let is_update = self.outcome == Outcome::Changed;
         let version = found.related.get(self.id()).and_then(|live| live["version"].as_u64());
@@ -234,6 +287,28 @@ impl Row {
         self.warnings.extend(applying.map(|(warning, _)| warning));
     }
 
+    /// The changes that are no plain corrections, each with its question.
+    fn asked_changes(&self, found: &Surroundings<'_>) -> Vec<(Warning, &Change)> {
+        // The slots have the dates and the title of their pool, so they have the questions too.
+        let (Some(line), false) = (&self.promotion, self.is_pool) else {
+            return Vec::new();
+        };
+
+        let existing = found.related.get(self.id());
+        let sale = Circumstances {
+            line,
+            has_sku: self.has_sku() || existing.is_some_and(|sale| sale["sku_ids"][0].is_string()),
+            lacks_price: self.lacks_price,
+            now: found.options.now,
+        };
+
+        self.changes.iter().filter_map(|change| Some((change.question(sale)?, change))).collect()
+    }
+
+    fn has_sku(&self) -> bool {
+        self.texts("sku_ids").next().is_some()
+    }
+
     fn is_in_file(&self) -> bool {
         !matches!(self.outcome, Outcome::Refused | Outcome::Past)
     }
@@ -246,16 +321,17 @@ impl Row {
 
     /// Whether an edit by hand lets the sale overlap others than the row shows.
     fn differs_from_sale(&self) -> bool {
-        let mut differences = self.live.iter().flat_map(|live| &live.differences);
-        differences.any(|difference| OVERLAP_FIELDS.contains(&difference.field.as_str()))
+        let differences = self.live.iter().flat_map(|live| &live.differences);
+        let mut fields = differences.filter_map(|difference| Field::at(&difference.field));
+        fields.any(|field| OVERLAP_FIELDS.contains(&field))
     }
 
     fn leaves_pool(&self) -> bool {
-        let Some(change) = self.changes.iter().find(|change| change["field"] == "pools") else {
+        let Some(Change { old, new, .. }) = self.effect().change(Field::Pools) else {
             return false;
         };
-        let pools = |side: &str| change[side].as_array().into_iter().flatten();
-        pools("old").any(|old| pools("new").all(|new| new != old))
+        let is_kept = |pool| new.as_array().is_some_and(|pools| pools.contains(pool));
+        !old.as_array().into_iter().flatten().all(is_kept)
     }
 
     /// The sales that the row's sale overlaps only because of this import, unless two rows plainly
@@ -270,8 +346,7 @@ impl Row {
             (!is_plain || other.differs_from_row).then(|| other.sale.clone())
         };
 
-        let has_other_stock =
-            ["sku_ids", "pools"].iter().any(|path| is_changed(path, &self.changes));
+        let has_other_stock = self.effect().sets(&[Field::Skus, Field::Pools]);
         let is_new =
             |other: &Sale| has_other_stock || !self.before().overlaps(other, found.options.now);
         self.overlaps.iter().filter_map(unseen).filter(is_new).collect()
@@ -283,12 +358,11 @@ impl Row {
 
     fn before(&self) -> Sale {
         let mut sale = self.after();
-        for change in &self.changes {
-            match change["field"].as_str() {
-                Some("starts_at") => sale.starts_at = change["old"].clone(),
-                Some("ends_at") => sale.ends_at = change["old"].clone(),
-                _ => {}
-            }
+        if let Some(change) = self.effect().change(Field::Start) {
+            sale.starts_at = change.old.clone();
+        }
+        if let Some(change) = self.effect().change(Field::End) {
+            sale.ends_at = change.old.clone();
         }
         sale
     }
@@ -305,11 +379,32 @@ impl Row {
         let sample = match code {
             Warning::GuessedEncoding => self.term("title").as_str().map(str::to_owned),
             Warning::Overrides => Some(self.plan.overrides.join(", ")),
+            Warning::MissingColumn => {
+                let names: Vec<_> = found.missing_fields.iter().map(|field| field.name()).collect();
+                Some(names.join(", "))
+            }
             _ => None,
         };
 
         let sale = self.after();
         let before = Some(self.before()).filter(|before| *before != sale);
-        Question { code, row: Some(self.number), sale, before, others, sample }
+        let values = self.values(code, found);
+        Question { code, row: Some(self.number), sale, before, others, sample, values }
+    }
+
+    fn values(&self, code: Warning, found: &Surroundings<'_>) -> Values {
+        let mut values = Values::default();
+        if code == Warning::ChangesTerms {
+            let asked = self.asked_changes(found).into_iter().filter(|(own, _)| *own == code);
+            values.changes = asked.map(|(_, change)| change.clone()).collect();
+
+            let old = self.effect().change(Field::Currency).map(|change| &change.old);
+            let currency = old.unwrap_or(Field::Currency.get(self.resulting_terms()));
+            values.currency = currency.as_str().map(str::to_owned);
+        }
+        if code == Warning::Overrides && self.effect().change(Field::Quantity).is_some() {
+            values.units = self.live.as_ref().and_then(Units::of);
+        }
+        values
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::cell::time::time_of;
+use super::changes::{Effect, PRICE};
 
 /// A sale price is implausible if the original price is more than this many times as high.
 const DISCOUNT_FACTOR_MAX: u64 = 20;
@@ -70,7 +71,7 @@ pub enum Warning {
     UnreadTerm,
     #[error("overlaps another sale of its SKU and shares no pool with it")]
     Overlaps,
-    #[error("has an empty sale price (write none if it needs no price)")]
+    #[error("has no sale price (write none if it needs no price)")]
     NoPrice,
     #[error("has no SKU, so no product page finds it")]
     NoSku,
@@ -91,7 +92,7 @@ pub enum Warning {
     GuessedEncoding,
     #[error("has a payment timeout or a limit period under a second")]
     ShortDuration,
-    #[error("starts at once or at 0:00, because its start is empty although other rows have one")]
+    #[error("starts at once or at 0:00, because its row has no start")]
     NoStart,
     #[error("moves to another start")]
     Moves,
@@ -107,7 +108,7 @@ pub enum Warning {
     IdlePool,
     #[error("stays on sale, although its row is filtered out")]
     FilteredOut,
-    #[error("loses an edit by hand")]
+    #[error("changes a value that was edited by hand")]
     Overrides,
     #[error("is adopted by the plan and changed, which may override an edit by hand")]
     Adopts,
@@ -119,6 +120,12 @@ pub enum Warning {
     ChangedSinceExport,
     #[error("is created, although its exported row is a copy or its sale was discarded")]
     GoneSinceExport,
+    #[error("changes or loses a term, which is more than a plain correction")]
+    ChangesTerms,
+    #[error("lacks a term, because the file has no column for a field of the mapping")]
+    MissingColumn,
+    #[error("is new, but began more than two days ago (check the date and its year)")]
+    StartedLongAgo,
     // Only the response to a write has the following.
     #[error(
         "has no IPv6 prefix, so its limit per IP address counts each address of a household \
@@ -136,9 +143,9 @@ pub enum Rule {
     Ask,
     /// The import asks before it creates the promotion, or changes one of these fields. Any other
     /// change does not bring the mistake about.
-    AskAbout(&'static [&'static str]),
+    AskAbout(&'static [Field]),
     /// The import asks only before it changes this field of a promotion that exists.
-    AskAboutChange(&'static str),
+    AskAboutChange(Field),
 }
 
 impl Warning {
@@ -164,15 +171,17 @@ impl Warning {
             }
 
             // A shop can find a new sale by its id, but may be finding an existing one by its SKU.
-            Self::NoSku => Rule::AskAboutChange("sku_ids"),
+            Self::NoSku => Rule::AskAboutChange(Field::Skus),
 
-            Self::NoStart | Self::LooksLikeTotal => Rule::AskAbout(&[]),
-            Self::GuessedEncoding => Rule::AskAbout(&["title"]),
-            Self::SpaceInSku => Rule::AskAbout(&["sku_ids"]),
-            Self::NoPrice => Rule::AskAbout(&["price"]),
-            Self::NightAfterEndDate => Rule::AskAbout(&["ends_at"]),
-            Self::UtcMarkIgnored => Rule::AskAbout(&["starts_at", "ends_at", "draw"]),
-            Self::IdlePool => Rule::AskAbout(&["starts_at", "ends_at", "pools"]),
+            Self::NoStart | Self::LooksLikeTotal | Self::MissingColumn | Self::StartedLongAgo => {
+                Rule::AskAbout(&[])
+            }
+            Self::GuessedEncoding => Rule::AskAbout(&[Field::Title]),
+            Self::SpaceInSku => Rule::AskAbout(&[Field::Skus]),
+            Self::NoPrice => Rule::AskAbout(PRICE),
+            Self::NightAfterEndDate => Rule::AskAbout(&[Field::End]),
+            Self::UtcMarkIgnored => Rule::AskAbout(&[Field::Start, Field::End, Field::DrawAt]),
+            Self::IdlePool => Rule::AskAbout(&[Field::Start, Field::End, Field::Pools]),
 
             Self::UnreadTerm
             | Self::UnreadContent
@@ -182,6 +191,7 @@ impl Warning {
             | Self::PriceAboveOriginal
             | Self::PriceNearZero
             | Self::ShortDuration
+            | Self::ChangesTerms
             | Self::KeyAdded
             | Self::Moves
             | Self::EndsNow
@@ -198,15 +208,13 @@ impl Warning {
         }
     }
 
-    /// Whether an import asks before it makes these `changes`. A new promotion has none.
-    pub fn asks_about(self, changes: &[Value]) -> bool {
+    /// Whether an import asks about this warning before it has this `effect`.
+    pub fn asks_about(self, effect: Effect<'_>) -> bool {
         match self.rule() {
             Rule::Harmless(_) => false,
             Rule::Ask => true,
-            Rule::AskAbout(fields) => {
-                changes.is_empty() || fields.iter().any(|path| is_changed(path, changes))
-            }
-            Rule::AskAboutChange(path) => !changes.is_empty() && is_changed(path, changes),
+            Rule::AskAbout(fields) => effect.sets(fields),
+            Rule::AskAboutChange(field) => effect.change(field).is_some(),
         }
     }
 
@@ -214,29 +222,18 @@ impl Warning {
         matches!(self, Self::PriceAboveOriginal | Self::PriceNearZero)
     }
 
-    /// The warning about the durations in `changes`, or about all if `changes` is empty.
-    pub fn of_durations(promotion: &Value, changes: &[Value]) -> Option<Warning> {
+    /// The warning about the durations that the `effect` sets.
+    pub fn of_durations(promotion: &Value, effect: Effect<'_>) -> Option<Warning> {
         let is_short = |field: &Field| {
             field.get(promotion).as_u64().is_some_and(|ms| ms < PLAUSIBLE_MS_MIN)
-                && is_changed(field.spec().path, changes)
+                && effect.sets(&[*field])
         };
         DURATIONS.iter().any(is_short).then_some(Self::ShortDuration)
     }
 
-    /// The warning about one change that an import reports, if that is a change of a date.
-    pub(super) fn of_date(change: &Value, now: Timestamp) -> Option<Warning> {
-        let is_past = |side| time_of(&change[side]).is_some_and(|at| at <= now);
-        match (change["field"].as_str()?, is_past("old"), is_past("new")) {
-            ("starts_at", ..) => Some(Self::Moves),
-            ("ends_at", false, true) => Some(Self::EndsNow),
-            ("ends_at", true, false) => Some(Self::Reopens),
-            _ => None,
-        }
-    }
-
     /// The warnings for a promotion in the API's JSON format.
     pub fn all_of(promotion: &Value, now: Timestamp) -> Vec<Warning> {
-        Self::of_changes(promotion, &[], now)
+        Self::of_terms(promotion, Effect::Create, now)
     }
 
     /// The warning about a change from `before` to `after` that limits a further key.
@@ -248,17 +245,8 @@ impl Warning {
         limits.any(is_added).then_some(Self::KeyAdded)
     }
 
-    /// The same warning, for the `changes` that an import reports.
-    pub fn of_changed_keys(changes: &[Value]) -> Option<Warning> {
-        let is_added = |change: &Value| {
-            let field = change["field"].as_str().unwrap_or_default();
-            field.starts_with("limits.per_key.") && change["old"].is_null()
-        };
-        changes.iter().any(is_added).then_some(Self::KeyAdded)
-    }
-
-    /// The warnings about the fields in `changes`. If `changes` is empty, all fields are checked.
-    pub(super) fn of_changes(promotion: &Value, changes: &[Value], now: Timestamp) -> Vec<Warning> {
+    /// The warnings about the terms that the `effect` sets.
+    pub(super) fn of_terms(promotion: &Value, effect: Effect<'_>, now: Timestamp) -> Vec<Warning> {
         let is_past = |key| time_of(&promotion[key]).is_some_and(|at| at <= now);
         let sale = promotion["price"]["promotion_cents"].as_u64();
         let original = promotion["price"]["original_cents"].as_u64().or(sale);
@@ -273,29 +261,22 @@ impl Warning {
 
         let has_no_start = promotion["starts_at"].is_null();
         let is_strict = promotion["waiting_list"]["strict"] == true;
-        let checks = [
-            (Self::StartsAtOnce, "starts_at", has_no_start),
-            (Self::StartedInThePast, "starts_at", is_past("starts_at")),
-            (Self::AlreadyOver, "ends_at", is_past("ends_at")),
-            (Self::PriceAboveOriginal, "price", sale > original),
-            (Self::NoLimitPerPin, "limits.per_pin", limits[0].is_none()),
-            (Self::PriceNearZero, "price", sale.is_some_and(is_near_zero)),
-            (Self::LimitAboveQuantity, "", is_above),
-            (Self::StrictWithoutPerOrder, "waiting_list", is_strict && limits[1].is_none()),
+        let list = &[Field::WaitingList, Field::StrictList, Field::PerOrder];
+        let checks: [(Warning, &[Field], bool); _] = [
+            (Self::StartsAtOnce, &[Field::Start], has_no_start),
+            (Self::StartedInThePast, &[Field::Start], is_past("starts_at")),
+            (Self::AlreadyOver, &[Field::End], is_past("ends_at")),
+            (Self::PriceAboveOriginal, PRICE, sale > original),
+            (Self::NoLimitPerPin, &[Field::PerPin], limits[0].is_none()),
+            (Self::PriceNearZero, PRICE, sale.is_some_and(is_near_zero)),
+            (Self::LimitAboveQuantity, Field::ALL, is_above),
+            (Self::StrictWithoutPerOrder, list, is_strict && limits[1].is_none()),
         ];
 
         checks
             .into_iter()
-            .filter(|(_, field, applies)| *applies && is_changed(field, changes))
+            .filter(|(_, fields, applies)| *applies && effect.sets(fields))
             .map(|(warning, ..)| warning)
-            .chain(Self::of_changed_keys(changes))
             .collect()
     }
-}
-
-/// Whether `changes` has the field at `path`, or one within it. Without changes, the promotion is
-/// new, so all its fields count.
-pub(super) fn is_changed(path: &str, changes: &[Value]) -> bool {
-    let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
-    changes.is_empty() || changed.any(|name| name.starts_with(path))
 }

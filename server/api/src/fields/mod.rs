@@ -107,6 +107,18 @@ impl Field {
         self.spec().name
     }
 
+    /// The field with this path in a promotion's JSON. One key's limit, such as
+    /// `limits.per_key.card`, belongs to `PerKey`.
+    pub fn at(path: &str) -> Option<Field> {
+        let has_path = |field: &Field| {
+            let spec = field.spec();
+            path.strip_prefix(spec.path).is_some_and(|rest| {
+                rest.is_empty() || spec.form == Form::KeyLimits && rest.starts_with('.')
+            })
+        };
+        Field::ALL.iter().copied().filter(|field| !field.spec().path.is_empty()).find(has_path)
+    }
+
     /// `None` means that no unit can change the meaning of the field's values.
     pub fn measure(self) -> Option<Measure> {
         match self.spec().form {

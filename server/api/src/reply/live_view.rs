@@ -9,6 +9,9 @@ pub struct LiveJson {
     pub state: String,
     /// The fields of the line whose values the promotion will not have.
     pub differences: Vec<Difference>,
+    /// The units that staff have added, or removed if negative. They are part of the `quantity`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added_by_hand: Option<i64>,
     /// The terms that a preview shows, in the format of a new promotion.
     #[serde(flatten)]
     pub terms: Value,

@@ -210,8 +210,13 @@ impl Table<'_> {
         let title_row = self.grid.rows.keys().next().filter(|row| **row < self.first_row);
         for (code, (row, at), text) in self.notes() {
             let cell = cell_name(at, row);
-            let list =
-                if applied.lacks(text) { &mut layout.notes } else { &mut layout.skipped_notes };
+
+            // Mapping a column is the answer to a heading that stops the import.
+            let is_mapped = code == Warning::UnreadNote
+                && (self.first_row..=self.heading_row).contains(&row)
+                && self.column_at(at).is_some_and(|column| column.meaning.assigned.is_some());
+            let stops = !is_mapped && applied.lacks(text);
+            let list = if stops { &mut layout.notes } else { &mut layout.skipped_notes };
             if list.len() < NOTES_MAX && !self.ignores_note(&cell, text) {
                 let is_title = code == Warning::UnreadNote && Some(&row) == title_row;
                 list.push(Unread { is_title, ..Unread::new(code, Some(cell), None, text) });

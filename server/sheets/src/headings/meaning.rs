@@ -96,6 +96,21 @@ impl Meaning {
         meaning
     }
 
+    /// What the words in a heading's brackets or after its comma mean for a column of `field`.
+    pub(super) fn of_remarks(field: Field, heading: &str) -> Self {
+        let text = normalized_with_codes(heading);
+        let (_, remarks) = text.split_once(PUNCTUATION).unwrap_or_default();
+
+        let mut meaning = Meaning::named(Name { text: field.name(), field, rank: 0 });
+        meaning.add(remarks);
+        meaning
+    }
+
+    /// Whether the user has written a unit in brackets. That may be `(each)`, which has no effect.
+    pub(super) fn has_assigned_unit(&self) -> bool {
+        self.assigned.as_ref().is_some_and(|field| field.contains(BRACKETS))
+    }
+
     /// Applies a letter such as the k in `quantity(k)`. The user's own words leave no doubt.
     pub(super) fn with_letters_as_factors(mut self) -> Self {
         if let Some(measure) = self.field.measure() {

@@ -72,6 +72,8 @@ pub(super) struct Table<'a> {
     pub(super) heading_row: u32,
     pub(super) headings: Vec<Heading>,
     pub(super) columns: Vec<Column>,
+    /// The fields that the saved mapping reads, and for which the file has no column.
+    pub(super) missing_fields: Vec<Field>,
     /// The columns that the user leaves out or filters by.
     ignored: Vec<u32>,
     pub(super) filter_heading_cells: Vec<String>,
@@ -143,6 +145,7 @@ impl<'a> Table<'a> {
             ignored: reports.map(|heading| heading.at).collect(),
             headings,
             columns: Vec::new(),
+            missing_fields: Vec::new(),
             filter_heading_cells: Vec::new(),
             fill_down: Vec::new(),
             rows: below.map(|(row, _)| *row).collect(),
@@ -197,6 +200,8 @@ impl<'a> Table<'a> {
             self.columns = assigned_columns;
             ties = self.detect();
         }
+
+        self.missing_fields = self.fields_without_column(mapped);
 
         // If the ids cannot be built because a column is missing, the report on the columns helps
         // more than that error.
@@ -259,19 +264,15 @@ impl<'a> Table<'a> {
             && [REMAINING, VERSION].iter().all(|name| self.exported_cell(row, name) != Some(""))
     }
 
-    /// Whether an empty cell of a start's `field` may be an oversight, because another row fills
-    /// it. WooCommerce leaves the start empty for a sale that is on now.
-    pub(super) fn expects(&self, field: Field) -> bool {
-        let has_value = |column: &Column| {
-            let mut rows = self.rows.iter().chain(&self.filtered_rows);
-            rows.any(|row| {
-                let text = self.grid.at(*row, column.at);
-                !trimmed(text).is_empty() && !is_none(text)
-            })
-        };
-        self.column(field)
-            .filter(|column| !is_same("Date sale price starts", &self.heading(column.at).text))
-            .is_some_and(has_value)
+    /// WooCommerce leaves the start empty for a sale that is on now.
+    pub(super) fn has_woocommerce_start(&self) -> bool {
+        let heading = self.column(Field::Start).map(|column| self.heading(column.at));
+        heading.is_some_and(|heading| is_same("Date sale price starts", &heading.text))
+    }
+
+    /// Whether the file lists a shop's products as they are now.
+    pub(super) fn is_shop_export(&self) -> bool {
+        self.is_current_stock || self.options.saved.current_stock || self.has_woocommerce_start()
     }
 
     pub(super) fn slots(&self) -> Option<SlotQuantity> {

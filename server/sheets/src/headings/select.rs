@@ -2,12 +2,13 @@
 //! mapping, and then by the headings.
 //!
 //! It is an error if a flag names a column that does not exist. For a saved mapping it is not an
-//! error, so one mapping also works for files that lack some of its columns.
+//! error, so one mapping also works for files that lack some of its columns. A new sale is then a
+//! question.
 
 use qiang_api::fields::{Field, Measure};
 
 use super::mapping::{Assignment, is_same, matches};
-use super::meaning::{BRACKETS, GENERIC, Meaning, PRODUCT_FACTS, PUNCTUATION, doubtful_factor};
+use super::meaning::{GENERIC, Meaning, PRODUCT_FACTS, PUNCTUATION, doubtful_factor};
 use super::{Column, Heading, Result, SheetError, Table};
 use crate::cell::currency::normalized_with_codes;
 use crate::cell::{Unit, Written};
@@ -36,7 +37,7 @@ impl Table<'_> {
             } else if self.column(field).is_some() {
                 return invalid(format!("two columns are mapped to {}", field.name()));
             }
-            self.columns.push(assigned(self.heading(at), assignment));
+            self.columns.push(assigned_by_flag(self.heading(at), assignment));
         }
 
         // The saved mapping describes its own quantity column, not another that a flag has chosen.
@@ -64,6 +65,18 @@ impl Table<'_> {
             self.ignored.extend(self.find_by(name, |heading| matches(name, &heading.text)));
         }
         Ok(())
+    }
+
+    /// The assigned fields that the file lacks. A mapping may list several headings for one field,
+    /// and a flag may leave out a column that the file has.
+    pub(super) fn fields_without_column(&self, assignments: &[Assignment]) -> Vec<Field> {
+        let is_missing = |field: &Field| {
+            let mut headings = assignments.iter().filter(|own| own.field() == *field).peekable();
+            self.column(*field).is_none()
+                && headings.peek().is_some()
+                && headings.all(|assignment| self.find(&assignment.column).is_empty())
+        };
+        Field::ALL.iter().copied().filter(is_missing).collect()
     }
 
     /// Assigns the remaining columns to fields by their headings. Returns the ties: pairs of
@@ -268,6 +281,22 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     Column { at, meaning }
 }
 
+/// Like [`assigned`]. But the heading of a number may state a unit in words that are not known, so
+/// they are a note until the assignment has a unit.
+fn assigned_by_flag(heading: &Heading, assignment: &Assignment) -> Column {
+    let mut column = assigned(heading, assignment);
+    let meaning = &assignment.meaning;
+    let is_number = meaning.field.measure().is_some_and(|measure| measure != Measure::Time);
+    if is_number && meaning.unit.is_empty() && !meaning.has_assigned_unit() {
+        let read = match &heading.meaning {
+            Some(known) if known.field == meaning.field => known.clone(),
+            _ => Meaning::of_remarks(meaning.field, &heading.text),
+        };
+        column.meaning.unknown = read.unknown.into_iter().chain(read.unit.unknown_name).collect();
+    }
+    column
+}
+
 /// Like [`assigned`]. But a saved `quantity=Qty (k)` may rely on the letter as a factor, so that
 /// column stops the import until its assignment has a unit.
 fn assigned_by_saved(heading: &Heading, assignment: &Assignment) -> Column {
@@ -281,7 +310,7 @@ fn assigned_by_saved(heading: &Heading, assignment: &Assignment) -> Column {
 
 /// The heading's [`doubtful_factor`], unless the user has stated the column's unit.
 pub(super) fn unanswered_factor(heading: &str, meaning: &Meaning) -> Option<String> {
-    let has_unit = meaning.assigned.as_ref().is_some_and(|field| field.contains(BRACKETS));
+    let has_unit = meaning.has_assigned_unit();
     let is_number = matches!(meaning.field.measure(), Some(Measure::Count | Measure::Money));
     if is_number && !has_unit && !meaning.unit.scales() { doubtful_factor(heading) } else { None }
 }

@@ -76,7 +76,7 @@ impl RowReader<'_> {
         }
         if style.is_rounded {
             self.row.warn(Warning::RoundedByFormat);
-            self.row.rounded_terms.extend(field.spec().path.split('.').next());
+            self.row.rounded_terms.push(field);
         }
 
         let is_unclear = match &style.shown {

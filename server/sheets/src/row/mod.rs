@@ -93,6 +93,7 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
             continue;
         }
         reader.row.exported_version = table.exported_version(number);
+        reader.row.may_be_running = table.is_exported(number) || table.is_shop_export();
         let is_sale = reader.row.promotion_id.is_some();
         if is_sale && totals.add(&reader, quantity) && !table.is_exported(number) {
             reader.row.warn(Warning::LooksLikeTotal);

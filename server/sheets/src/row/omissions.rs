@@ -1,13 +1,16 @@
 //! Finds the sales that lack a start, a price or a SKU. That needs the whole sheet, because a pool
-//! needs none of them, and some shops keep their prices elsewhere.
+//! needs none of them, and some shops keep their prices elsewhere. So a start or a price is
+//! expected only if the file has its column, or if all the plan's sales have one.
 
 use std::collections::HashSet;
 
 use qiang_api::fields::Field;
+use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 
 use crate::cell::CellError;
 use crate::headings::Table;
-use crate::{Row, Warning};
+use crate::plan::Planned;
+use crate::{Row, Warning, is_pool_of_slots};
 
 /// The warnings that refuse a row of a strict plan.
 const STRICT_IN_PLAN: [Warning; 3] =
@@ -17,15 +20,19 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     let pools: HashSet<String> =
         rows.iter().flat_map(|row| row.texts("pools")).map(str::to_owned).collect();
     let has_prices = rows.iter().any(|row| !row.term("price").is_null());
-    let expects_times = table.expects(Field::Start);
-    let expects_starts = expects_times || table.expects(Field::StartDay);
+    let planned = &table.options.planned;
+    let has_times = table.column(Field::Start).is_some();
+    let expects_starts = has_times
+        || table.column(Field::StartDay).is_some()
+        || all_sales(planned, |sale| sale.planned_starts_at.is_some());
+    let expects_prices = all_sales(planned, |sale| sale.planned_promotion_cents.is_some());
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
 
     // A pool that has a SKU is on sale itself.
-    for row in rows.iter_mut().filter(|_| expects_starts) {
+    for row in rows.iter_mut().filter(|_| expects_starts && !table.has_woocommerce_start()) {
         let is_offered = is_sale(&row) || row.texts("sku_ids").next().is_some();
-        let lacks_start = row.time("starts_at").is_none() || expects_times && row.lacks_start_time;
+        let lacks_start = row.time("starts_at").is_none() || has_times && row.lacks_start_time;
         if is_offered && lacks_start {
             // A scheduled sale had a start when it was exported.
             let was_scheduled = table.exported_state(row.number) == Some("scheduled");
@@ -39,16 +46,20 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
             row.warn(Warning::NoSku);
         }
 
-        if has_prices
+        let price_column = table.column(Field::Price);
+        if let Some(column) = price_column
+            && is_plan
+            && has_prices
             && row.lacks_price
-            && let Some(column) = table.column(Field::Price)
         {
-            if is_plan {
-                let error = CellError::new("no_price", Warning::NoPrice.to_string());
-                row.refuse_cell(table.heading(column.at), "", &error);
-            } else {
-                row.note_omission(Warning::NoPrice, table.is_exported(row.number));
-            }
+            let error = CellError::new("no_price", Warning::NoPrice.to_string());
+            row.refuse_cell(table.heading(column.at), "", &error);
+        } else if row.lacks_price || expects_prices && price_column.is_none() {
+            row.note_omission(Warning::NoPrice, table.is_exported(row.number));
+        }
+
+        if !table.missing_fields.is_empty() {
+            row.omissions.push(Warning::MissingColumn);
         }
 
         for warning in STRICT_IN_PLAN {
@@ -69,13 +80,24 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     }
 }
 
+/// Whether a plan has sales, and all of them pass the `test`. Its pools do not count.
+fn all_sales(planned: &Planned, test: impl Fn(&PlannedJson) -> bool) -> bool {
+    let pools: HashSet<&String> = planned.values().flat_map(|sale| &sale.pools).collect();
+    let mut sales = planned
+        .iter()
+        .filter(|(id, sale)| sale.state != DISCARDED && !pools.contains(id))
+        .filter(|(id, _)| !is_pool_of_slots(id))
+        .peekable();
+    sales.peek().is_some() && sales.all(|(_, sale)| test(sale))
+}
+
 impl Row {
     /// Only the cluster shows whether an exported row is a copy, so its warning is held back.
     fn note_omission(&mut self, warning: Warning, is_exported: bool) {
         if is_exported {
             self.exported_omissions.push(warning);
         } else {
-            self.warn(warning);
+            self.omissions.push(warning);
         }
     }
 }

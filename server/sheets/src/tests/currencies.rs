@@ -20,7 +20,7 @@ fn currencies(currency: &str, file: &str) -> String {
         let Some(code) = row.term("price")["currency"].as_str().map(str::to_owned) else {
             return "refused".to_owned();
         };
-        let change = json!({"field": "price.currency", "old": "CHF", "new": code});
+        let change = change("price.currency", "CHF", &code);
         row.record(Outcome::Changed, vec![change], Timestamp::MIN);
         if row.outcome == Outcome::Refused { code + "?" } else { code }
     };
@@ -79,7 +79,7 @@ fn a_sign_that_may_not_be_the_sale_prices_currency_does_not_overrule_the_user() 
     let pounds = SheetOptions { currency: Some("GBP".to_owned()), ..options(&[]) };
     for (old, outcome) in [("EGP", Outcome::Refused), ("USD", Outcome::Changed)] {
         let mut row = sheet_with("id,qty,price\na,5,£9", &pounds).unwrap().rows.remove(0);
-        let change = json!({"field": "price.currency", "old": old, "new": "GBP"});
+        let change = change("price.currency", old, "GBP");
         row.record(Outcome::Changed, vec![change], Timestamp::MIN);
         assert_eq!(row.outcome, outcome, "{old}");
     }
@@ -202,7 +202,7 @@ fn a_refused_price_names_its_cause() {
     }
 
     let mut converted = row("9");
-    let change = json!({"field": "price.currency", "old": "USD", "new": "CNY"});
+    let change = change("price.currency", "USD", "CNY");
     converted.record(Outcome::Changed, vec![change], Timestamp::MIN);
     assert_eq!((converted.outcome, converted.changes.len()), (Outcome::Refused, 0));
 }

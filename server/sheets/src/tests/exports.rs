@@ -8,7 +8,7 @@ const HEADINGS: &str = "id,qty,starts_at,price,state,added,remaining";
 fn questions(file: &str, options: &SheetOptions, outcomes: &[Outcome]) -> Value {
     let mut sheet = sheet_with(file, options).unwrap();
     for (row, outcome) in sheet.rows.iter_mut().zip(outcomes) {
-        let change = json!({"field": "price.promotion_cents", "old": 700, "new": 900});
+        let change = change("price.promotion_cents", 700, 900);
         let changes = Vec::from_iter((*outcome == Outcome::Changed).then_some(change));
         row.record(*outcome, changes, options.now);
     }

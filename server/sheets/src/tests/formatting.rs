@@ -147,7 +147,7 @@ fn hidden_decimals_and_a_date_marked_as_utc_get_a_warning() {
     let options = super::options(&[]);
     for (field, is_asked) in [("quantity", false), ("price.promotion_cents", true)] {
         let mut row = super::sheet_with(&file, &options).unwrap().rows.remove(0);
-        row.record(crate::Outcome::Changed, vec![json!({"field": field})], options.now);
+        row.record(crate::Outcome::Changed, vec![super::change(field, 1, 2)], options.now);
         assert_eq!(row.warnings.contains(&Warning::RoundedByFormat), is_asked, "{field}");
     }
 }

@@ -2,6 +2,7 @@
 //! The black-box tests cover the command line and the HTTP route.
 
 mod cells;
+mod changes;
 mod currencies;
 mod encodings;
 mod exports;
@@ -19,6 +20,7 @@ mod suggestions;
 use std::cell::Cell;
 
 use super::*;
+use crate::changes::Change;
 
 /// 0:00 on 2127-11-11 in Shanghai.
 const MIDNIGHT: &str = "2127-11-10T16:00:00.000Z";
@@ -51,6 +53,11 @@ fn options(flags: &[&str]) -> SheetOptions {
     }
     let currency = Some("CNY".to_owned());
     SheetOptions { currency, sheet, mapping, ..fuzz_tests::options_in("Asia/Shanghai") }
+}
+
+/// A change as a node reports it.
+fn change(field: &str, old: impl Serialize, new: impl Serialize) -> Change {
+    serde_json::from_value(json!({"field": field, "old": old, "new": new})).unwrap()
 }
 
 fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {

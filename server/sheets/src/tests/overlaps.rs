@@ -4,7 +4,7 @@ use super::*;
 
 /// The sales that the second row is asked about. It has these `changes`, and overlaps the sale of
 /// the first row, which is in this `state` and differs from its row in these `fields`.
-fn asked(state: &str, fields: &[&str], changes: &[Value]) -> Value {
+fn asked(state: &str, fields: &[&str], changes: &[Change]) -> Value {
     let options = options(&[]);
     let mut sheet = sheet_with("id,SKU,qty\nK1,K,5\nK2,K,5\n", &options).unwrap();
 
@@ -19,7 +19,8 @@ fn asked(state: &str, fields: &[&str], changes: &[Value]) -> Value {
     sheet.rows[1].relate("K2", vec!["K1".to_owned()]);
 
     sheet.find_questions(&options, &HashMap::new(), false);
-    sheet.questions.iter().map(|question| json!([question.code, question.others])).collect()
+    let overlaps = sheet.questions.iter().filter(|own| own.code != Warning::ChangesTerms);
+    overlaps.map(|question| json!([question.code, question.others])).collect()
 }
 
 fn overlap() -> Value {
@@ -34,7 +35,7 @@ fn an_overlap_with_a_sale_that_differs_from_its_row_is_asked_about() {
     assert_eq!(asked("scheduled", &["quantity"], &[]), json!([]));
     assert_eq!(asked("stopped", &["starts_at"], &[]), json!([]));
 
-    let restocked = json!({"field": "quantity", "old": 4, "new": 5});
+    let restocked = change("quantity", 4, 5);
     assert_eq!(asked("scheduled", &["starts_at"], &[restocked]), json!([]));
 }
 
@@ -46,7 +47,7 @@ fn a_sale_that_leaves_its_pool_is_asked_about() {
         (json!(["P"]), json!(["P", "Q"]), json!([])),
         (json!(null), json!(["P"]), json!([])),
     ] {
-        let change = json!({"field": "pools", "old": old, "new": new});
+        let change = change("pools", &old, &new);
         assert_eq!(asked("scheduled", &[], &[change]), expected, "{old} to {new}");
     }
 }

@@ -193,12 +193,13 @@ fn doubtful_cells_warn_and_refuse_only_a_plan() {
         let last = |options, strict| {
             let options = SheetOptions { strict, ..options };
             let mut rows = sheet_with(format!("{start}\n{row}\n"), &options).unwrap().rows;
-            assert_eq!(rows[0].cell_warnings, []);
+            assert!(rows[0].cell_warnings.is_empty() && rows[0].omissions.is_empty());
             rows.pop().unwrap()
         };
         let plain = last(slots(SlotQuantity::Each), true);
         assert_eq!(plain.outcome, Outcome::Valid, "{row}");
-        assert_eq!(plain.cell_warnings, Vec::from_iter(warning), "{row}");
+        let warnings = [plain.cell_warnings, plain.omissions].concat();
+        assert_eq!(warnings, Vec::from_iter(warning), "{row}");
         let is_refused =
             |strict| last(plan(SlotQuantity::Each), strict).outcome == Outcome::Refused;
         assert_eq!(is_refused(true), warning.is_some(), "{row}");

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The sheet after a dry run in which every row has this outcome and these changes.
-fn reviewed(file: &[u8], options: &SheetOptions, outcome: Outcome, changes: &[Value]) -> Sheet {
+fn reviewed(file: &[u8], options: &SheetOptions, outcome: Outcome, changes: &[Change]) -> Sheet {
     let mut sheet = sheet_with(file, options).unwrap();
     for row in &mut sheet.rows {
         row.record(outcome, changes.to_vec(), options.now);
@@ -32,22 +32,111 @@ fn a_new_sale_is_asked_about_only_if_the_sheet_may_mean_another() {
         ("id,qty,list price,price\na,5,399,499", json!(["price_above_original"])),
         ("id,qty,price,limit\na,5,39", json!(["short_last_line"])),
         ("id,qty,payment_timeout_ms\na,5,15", json!(["short_duration"])),
-        ("id,qty,start\na,5,\nb,5,", json!([])),
-        ("id,qty,start\na,1 200,6月2日\nb,5,2020/1/1", json!([])),
+        ("id,qty,start\na,5,\nb,5,", json!(["no_start"])),
+        ("id,qty,Start date\na,5,\nb,5,", json!(["no_start"])),
+        ("id,qty,price\na,5,\nb,5,\n", json!(["no_price"])),
+        ("id,qty,start\na,5,2127/5/30 11:59", json!(["started_long_ago"])),
+        ("id,qty,start\na,1 200,6月2日\nb,5,2127/5/30 12:00", json!([])),
         ("id,qty,start\na,5,2127/11/11\nb,5,", json!(["no_start"])),
         (
             "id,qty,Start date,Start time\na,5,2127/11/11,20:00\nb,5,2127/11/11,",
             json!(["no_start"]),
         ),
         ("id,qty,Start date,Start time\na,5,2127/11/11,20:00\nb,5,2127/11/11,0:00", json!([])),
-        ("id,qty,Start date,Start time\na,5,2127/11/11,\nb,5,2127/11/11,", json!([])),
+        ("id,qty,Start date,Start time\na,5,2127/11/11,\nb,5,2127/11/11,", json!(["no_start"])),
         ("id,qty,price\na,5,9\nb,5,", json!(["no_price"])),
         ("id,qty,price\na,5,9\nb,5,none", json!([])),
         ("id,qty,SKU\na,5,1000120 1000121", json!(["space_in_sku"])),
         ("id,qty,start\nTotal care,5,2127/11/11", json!([])),
-        ("id,qty,price\na,5,none\nb,6,none\nc,11,\n", json!(["looks_like_total"])),
+        ("id,qty,price\na,5,none\nb,6,none\nc,11,\n", json!(["no_price", "looks_like_total"])),
     ] {
         assert_eq!(questions(file, &options(&[])), expected, "{file}");
+    }
+}
+
+#[test]
+fn an_export_may_have_sales_that_began_long_ago() {
+    let export = "id,qty,starts_at,added,remaining,version\na,5,2126/1/1,0,5,";
+    assert_eq!(questions(&format!("{export}1"), &options(&[])), json!([]));
+    assert_eq!(questions(export, &options(&[])), json!(["started_long_ago"]));
+
+    let mut shop = options(&[]);
+    shop.mapping.current_stock = true;
+    assert_eq!(questions("id,qty,start\na,5,2126/1/1", &shop), json!([]));
+}
+
+#[test]
+fn a_new_sale_is_asked_about_if_it_lacks_what_all_sales_of_its_plan_have() {
+    let asked = |sales: Value| {
+        let mut options = options(&[]);
+        options.mapping.plan = Some("weekly".parse().unwrap());
+        for (id, terms) in sales.as_object().unwrap() {
+            let sale = qiang_api::reply::plan_view::PlannedJson {
+                promotion_id: id.clone(),
+                state: "scheduled".to_owned(),
+                planned_starts_at: serde_json::from_value(terms[0].clone()).unwrap(),
+                planned_promotion_cents: terms[1].as_u64(),
+                ..Default::default()
+            };
+            options.planned.insert(id.clone(), sale);
+        }
+        questions("id,qty\nnew,5", &options)
+    };
+
+    let both = json!(["no_start", "no_price"]);
+    assert_eq!(asked(json!({"a": [EIGHT, 900]})), both);
+    assert_eq!(asked(json!({"a": [EIGHT, 900], "a-21271111-2000-pool": [EIGHT, null]})), both);
+    assert_eq!(asked(json!({"a": [EIGHT, 900], "b": [EIGHT, null]})), json!(["no_start"]));
+    assert_eq!(asked(json!({"a": [EIGHT, 900], "b": [null, 900]})), json!(["no_price"]));
+    assert_eq!(asked(json!({})), json!([]));
+}
+
+#[test]
+fn a_new_sale_is_asked_about_if_a_field_of_the_saved_mapping_has_no_column() {
+    let saved = sheet("id,qty,Limit\na,5,1", &[]).unwrap().mapping;
+    let with_saved = |flags| SheetOptions { saved: saved.clone(), ..options(flags) };
+
+    let read = reviewed(b"id,qty\na,5", &with_saved(&[]), Outcome::Valid, &[]);
+    let question = json!(read.questions[0]);
+    assert_eq!([&question["code"], &question["sample"]], ["missing_column", "per_pin"]);
+
+    let restocked = [change("quantity", 4, 5)];
+    let read = reviewed(b"id,qty\na,5", &with_saved(&[]), Outcome::Changed, &restocked);
+    assert!(read.questions.is_empty());
+
+    assert_eq!(questions("id,qty,Limit\na,5,", &with_saved(&[])), json!([]));
+    assert_eq!(questions("id,qty,Per person\na,5,1", &with_saved(&[])), json!([]));
+    assert_eq!(questions("id,qty,Limit\na,5,1", &with_saved(&["-Limit"])), json!([]));
+
+    let shop = "Title,SKU,Inventory quantity,Price,Compare-at price,Status\nTee,T,5,9,,active";
+    let saved = Mapping::built_in("shopify").unwrap();
+    assert_eq!(questions(shop, &SheetOptions { saved, ..options(&[]) }), json!([]));
+}
+
+#[test]
+fn unknown_words_in_a_mapped_heading_are_a_note_until_its_unit_is_stated() {
+    for (heading, field, expected) in [
+        ("Цена, тыс. руб.", "promotion_price", json!(["unread_content"])),
+        ("Giá bán (nghìn đồng)", "promotion_price", json!(["unread_content"])),
+        ("판매가(천원)", "promotion_price", json!(["unread_content"])),
+        ("活动价（韩元）", "promotion_price", json!(["unread_content"])),
+        ("Anzahl (Kartons)", "per_pin", json!(["unread_content"])),
+        ("Цена, тыс. руб.", "promotion_price(thousands)", json!([])),
+        ("Anzahl (Kartons)", "per_pin(each)", json!([])),
+        ("Цена, руб.", "promotion_price", json!([])),
+        ("Neuer Preis", "promotion_price", json!([])),
+        ("Name (kurz)", "title", json!([])),
+    ] {
+        let file = format!("id;qty;{heading}\na;500;199\n");
+        let in_roubles =
+            |flags| SheetOptions { currency: Some("RUB".to_owned()), ..options(flags) };
+        let flag = format!("{field}=C");
+        let flags = [flag.as_str()];
+        assert_eq!(questions(&file, &in_roubles(&flags)), expected, "{heading} as {field}");
+
+        let saved = Mapping { columns: vec![flag.clone()], ..Mapping::default() };
+        let stored = SheetOptions { saved, ..in_roubles(&[]) };
+        assert_eq!(questions(&file, &stored), json!([]), "{heading} as {field}");
     }
 }
 
@@ -72,14 +161,14 @@ fn a_sku_is_asked_about_if_its_parts_look_like_skus() {
 
 #[test]
 fn an_emptied_sku_is_asked_about() {
-    let asked = |outcome, changes: &[Value]| {
+    let asked = |outcome, changes: &[Change]| {
         let options = SheetOptions { update: true, ..options(&[]) };
         json!(reviewed(b"id,qty,SKU\na,5,", &options, outcome, changes).rows[0].questions)
     };
-    let emptied = json!({"field": "sku_ids", "old": ["M"], "new": []});
+    let emptied = change("sku_ids", ["M"], [""; 0]);
     assert_eq!(asked(Outcome::Changed, &[emptied]), json!(["no_sku"]));
 
-    let restocked = json!({"field": "quantity", "old": 4, "new": 5});
+    let restocked = change("quantity", 4, 5);
     assert_eq!(asked(Outcome::Changed, &[restocked]), json!([]));
     assert_eq!(asked(Outcome::Valid, &[]), json!([]));
 }
@@ -89,7 +178,8 @@ fn an_empty_start_is_meant_only_by_woocommerce_and_in_an_exported_row() {
     let filtered = "id,qty,start,ok\na,5,2127/11/11,n\nb,5,,y";
     assert_eq!(questions(filtered, &options(&["?ok=y"])), json!(["no_start"]));
 
-    let shop = "ID,Published,Stock,Sale price,Date sale price starts\n1,1,5,9,2127-11-11\n2,1,5,9,";
+    let shop = "ID,Published,Stock,Sale price,Date sale price starts,Date sale price ends,Name,SKU,\
+        Regular price\n1,1,5,9,2127-11-11,,,,\n2,1,5,9,,,,,";
     let saved = Mapping::built_in("woocommerce").unwrap();
     assert_eq!(questions(shop, &SheetOptions { saved, ..options(&[]) }), json!([]));
 
@@ -107,18 +197,23 @@ fn a_correction_is_asked_about_only_for_what_it_changes() {
     let (past, coming, later) = ("2127-01-01T00:00:00.000Z", EIGHT, TEN);
     for (field, old, new, expected) in [
         ("quantity", json!(4), json!(5), json!([])),
-        ("limits.per_pin", json!(1), json!(null), json!([])),
+        ("limits.per_pin", json!(1), json!(2), json!([])),
         ("starts_at", json!(coming), json!(null), json!(["moves"])),
         ("starts_at", json!(coming), json!(later), json!(["moves"])),
         ("ends_at", json!(coming), json!(later), json!([])),
-        ("ends_at", json!(coming), json!(null), json!([])),
+        ("ends_at", json!(coming), json!(null), json!(["changes_terms"])),
         ("ends_at", json!(null), json!(past), json!(["ends_now"])),
         ("ends_at", json!(past), json!(coming), json!(["reopens"])),
-        ("price", json!({}), json!(null), json!(["no_price"])),
-        ("sku_ids", json!([]), json!(["1000120 1000121"]), json!(["space_in_sku"])),
+        ("price.promotion_cents", json!(900), json!(null), json!(["no_price"])),
+        (
+            "sku_ids",
+            json!([]),
+            json!(["1000120 1000121"]),
+            json!(["space_in_sku", "changes_terms"]),
+        ),
         ("title", json!(""), json!("£5 off"), json!(["guessed_encoding"])),
     ] {
-        let change = json!({"field": field, "old": old, "new": new});
+        let change = change(field, &old, &new);
         let sheet = reviewed(file, &options(&[]), Outcome::Changed, &[change]);
         assert_eq!(json!(sheet.rows[1].questions), expected, "{field}: {old} to {new}");
     }

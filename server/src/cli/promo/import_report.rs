@@ -6,10 +6,13 @@ use std::fmt::Display;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use qiang_api::fields::Field;
 use qiang_api::reply::live_view::{Difference, LiveJson};
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::changes::{Change, Effect};
+use qiang_sheets::questions::Units;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Layout, Outcome, Row, Sheet, SheetError};
 use serde_json::{Value, json};
@@ -272,13 +275,13 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
 
 /// Describes the old and new values of an update, with times in `zone`. Amounts are formatted with
 /// their currency if the new `price` is known.
-pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone) -> String {
-    let currency = changes.iter().find(|change| change["field"] == "price.currency");
-    let old_price = currency.map_or(price.clone(), |change| json!({"currency": change["old"]}));
-    let describe = |change: &Value| {
-        let field = change["field"].as_str().unwrap_or_default();
-        let old = value_text(field, &change["old"], &old_price, zone);
-        let new = value_text(field, &change["new"], price, zone);
+pub(super) fn describe_changes(changes: &[Change], price: &Value, zone: &TimeZone) -> String {
+    let currency = Effect::Update(changes).change(Field::Currency);
+    let old_price = currency.map_or(price.clone(), |change| json!({"currency": change.old}));
+    let describe = |change: &Change| {
+        let field = change.path.as_str();
+        let old = value_text(field, &change.old, &old_price, zone);
+        let new = value_text(field, &change.new, price, zone);
         format!("{} {old} → {new}", field_name(field, price))
     };
     changes.iter().map(describe).collect::<Vec<_>>().join(", ")
@@ -293,6 +296,13 @@ pub(super) fn describe_differences(
     let price = &live.terms["price"];
     let describe = |difference: &Difference| {
         let field = difference.field.as_str();
+        if let Some(units) = Units::of(live)
+            && Field::at(field) == Some(Field::Quantity)
+            && difference.sheet == units.imported()
+        {
+            return describe_units(units);
+        }
+
         let value = value_text(field, &difference.live, price, zone);
         let sheet = value_text(field, &difference.sheet, stated, zone);
         let name = field_name(field, if price.is_null() { stated } else { price });
@@ -300,6 +310,15 @@ pub(super) fn describe_differences(
     };
     let sentences: Vec<String> = live.differences.iter().map(describe).collect();
     (!sentences.is_empty()).then(|| sentences.join("; "))
+}
+
+/// Explains the total, so that nobody corrects the sheet to agree with it.
+pub(super) fn describe_units(units: Units) -> String {
+    let by_hand = match units.added_by_hand {
+        added @ 0.. => format!("and {added} added"),
+        removed => format!("less {} removed", removed.unsigned_abs()),
+    };
+    format!("quantity will be {}: the sheet's {}, {by_hand} by hand", units.total, units.imported())
 }
 
 fn field_name<'a>(field: &'a str, price: &Value) -> &'a str {
@@ -377,7 +396,8 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) {
     if sheet.rows.iter().any(|row| row.questions.contains(&Warning::UnreadContent)) {
         print_stderr(
             "If content that is not read matters, add --column FIELD=COLUMN or --where \
-             COLUMN=VALUE. If not, --yes --save-mapping FILE answers this for later imports too.",
+             COLUMN=VALUE. A heading's unit goes in --column 'FIELD(UNIT)=COLUMN'. If nothing \
+             matters, --yes --save-mapping FILE answers this for later imports too.",
         );
     }
 }

@@ -17,12 +17,12 @@ use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::ids::PlanName;
 use qiang_sheets::Outcome;
+use qiang_sheets::changes::Change;
 use qiang_sheets::warnings::Warning;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::import_report::{describe_changes, describe_differences, idle_state};
-use super::questions::adds_units;
 use super::shown::{print_added_units, print_warning, warning_text};
 use crate::cli::output::Output;
 
@@ -51,10 +51,10 @@ pub(super) async fn import(
 
     let print = |result: &LineResult, text: &str| {
         let id = result.promotion_id.as_deref().unwrap_or_default();
-        if let Some(warning) = Warning::of_changed_keys(&result.changes) {
-            print_warning(id, warning);
+        if result.changes.iter().any(Change::adds_key) {
+            print_warning(id, Warning::KeyAdded);
         }
-        if adds_units(&result.changes) {
+        if result.changes.iter().any(Change::adds_units) {
             print_added_units(id);
         }
         for warning in &result.pool_warnings {
@@ -180,7 +180,7 @@ pub(super) struct LineResult {
     warnings: Vec<Value>,
     pub(super) outcome: Option<Outcome>,
     #[serde(default)]
-    pub(super) changes: Vec<Value>,
+    pub(super) changes: Vec<Change>,
     pub(super) code: Option<String>,
     pub(super) detail: Option<String>,
     pub(super) live: Option<LiveJson>,

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 use qiang_consumers::client::Client;
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{cell, print_stderr};
+use qiang_sheets::changes::Effect;
 use qiang_sheets::file::BYTE_ORDER_MARK;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Outcome, Row, Sheet, SheetOptions};
@@ -71,7 +72,7 @@ pub(super) async fn run(
 
     // A script would get too many warnings, because an update keeps the terms that a line omits.
     let asks_person = !mode.dry_run && prompt.has_person();
-    counts.retain(|warning, _| asks_person && !warning.asks_about(&[]));
+    counts.retain(|warning, _| asks_person && !warning.asks_about(Effect::Create));
     for (warning, count) in &counts {
         print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
     }
@@ -85,7 +86,7 @@ pub(super) async fn run(
 
 /// Whether a new promotion has a doubtful term, or depends on other promotions.
 fn may_raise_question(row: &Row) -> bool {
-    row.warnings.iter().any(|warning| warning.asks_about(&[]))
+    row.warnings.iter().any(|warning| warning.asks_about(Effect::Create))
         || row.texts("sku_ids").chain(row.texts("pools")).next().is_some()
 }
 

@@ -10,23 +10,19 @@ use jiff::tz::TimeZone;
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::changes::Change;
 use qiang_sheets::plan::SkuCorrection;
 use qiang_sheets::questions::{Question, Sale};
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Row, Sheet};
-use serde_json::Value;
+use serde_json::json;
 
-use super::import_report::{LISTED_MAX, MOVE_ADVICE, about, listed, subject};
+use super::import_report::{
+    LISTED_MAX, MOVE_ADVICE, about, describe_changes, describe_units, listed, subject,
+};
 use super::lines::Tally;
 use super::shown::print_added_units;
 use crate::cli::values::Prompt;
-
-/// Whether the changes of an import raise a promotion's quantity.
-pub(super) fn adds_units(changes: &[Value]) -> bool {
-    changes.iter().any(|change| {
-        change["field"] == "quantity" && change["new"].as_u64() > change["old"].as_u64()
-    })
-}
 
 /// Prints one line for each warning that the rows have, on stderr.
 fn print_warnings<'a, W: Ord + Display + 'a, I: Iterator<Item = &'a W>>(
@@ -54,8 +50,9 @@ pub(super) fn warn(rows: &[Row]) {
     });
     print_warnings(rows, |row| row.pool_warnings.iter());
 
+    let adds_units = |row: &&Row| row.changes.iter().any(Change::adds_units);
     let restocked: Vec<String> =
-        rows.iter().filter(|row| adds_units(&row.changes)).map(|row| row.id().to_owned()).collect();
+        rows.iter().filter(adds_units).map(|row| row.id().to_owned()).collect();
     if !restocked.is_empty() {
         print_added_units(&listed(restocked));
     }
@@ -133,17 +130,31 @@ fn describe(question: &Question, zone: &TimeZone) -> String {
     let beside = |other: &Sale| format!("beside {} ({})", other.promotion_id, dates(other, zone));
     parts.extend(question.others.iter().map(beside));
 
-    parts.extend(question.sample.iter().map(|sample| {
-        if question.code == Warning::Overrides {
-            let fields = sample
+    parts.extend(question.sample.iter().filter_map(|sample| describe_sample(question, sample)));
+
+    let values = &question.values;
+    parts.extend(values.units.map(describe_units));
+    if !values.changes.is_empty() {
+        let price = json!({"currency": values.currency});
+        parts.push(describe_changes(&values.changes, &price, zone));
+    }
+    parts.join(", ")
+}
+
+fn describe_sample(question: &Question, sample: &str) -> Option<String> {
+    match question.code {
+        Warning::Overrides => {
+            // Units that staff have added or removed stay, so they have their own sentence.
+            let is_lost = |field: &&str| *field != "quantity" || question.values.units.is_none();
+            let fields = sample.split(", ").filter(is_lost).collect::<Vec<_>>().join(", ");
+            let fields = fields
                 .replace("price.promotion_cents", "sale price")
                 .replace("price.original_cents", "original price");
-            format!("overrides an edit by hand of {fields}")
-        } else {
-            format!("with the title {sample:?}")
+            (!fields.is_empty()).then(|| format!("overrides an edit by hand of {fields}"))
         }
-    }));
-    parts.join(", ")
+        Warning::MissingColumn => Some(format!("without {sample}")),
+        _ => Some(format!("with the title {sample:?}")),
+    }
 }
 
 /// What to do if the answer is no, with the sale of this question as the example.
@@ -154,6 +165,15 @@ fn alternative(question: &Question, sheet: &Sheet) -> Option<String> {
             let has_new_start =
                 |own: &Question| own.code == Warning::Moves && !own.sale.starts_at.is_null();
             sheet.questions.iter().any(has_new_start).then(|| MOVE_ADVICE.to_owned())
+        }
+        Warning::Overrides => {
+            let advice = "if a quantity was only corrected to agree with its sale, restore it in \
+                          the sheet";
+            let has_units = sheet.questions.iter().any(|own| own.values.units.is_some());
+            has_units.then(|| advice.to_owned())
+        }
+        Warning::MissingColumn => {
+            Some("if the column is gone for good, add --yes --save-mapping FILE once".to_owned())
         }
         Warning::ChangedSinceExport => {
             Some("to keep the later changes, edit a new export".to_owned())

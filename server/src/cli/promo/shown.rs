@@ -15,6 +15,7 @@ use qiang_consumers::client::Received;
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::changes::Effect;
 use qiang_sheets::warnings::Warning;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -264,7 +265,7 @@ pub(super) fn ask_about(
         warnings.retain(|warning| warning.is_about_price());
     }
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    doubts.extend(Warning::of_durations(body, &[]).as_ref().map(Warning::to_string));
+    doubts.extend(Warning::of_durations(body, Effect::Create).as_ref().map(Warning::to_string));
     if is_dearer && prompt.has_person() {
         doubts.push("costs more than before".to_owned());
     }

@@ -55,6 +55,30 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
 }
 
 #[test]
+fn a_preview_explains_units_added_by_hand_and_asks_about_a_removed_value() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |name: &str, row: &str| {
+        page.upload(name, format!("SKU,Qty,List price,Sale price\n{row}\n").as_bytes());
+    };
+    open_import(&page, &node);
+    upload("milk.csv", "milk,100,79,49");
+    page.press("Create 1 promotion").press("Create").sees("1 created");
+    node.promotion_by_id("milk").patch(&json!({"add_quantity": 50})).expect(200);
+
+    upload("milk.csv", "milk,100,,49");
+    page.sees("150: the sheet’s 100, and 50 added by hand")
+        .sees("Changes or removes a setting")
+        .sees("· Original price: 79.00 →");
+
+    upload("milk.csv", "milk,150,79,49");
+    page.sees("changes stock that staff have changed")
+        .sees("· Quantity 200: the sheet’s 150, and 50 added by hand");
+}
+
+#[test]
 fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     let Some(page) = Browser::with_language("en") else {
         return;
@@ -142,7 +166,8 @@ fn a_corrected_sku_of_a_running_sale_is_asked_about_before_the_first_create() {
         page.upload("week.csv", format!("SKU,Qty,Limit,Price,Start,End\n{row}\n").as_bytes())
     };
     open_import(&page, &node);
-    upload("L1").press("Create 1 promotion").press("Create").sees("1 created");
+    upload("L1").press("Create 1 promotion").sees("began more than two days ago");
+    page.press(CONFIRMATION).press("Create").sees("1 created");
 
     upload("L01").press("Its next version").sees("beside L1 2020-11-11 10:00:00");
     page.sees("keep the old SKU").press("Keep 1 sale").press("Keep").sees("1 sale kept");

@@ -21,7 +21,7 @@ fn a_sale_is_imported_from_a_spreadsheet_and_the_page_shows_when_it_sold_out() {
     page.press("确认并预览").sees("2 个待创建 · 1 行有误");
     page.sees("H6 SKU 1.00012E+11 数字已被表格软件截断").sees("以下列不会导入：备注");
     page.sees("旗舰手机").sees("1,200 ¥3,999.00 ¥4,999.00");
-    let question = "1 个活动：开始时间为空，而其他行有，所以会立即或在 0:00 开抢";
+    let question = "1 个活动：这一行没有开始时间，所以会立即或在 0:00 开抢";
     page.sees(question).press("创建 2 个活动").sees(question);
     page.press("跳过有误的 1 行").press("创建");
     page.until("return !front.querySelector('form').checkValidity()");

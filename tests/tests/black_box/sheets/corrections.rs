@@ -33,7 +33,7 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
     preview.fails_naming(0, &["adds units to A. Set them aside in your shop first"]);
     assert!(!preview.ok().contains("original price"), "{preview}");
     assert_eq!(node.promotion_by_id("A").view()["remaining"], 118);
-    import(&node, corrected, &["--update"]).fails_naming(0, &["0 created, 1 updated"]);
+    import(&node, corrected, &["--update", "--yes"]).fails_naming(0, &["0 created, 1 updated"]);
     let view = node.promotion_by_id("A").view();
     let fields = ["remaining", "imported_quantity", "title", "sku_ids"].map(|name| &view[name]);
     assert_eq!(json!(fields), json!([168, 150, "Kept", ["s2"]]));
@@ -46,6 +46,17 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
     let again = node.cli(&["promo", "import", &export, "--update", "--strict"]);
     again.fails_naming(0, &["0 updated, 1 there already"]);
     assert_eq!(node.promotion_by_id("A").view()["version"], view["version"]);
+}
+
+#[test]
+fn a_sale_price_that_reaches_the_original_price_removes_it() {
+    let node = Node::start();
+    let import = |sheet: &str| super::weekly::import(&node, sheet, "--plan weekly");
+    import("SKU,qty,Price,Sale price\nA,5,79,49\nB,5,,49\n").ok();
+    import("SKU,qty,Price,Sale price\nA,5,79,78\nB,5,,79\n").ok();
+
+    let asked = import("SKU,qty,Price\nA,5,79\nB,5,79\n");
+    asked.fails_naming(2, &["promotion A changes or loses", "original price 79.00 CNY → none"]);
 }
 
 #[test]
@@ -130,7 +141,8 @@ fn only_its_own_row_changes_the_currency_of_a_promotion() {
     import("40", &["--currency", "EUR", "--yes"]).fails_naming(1, &["is in USD, not in EUR"]);
     assert_eq!(price(), json!([4500, "USD"]));
 
-    import("€40", &[]).ok();
+    import("€40", &[]).fails_naming(2, &[r#"price.currency "USD" → "EUR""#]);
+    import("€40", &["--yes"]).ok();
     assert_eq!(price(), json!([4000, "EUR"]));
 }
 

@@ -162,7 +162,10 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     let expected = [
         json!(["valid", ["no_sku", "no_end"]]),
         json!(["valid", hasty]),
-        json!(["valid", ["started_in_the_past", "already_over", "no_sku", "no_price"]]),
+        json!([
+            "valid",
+            ["started_in_the_past", "already_over", "no_price", "started_long_ago", "no_sku"]
+        ]),
         json!(["exists", []]),
     ];
     assert_eq!(results, expected);

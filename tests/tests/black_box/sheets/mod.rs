@@ -10,6 +10,7 @@ mod plans;
 mod previews;
 mod questions;
 mod unasked;
+mod unasked_fields;
 mod weekly;
 mod workbooks;
 

@@ -45,6 +45,7 @@ fn id_of(sku: &str, start: i64) -> String {
 struct Sale {
     cells: Cells,
     has_orders: bool,
+    is_restocked: bool,
     /// The state, if staff have closed the sale.
     closed: Option<&'static str>,
 }
@@ -101,7 +102,7 @@ impl Model {
             if said.is_some() {
                 return ("removed", 0);
             }
-            let sale = Sale { cells: row, has_orders: false, closed: None };
+            let sale = Sale { cells: row, has_orders: false, is_restocked: false, closed: None };
             self.sales.insert(id.to_owned(), sale);
             return ("created", 0);
         };
@@ -113,7 +114,8 @@ impl Model {
             self.said.extend((!was_kept).then(|| (id.to_owned(), said)));
             return ("ended", 0);
         }
-        let (before, mut overrides) = (sale.cells, 0);
+        let before = sale.cells;
+        let mut overrides = usize::from(sale.is_restocked && row[UNITS] != said[UNITS]);
         sale.cells[UNITS] += row[UNITS] - said[UNITS];
         for cell in [END, LIMIT, PRICE] {
             if row[cell] != said[cell] {
@@ -177,6 +179,7 @@ impl Shop {
         let (node, path) = (&self.node, format!("/v1/promotions/{id}"));
         let sale = self.model.sales.get_mut(id).expect("an open sale");
         let old = sale.cells;
+        sale.is_restocked |= choice == 10;
         let mut edit = |cell: usize, value, change: Value| {
             sale.cells[cell] = value;
             node.promotion_by_id(id).patch(&change)

@@ -243,7 +243,8 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
 
 #[test]
 fn a_sale_whose_row_is_filtered_out_stops_the_import_until_it_is_kept_or_stopped() {
-    let export = "ID,SKU,Published,Stock,Sale price,Regular price\n7,M,1,5,9,12\n8,T,1,5,8,12\n";
+    let export = "ID,SKU,Published,Stock,Sale price,Regular price,Name,Date sale price starts,\
+        Date sale price ends\n7,M,1,5,9,12,,,\n8,T,1,5,8,12,,,\n";
     let emptied = export.replace(",9,", ",,");
     let question = ["promotion 7 stays on sale, although its row is filtered out", "--keep"];
     let node = Node::start();
@@ -293,7 +294,7 @@ const CORRECTED: &str = "SKU,qty,price,start,end\nL01,5,9,2020/11/11 10:00,2127/
 fn following_the_advice_corrects_the_sku_of_a_running_sale() {
     let node = Node::start();
     let id = "L1-20201111-1000";
-    import(&node, RUNNING, PLAN).ok();
+    import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
 
     let advice = ["stock would double", &format!("promo update {id} --skus"), "then import"];
     import(&node, CORRECTED, PLAN).fails_naming(1, &advice);
@@ -314,7 +315,7 @@ fn following_the_advice_corrects_the_sku_of_a_running_sale() {
 #[test]
 fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
     let node = Node::start();
-    import(&node, RUNNING, "--plan weekly").ok();
+    import(&node, RUNNING, "--plan weekly --yes").ok();
 
     let advice = ["stock would double", "promo update L1 --skus", "keep the old SKU"];
     import(&node, CORRECTED, "--plan weekly").fails_naming(1, &advice);
@@ -330,7 +331,7 @@ fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
 #[test]
 fn a_corrected_sku_is_asked_about_after_its_sale_was_kept() {
     let node = Node::start();
-    import(&node, RUNNING, PLAN).ok();
+    import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
     import(&node, "SKU,qty,price,start,end\n", &format!("{PLAN} --keep")).ok();
     import(&node, CORRECTED, PLAN).fails_naming(2, &["stock would double", "beside L1-2020"]);
 }
@@ -369,7 +370,7 @@ fn correcting_every_sku_of_a_sheet_without_starts_doubles_nothing_unasked() {
 #[test]
 fn with_a_start_several_alike_rows_still_suggest_a_corrected_sku() {
     let node = Node::start();
-    import(&node, RUNNING, PLAN).ok();
+    import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
 
     let sheet = format!("{CORRECTED}T,5,9,2020/11/11 10:00,2127/11/11 10:00\n");
     import(&node, &sheet, PLAN).fails_naming(1, &["each of 2 promotions may be an earlier sale"]);

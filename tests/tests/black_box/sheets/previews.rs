@@ -52,9 +52,43 @@ fn a_preview_has_the_values_that_stay_on_sale_and_marks_them() {
     let rows = previewed(&node, &more, "plan=weekly");
     assert_eq!(rows[0].get("live"), None);
     assert_eq!(rows[1]["live"]["differences"], differences(150, 170));
-    let run = import(&node, &more, "--plan weekly");
+    let run = import(&node, &more, "--plan weekly --yes");
     shows(run.ok().lines().nth(1).expect("a row"), &["changed", "*170"]);
     assert_eq!(node.promotion_by_id("M").remaining(), 170);
+}
+
+#[test]
+fn units_that_staff_have_changed_are_explained_and_asked_about() {
+    let node = Node::start();
+    let sheet = |units: u8| format!("SKU,qty\nM,{units}\n");
+    let add = |units: i64| node.promotion_by_id("M").patch(&json!({"add_quantity": units}));
+
+    // The units of an earlier correction are not added by hand.
+    import(&node, &sheet(80), "--plan weekly").ok();
+    import(&node, &sheet(100), "--plan weekly").ok();
+    add(50).expect(200);
+    let unchanged = import(&node, &sheet(100), "--plan weekly");
+    shows(unchanged.ok(), &["150: the sheet's 100, and 50 added by hand"]);
+
+    let total = "quantity will be 200: the sheet's 150, and 50 added by hand";
+    let line = r#"{"promotion_id":"M","quantity":150}"#;
+    for (file, flags) in
+        [(&*sheet(150), "--plan weekly"), (&sheet(150), "--update"), (line, "--update")]
+    {
+        let asked = import(&node, file, flags);
+        asked.fails_naming(2, &["was edited by hand", total]);
+        assert!(!asked.stderr.contains("overrides"), "{asked}");
+    }
+    let preview = node.post_text("/v1/sheets/preview?update=true", &sheet(150)).expect(200);
+    assert_eq!(preview["questions"][0]["units"], json!({"total": 200, "added_by_hand": 50}));
+
+    add(-70).expect(200);
+    let fewer = "130: the sheet's 150, less 20 removed by hand";
+    import(&node, &sheet(150), "--plan weekly").fails_naming(2, &[fewer]);
+    assert_eq!(node.promotion_by_id("M").remaining(), 80);
+
+    import(&node, &sheet(10), "--plan weekly --current-stock").ok();
+    assert_eq!(node.promotion_by_id("M").remaining(), 10);
 }
 
 #[test]
@@ -138,12 +172,12 @@ fn a_person_overwrites_no_edit_by_hand_without_being_asked() {
         ),
     );
     shows(raced.exits(1), &["M has changed since the preview"]);
-    script().fails_naming(2, &["promotion M loses an edit by hand; answer with --yes"]);
+    script().fails_naming(2, &["M changes a value that was edited by hand; answer with --yes"]);
     assert_eq!(price(&node, "M"), 700);
     shows(
         typed(&node, &import, "y").ok(),
         &[
-            "M loses an edit by hand",
+            "overrides an edit by hand of sale price",
             "Update 1 of 2 promotions, despite the questions above? [y/N]",
         ],
     );

@@ -82,6 +82,8 @@ struct Shop<'a> {
     /// The row that last described each sale.
     said: ById,
     kept: BTreeSet<String>,
+    /// The sales to which staff have added units.
+    restocked: BTreeSet<String>,
     export: Option<String>,
 }
 
@@ -133,7 +135,7 @@ impl Shop<'_> {
         let at = 1 + self.random.below(self.rows.len() as u64 - 1) as usize;
         let id = self.id(&self.rows[at]);
         let row = &mut draft.rows[at];
-        match self.random.below(12) {
+        match self.random.below(13) {
             0 | 1 => self.removed_rows.push(draft.rows.remove(at)),
             _ if !row.is_on => row.is_on = true,
             2 => row.is_on = false,
@@ -141,8 +143,9 @@ impl Shop<'_> {
             4 | 5 => (row.start, row.end) = (new.start, new.end),
             6 => (row.sku, draft.corrected_id) = (new.sku, Some(id)),
             // Prices only fall, because one above the original price is rightly a question.
-            7 => {
-                draft.is_clean = self.sales()[&id].cents == row.cents;
+            7 | 10 => {
+                let is_edited = self.sales()[&id].cents != row.cents;
+                draft.is_clean = !is_edited && !self.restocked.contains(&id);
                 (row.cents, row.units) = (row.cents - 20, row.units + 1);
             }
             8 => draft.rows.push(Terms { start: None, ..new }),
@@ -160,13 +163,17 @@ impl Shop<'_> {
     fn edit_by_hand_or_buy(&mut self) {
         let sales: Vec<(String, Terms)> = self.sales().into_iter().collect();
         let (id, sale) = self.random.pick(&sales);
-        match self.random.below(6) {
+        match self.random.below(8) {
             0 => {
                 self.node.post_text(&format!("/v1/promotions/{id}/stop"), "").expect(200);
             }
             1 | 2 => {
                 let price = json!({"price": {"promotion_cents": sale.cents - 1}});
                 self.node.promotion_by_id(id).patch(&price).expect(200);
+            }
+            3 | 4 => {
+                self.node.promotion_by_id(id).patch(&json!({"add_quantity": 50})).expect(200);
+                self.restocked.insert(id.clone());
             }
             _ if sale.is_on && sale.has_started() => {
                 let order = format!("o-{}", self.random.bits());
@@ -207,6 +214,7 @@ impl Shop<'_> {
             if row.is_none() && !sale.has_started() && !self.kept.contains(id) {
                 sales.remove(id);
                 self.said.remove(id);
+                self.restocked.remove(id);
             } else if keeps && row.is_none_or(|row| !row.is_on && sale.is_on) {
                 self.kept.insert(id.clone());
             }
@@ -238,6 +246,8 @@ impl Shop<'_> {
             };
             let is_edit_lost =
                 |old: &Terms| old.cents != sale.cents && old.cents != self.said[id].cents;
+            let is_added_again =
+                |old: &Terms| old.units != sale.units && self.restocked.contains(id);
             let is_filtered = row.is_some_and(|row| !row.is_on) && !self.kept.contains(id);
 
             let harms = [
@@ -246,6 +256,7 @@ impl Shop<'_> {
                 ("doubles the stock", old.is_none() && after.iter().any(is_doubled)),
                 ("stays on without approval", is_filtered && sale.is_on),
                 ("has lost an edit by hand", old.is_some_and(is_edit_lost)),
+                ("gets units on top of those added by hand", old.is_some_and(is_added_again)),
                 ("has a garbled title", sale.title != draft.rows[0].title),
             ];
             if let Some((harm, _)) = harms.iter().find(|(_, has_happened)| *has_happened) {
@@ -341,6 +352,7 @@ fn an_import_never_moves_doubles_or_starts_a_sale_unasked() {
             removed_rows: Vec::new(),
             said: ById::new(),
             kept: BTreeSet::new(),
+            restocked: BTreeSet::new(),
             export: None,
         };
         shop.run().err()

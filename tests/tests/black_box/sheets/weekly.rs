@@ -124,8 +124,9 @@ fn a_sale_that_started_by_mistake_is_moved_or_discarded_until_it_has_an_order() 
 #[test]
 fn a_shops_export_does_not_subtract_the_sold_units_again() {
     let node = Node::start();
+    let headings = "Variant SKU,Variant Inventory Qty,Status,Title,Price,Compare-at price";
     let remaining_after = |stock: u8| {
-        let sheet = format!("Variant SKU,Variant Inventory Qty,Status\nT,{stock},active\n");
+        let sheet = format!("{headings}\nT,{stock},active,Tee,9,\n");
         let flags = "--mapping shopify --column quantity=B --currency USD --update";
         import(&node, &sheet, flags).fails_naming(0, &["read as the current stock"]);
         node.promotion_by_id("T").remaining()

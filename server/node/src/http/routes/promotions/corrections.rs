@@ -6,6 +6,7 @@
 //! a crash cannot apply a correction twice, and a concurrent stock change is not lost.
 
 use qiang_api::Problem;
+use qiang_api::fields::Field;
 use qiang_api::reply::audit_view::FieldChange;
 use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::request::offer::Offer;
@@ -166,7 +167,27 @@ async fn decide(
             steps.push((step, notes));
         }
     }
+
+    for (line, (step, notes)) in lines.iter().zip(&mut steps) {
+        if let Ok((LineOutcome::Changed(changes), _)) = step {
+            note_units_by_hand(changes, line.rules, notes);
+        }
+    }
     steps
+}
+
+/// Units that staff have added or removed are an edit by hand. A new quantity comes on top of them,
+/// although the sheet may only have been corrected to agree.
+fn note_units_by_hand(changes: &[FieldChange], rules: &Rules, notes: &mut Relations) {
+    let quantity = Field::Quantity.spec().path;
+    let added = notes.after.as_ref().and_then(|after| live::added_by_hand(after, rules));
+    let overrides = &mut notes.plan.overrides;
+    if added.is_some()
+        && changes.iter().any(|change| change.field == quantity)
+        && !overrides.iter().any(|field| field == quantity)
+    {
+        overrides.push(quantity.to_owned());
+    }
 }
 
 /// Without a plan, a promotion gets every value of its line.
@@ -204,7 +225,17 @@ pub(super) fn offer_of(promotion: &Value) -> Result<Offer, Problem> {
 
 fn changes_to(known: &Promotion, wanted: &Offer) -> Vec<FieldChange> {
     let old = view(&known.terms, known.imported_quantity());
-    changes_between(&old, &view(&wanted.terms, wanted.quantity))
+    let mut new = view(&wanted.terms, wanted.quantity);
+
+    // A sale price that rises to the original price removes it, although that amount stays. One
+    // that falls to it only ends a surcharge.
+    let cents = |field: Field, promotion| field.get(promotion).as_u64();
+    let falls_to_original = cents(Field::Price, &new) == cents(Field::OriginalPrice, &old)
+        && cents(Field::Price, &new) < cents(Field::Price, &old);
+    if has_original_price(&old) && !has_original_price(&new) && !falls_to_original {
+        Field::OriginalPrice.set(&mut new, Value::Null);
+    }
+    changes_between(&old, &new)
 }
 
 /// The fields in which two [views](view) differ.

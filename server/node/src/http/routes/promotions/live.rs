@@ -12,6 +12,7 @@ use qiang_engine::{Command, UnixMs};
 use serde_json::Value;
 
 use super::corrections::{Line, changes_between, view};
+use super::import::Rules;
 use super::merge_patch::names;
 
 /// The terms that a preview shows. Others, such as 1,024 SKUs, would make it too large.
@@ -77,8 +78,18 @@ pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJs
     LiveJson {
         state: after.state(now).as_str().to_owned(),
         differences: differences.collect(),
+        added_by_hand: added_by_hand(after, line.rules),
         terms: Value::from_iter(SHOWN.map(|name| (name, live[name].take()))),
     }
+}
+
+/// The units that staff have added, or removed if negative. `None` if there are none. A shop's
+/// current stock has none, because a lower one leaves the sold units in the total.
+pub(super) fn added_by_hand(promotion: &Promotion, rules: &Rules) -> Option<i64> {
+    // The counter `added` includes the corrections of imports.
+    let total = promotion.counters.original.saturating_add_signed(promotion.counters.added);
+    let added = total.checked_signed_diff(promotion.imported_quantity())?;
+    (added != 0 && !rules.current_stock).then_some(added)
 }
 
 fn change_in(command: &Command) -> Option<&PromotionChange> {

@@ -21,6 +21,7 @@ use qiang_engine::promotion::Channel;
 use qiang_sheets as sheets;
 use qiang_sheets::SheetError;
 use qiang_sheets::cell::{currency, time};
+use qiang_sheets::changes::Change;
 use qiang_sheets::file::FileBounds;
 use qiang_sheets::plan::Planned;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetOptions};
@@ -97,8 +98,7 @@ async fn dry_run(
             Ok(LineOutcome::Removed) => row.outcome = Outcome::Removed,
             Ok(LineOutcome::Ended) => row.outcome = Outcome::Ended,
             Ok(LineOutcome::Changed(changes)) => {
-                let changes = changes.iter().map(|change| json!(change));
-                row.record(Outcome::Changed, changes.collect(), now);
+                row.record(Outcome::Changed, changes.into_iter().map(Change::from).collect(), now);
             }
             Ok(_) => row.record(Outcome::Valid, Vec::new(), now),
             // This error is a failure of the node, so fail the whole request. If the row were
