@@ -14,6 +14,7 @@ import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
+import { findMoved, needsBuiltIds, SKU_AND_START } from "./sheet_ids.js";
 import { Leftovers } from "./sheet_plan.js";
 import {
   askAboutName,
@@ -28,7 +29,6 @@ import {
   stemOf,
 } from "./sheet_plan_name.js";
 import { headline, Questions } from "./sheet_questions.js";
-import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
 import {
   addsUnits,
   differs,
@@ -58,19 +58,19 @@ let settings = { time_zone: "", currency: "", plan: "" };
 /** @type {Values} The time zone and the currency, if the user has entered them for this file. */
 let entered = {};
 
-/** Whether the plan in `settings` comes only from the file's name. */
-let isPlanProposed = false;
+/** @type {"name" | "rows" | "user"} What has selected the plan in `settings`. A file's name only proposes one. */
+let planSource = "user";
 
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
 /**
- * @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers,
- *   isNameTaken?: boolean, problem?: Problem }}
+ * @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], moved?: Row[], hasStartInIds?: boolean,
+ *   leftovers?: Leftovers, isNameTaken?: boolean, problem?: Problem }}
  */
 let read = {};
 
-let mapping = new Mapping(readFile);
+let mapping = new Mapping(applyMapping);
 
 let questions = new Questions();
 
@@ -119,8 +119,8 @@ export const show = (_, place) => [
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
-  read.repeats
-    ? !mapping.needsConfirmation && (nameQuestion() || [read.repeats.show(), preview(read.repeats, place)])
+  read.rows
+    ? !mapping.needsConfirmation && (nameQuestion() || preview(read.rows, place))
     : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
 
@@ -189,9 +189,8 @@ function choose({ target }) {
   chosen = { file };
   settings.sheet = "";
   settings.encoding = "";
-  setPlan(plan);
-  isPlanProposed = true;
-  mapping = new Mapping(readFile);
+  proposePlan(plan);
+  mapping = new Mapping(applyMapping);
   // Clearing the input lets the user choose the same file again after correcting it.
   target.value = "";
   readFile();
@@ -205,8 +204,8 @@ function changeSettings(event) {
   const isChanged = (name) => (before[name] ?? "") !== (settings[name] ?? "");
 
   for (const name of ["time_zone", "currency"].filter(isChanged)) entered[name] = settings[name];
-  if (isChanged("sheet") || isChanged("encoding")) mapping = new Mapping(readFile);
-  isPlanProposed ||= isChanged("sheet");
+  if (isChanged("sheet") || isChanged("encoding")) mapping = new Mapping(applyMapping);
+  if (isChanged("sheet")) planSource = "name";
   if (isChanged("plan")) usePlan(settings.plan);
   else readFile();
 }
@@ -218,25 +217,32 @@ function useOwnZone() {
 }
 
 /**
- * Sets the plan, and fills in what this browser last used for it.
+ * Proposes a plan, and fills in what this browser last used for it.
  * @param {string} plan
  */
-function setPlan(plan) {
+function proposePlan(plan) {
   settings = { ...settings, plan, ...lastUsed(plan), ...entered };
-}
-
-/** @param {string} name */
-function usePlan(name) {
-  setPlan(name);
-  isPlanProposed = false;
-  return readFile();
+  planSource = "name";
 }
 
 /**
- * @param {import("./sheet_repeats.js").Meanings} meanings The answers that still apply.
- * @returns {Promise<void>}
+ * Selects a plan, and fills in what this browser last used for it. Without a plan, the file keeps its settings.
+ * @type {(plan: string, source?: typeof planSource) => Promise<void>}
  */
-async function readFile(meanings = new Map()) {
+function usePlan(plan, source = "user") {
+  settings = { ...settings, plan, ...(plan && lastUsed(plan)), ...entered };
+  planSource = source;
+  return readFile();
+}
+
+/** With other IDs or filters, the rows may no longer belong to the plan that they have selected. */
+function applyMapping() {
+  if (planSource === "rows" && chosen.file) proposePlan(proposedPlan(chosen.file));
+  readFile();
+}
+
+/** @returns {Promise<void>} */
+async function readFile() {
   reading.abort();
   reading = new AbortController();
   const { signal } = reading;
@@ -252,26 +258,28 @@ async function readFile(meanings = new Map()) {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
     const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
-    const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
+    let sheet = await api.previewSheet(query, new Blob([bytes]), signal);
 
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
-    if (isPlanProposed && sheet.is_export && sheet.plan) return usePlan("");
+    if (planSource === "name" && sheet.is_export && sheet.plan) return usePlan("");
     if (mapping.update(sheet, false)) return readFile();
 
-    const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
-    const other = mayRepeat
-      ? await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal)
-      : undefined;
+    // Only the node's reading of the file shows which IDs it needs.
+    const buildsIds = mapping.hasAutomaticIds && needsBuiltIds(sheet);
+    if (buildsIds) sheet = await api.previewSheet({ ...query, id_from: SKU_AND_START }, new Blob([bytes]), signal);
 
-    const owner = isPlanProposed && ownerOf(sheet, other);
-    if (owner && owner !== settings.plan) return usePlan(owner);
-    if (owner) isPlanProposed = false;
+    const owner = planSource === "name" && ownerOf(sheet);
+    if (owner && owner !== settings.plan) return usePlan(owner, "rows");
+    if (owner) planSource = "rows";
 
+    const hasStartInIds = buildsIds || Boolean(query.id_from || query.slots);
+    const moved = hasStartInIds ? [] : await findMoved(sheet.rows, signal);
     read = {
       ...sheet,
-      isNameTaken: isPlanProposed && Boolean(sheet.plan) && isTaken(sheet),
-      leftovers: sheet.plan && new Leftovers(other ? [sheet, other] : [sheet], () => readFile(meanings)),
-      repeats: new Repeats(sheet, other, meanings),
+      moved,
+      hasStartInIds,
+      isNameTaken: planSource === "name" && Boolean(sheet.plan) && isTaken(sheet),
+      leftovers: sheet.plan && new Leftovers(sheet.plan, readFile),
     };
   } catch (thrown) {
     if (signal.aborted) return;
@@ -295,11 +303,11 @@ function rankOf(row) {
   return differs(row) ? 2 : 3;
 }
 
-/** @type {(repeats: Repeats, place: Place) => Child} */
-function preview({ rows: all, questions: asked, ids, isOpen }, place) {
+/** @type {(all: Row[], place: Place) => Child} */
+function preview(all, place) {
   const rows = questions.chosen(all);
-  const open = questions.open(asked, rows);
-  const undecided = read.leftovers?.undecided(ids) ?? [];
+  const open = questions.open(read.questions ?? [], rows);
+  const undecided = read.leftovers?.undecided ?? [];
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
   const [pending, bad, differing] = [rows.filter(isPending), outcomes.get("refused") ?? [], rows.filter(differs)];
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
@@ -320,19 +328,21 @@ function preview({ rows: all, questions: asked, ids, isOpen }, place) {
 
   const isOnlyPlanBehind = pending.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
   const needsAction = open.has("unread_term") || (read.plan && open.has("filtered_out"));
-  const isDecided = undecided.length === 0 && !isOpen && !needsAction;
-  const kept = read.plan?.kept_sales?.filter((id) => !ids.has(id)) ?? [];
+  const isDecided = undecided.length === 0 && !needsAction;
+  const kept = read.plan?.kept_sales ?? [];
   return [
+    !read.hasStartInIds && mapping.offerStartInIds(rows, read.moved ?? []),
     mapping.offers(rows),
     offerOwners(rows, usePlan),
+    read.leftovers?.show(),
     questions.show(open, alternatives(open, rows)),
-    undecided.length > 0 && read.leftovers?.show(undecided),
     read.plan?.discarded && read.leftovers?.offerToRecreate(read.plan.discarded),
     kept.length > 0 && paragraph("notice", t("sheet.kept_sales", { count: kept.length, ids: firstOf(kept) })),
     isDecided && isOnlyPlanBehind && paragraph("notice warning", t("sheet.plan_behind")),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
+      read.leftovers?.pointer(),
       isDecided && isOnlyPlanBehind && button(t("sheet.save_plan"), askToSavePlan, "main"),
       isDecided && pending.length > 0 && button(wordsFor(pending).title, () => ask(pending, bad.length, open), "main"),
     ),
@@ -363,6 +373,7 @@ function alternatives(open, rows) {
   return {
     unread_term: t("sheet.decide_terms"),
     corrected_sku: t(`sku_correction.${correction ?? "update_and_restore"}`),
+    repeats_leftover: [t("leftovers.replaced"), " ", t("leftovers.moved")],
     other_sales: planButtons(plans, usePlan),
     filtered_out: read.leftovers?.answersForFiltered(open.get("filtered_out")?.map(({ sale }) => sale) ?? []),
   };
@@ -370,7 +381,7 @@ function alternatives(open, rows) {
 
 /** The rows that change no promotion, but that the plan has yet to record. */
 const unrecorded = () =>
-  read.repeats?.rows.filter((row) => row.unrecorded && ["exists", "removed", "ended"].includes(row.outcome)) ?? [];
+  read.rows?.filter((row) => row.unrecorded && ["exists", "removed", "ended"].includes(row.outcome)) ?? [];
 
 /** @param {Row} row */
 const poolCount = ({ promotion }) => promotion?.pools?.length ?? 0;
@@ -408,6 +419,7 @@ function wordsFor(rows) {
  */
 function ask(rows, bad, open) {
   const update = rows.some(({ outcome }) => outcome === "changed");
+  const newSale = rows.find(({ outcome, is_pool }) => outcome === "valid" && !is_pool);
 
   const others = rows.flatMap(doubtsOfRow).filter((doubt) => !open.has(doubt));
   const doubts = [
@@ -427,6 +439,7 @@ function ask(rows, bad, open) {
       t("sheet.as_shown"),
       update && !read.plan && t("sheet.without_plan"),
       update && t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference"),
+      newSale && t("sheet.set_aside_new", { id: newSale.promotion_id }),
       rows.some(addsUnits) && t("sheet.set_aside"),
       doubts.length > 0 && element("div", { class: "notice warning" }, list(doubts)),
     ],

@@ -7,7 +7,7 @@ import { element, valuesOf } from "../base/dom.js";
 import { button, choice, paragraph, small, subheading, table } from "../parts/parts.js";
 import { FIELDS } from "../texts/fields.js";
 import { t } from "../texts/language.js";
-import { ID_WITH_START } from "./sheet_repeats.js";
+import { ID_WITH_START } from "./sheet_ids.js";
 import { hasUnreadTerm, lettersOf, unreadColumns } from "./sheet_rows.js";
 
 /** @typedef {Schemas["SheetColumn"]} Column */
@@ -23,9 +23,14 @@ const REMEMBERED_MAX = 20;
 /** The choice that leaves a column out. */
 const IGNORE = "ignore";
 
+/** The choice that keeps the page from building IDs. */
+const IDS_OF_FILE = "file";
+
+/** The choices for the IDs, apart from the automatic one. */
+const ID_RULES = /** @type {const} */ ({ [IDS_OF_FILE]: "rule.id_of_file", [ID_WITH_START]: "rule.id_with_start" });
+
 /** The rules that resolve a problem of the rows: its code, then the parameter and its values. */
 const OFFERS = /** @type {const} */ ([
-  ["duplicate_id", "id_from", { [ID_WITH_START]: "rule.id_with_start" }],
   ["slots_needed", "slots", { each: "rule.each", shared: "rule.shared" }],
   ["unclear_time", "date_order", { mdy: "rule.mdy", dmy: "rule.dmy" }],
   ["unclear_number", "decimal_mark", { point: "rule.point", comma: "rule.comma" }],
@@ -108,9 +113,26 @@ export class Mapping {
       const buttons = Object.entries(labels).map(([value, label]) =>
         button(t(label), () => this.#setRules({ ...this.#rules, [rule]: value })),
       );
-      const actions = element("div", { class: "actions" }, buttons);
-      return element("section", { class: "notice warning" }, paragraph(null, t(`offer.${code}`)), actions);
+      return offer(t(`offer.${code}`), buttons);
     });
+  }
+
+  /**
+   * Offers to make each start a sale of its own, if an ID stands for several starts.
+   * @param {Row[]} rows
+   * @param {Row[]} moved The rows whose promotions had other starts at the time of the preview.
+   */
+  offerStartInIds(rows, moved) {
+    const hasDuplicate = rows.some(({ problems }) => problems.some(({ code }) => code === "duplicate_id"));
+    const hasMoved = moved.some(({ outcome }) => outcome !== "updated");
+
+    const accept = button(t("rule.id_with_start"), () => this.#setRules({ ...this.#rules, id_from: ID_WITH_START }));
+    return (hasDuplicate || hasMoved) && offer(t(hasDuplicate ? "offer.duplicate_id" : "offer.other_start"), accept);
+  }
+
+  /** Whether the page decides how the IDs are built. Those of time slots always have their start. */
+  get hasAutomaticIds() {
+    return !this.#rules.id_from && !this.#rules.slots;
   }
 
   /** @param {Values} rules */
@@ -121,7 +143,8 @@ export class Mapping {
 
   #ruleChoices() {
     const quantities = { "": t("rule.offered"), true: t("rule.current") };
-    const choices = OFFERS.map(([, rule, labels]) => {
+    const rules = [/** @type {const} */ (["duplicate_id", "id_from", ID_RULES]), ...OFFERS];
+    const choices = rules.map(([, rule, labels]) => {
       const options = Object.fromEntries(Object.entries(labels).map(([value, label]) => [value, t(label)]));
       return { rule, options: { "": t(`default.${rule}`), ...options } };
     });
@@ -140,7 +163,7 @@ export class Mapping {
   get query() {
     const choices = [...this.#choices];
     return {
-      id_from: this.#rules.id_from,
+      id_from: this.#rules.id_from === IDS_OF_FILE ? undefined : this.#rules.id_from,
       slots: this.#rules.slots,
       date_order: this.#rules.date_order,
       decimal_mark: this.#rules.decimal_mark,
@@ -296,6 +319,10 @@ export class Mapping {
     this.#onChange();
   }
 }
+
+/** @type {(text: string, buttons: Child) => Node} */
+const offer = (text, buttons) =>
+  element("section", { class: "notice warning" }, paragraph(null, text), element("div", { class: "actions" }, buttons));
 
 /** @returns {Remembered[]} */
 function remembered() {

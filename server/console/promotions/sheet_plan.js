@@ -15,6 +15,9 @@ import { stopSeveral } from "./bulk.js";
 /** The most promotions in one request, and in the table. */
 const IDS_AT_ONCE = 200;
 
+/** The ID of the element that has the question. */
+const SECTION_ID = "leftovers";
+
 /** The promotions of a plan that differ from its sheet as a whole. */
 export class Leftovers {
   #name;
@@ -25,26 +28,32 @@ export class Leftovers {
   #readAgain;
 
   /**
-   * @param {Preview[]} sheets One for each way of reading the file.
+   * @param {Schemas["SheetPlan"]} plan
    * @param {() => Promise<void>} readAgain
    */
-  constructor(sheets, readAgain) {
+  constructor({ name, leftovers, obsolete, new_years }, readAgain) {
+    this.#name = name;
+    this.#open = new Map(leftovers.map((one) => [one.promotion_id, one]));
+    this.#obsolete = obsolete;
+    this.#newYears = new_years;
     this.#readAgain = readAgain;
-    const readings = sheets.flatMap(({ plan }) => plan ?? []);
-    this.#name = readings[0].name;
-    this.#open = new Map(readings.flatMap(({ leftovers }) => leftovers).map((one) => [one.promotion_id, one]));
-    const [first, second = first] = readings.map(({ obsolete }) => new Set(obsolete));
-    this.#obsolete = new Set([...first].filter((id) => second.has(id)));
-    this.#newYears = readings[0].new_years;
   }
 
-  /** @param {Set<Maybe<string>>} named The IDs of the rows, as the user reads them. */
-  undecided(named) {
-    return [...this.#open.values()].filter(({ promotion_id }) => !named.has(promotion_id));
+  get undecided() {
+    return [...this.#open.values()];
   }
 
-  /** @param {Leftover[]} open */
-  show(open) {
+  /** Stands in for the import's button, which may be far below the question. */
+  pointer() {
+    const count = this.#open.size;
+    const scroll = () => document.getElementById(SECTION_ID)?.scrollIntoView();
+    return count > 0 && button(t("leftovers.first", { count }), scroll);
+  }
+
+  show() {
+    const open = this.undecided;
+    if (open.length === 0) return null;
+
     const prunable = open.filter(({ obstacle }) => !obstacle);
     const selling = open.filter(({ obstacle }) => obstacle === "started" || obstacle === "has_orders");
     const rows = open.slice(0, IDS_AT_ONCE).map(({ promotion_id: id, starts_at, obstacle }) => ({
@@ -55,7 +64,7 @@ export class Leftovers {
     const question = t("leftovers.question", { count: open.length });
     return element(
       "section",
-      { class: "notice warning" },
+      { class: "notice warning", id: SECTION_ID },
       paragraph(null, element("strong", {}, question)),
       element(
         "div",
@@ -76,7 +85,7 @@ export class Leftovers {
 
     return openDialog({
       title: t(`${action}.title`, { count: ids.length }),
-      about: [list(ids, "names"), t(`${action}.about`)],
+      about: [list(ids, "names"), t(`${action}.about`), action === "prune" && t("leftovers.moved")],
       action: t(`${action}.action`),
       danger: action === "prune",
       send: async () => {
@@ -144,15 +153,15 @@ export class Leftovers {
   }
 
   get isUnsaved() {
-    return this.#obsolete.size + this.#newYears.length > 0;
+    return this.#obsolete.length + this.#newYears.length > 0;
   }
 
   /** Lets the plan remember the years of new rows, and forget what no row needs. */
   async save() {
     await this.#send("remember", this.#newYears);
     this.#newYears = [];
-    await this.#send("forget", [...this.#obsolete]);
-    this.#obsolete.clear();
+    await this.#send("forget", this.#obsolete);
+    this.#obsolete = [];
   }
 
   /** @type {(action: Schemas["PlanAction"]["action"], ids: string[]) => Promise<string[]>} */

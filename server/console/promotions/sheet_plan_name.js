@@ -51,15 +51,13 @@ const isInPlan = ({ outcome, adopts }) => !adopts && ["exists", "changed", "remo
 /**
  * The plan that has most of the file's current rows. A colleague's sheet may share some.
  * @param {Preview} sheet
- * @param {Preview} [renewed] The file with the start in its IDs, which the later sales of the same goods have.
  */
-export function ownerOf({ rows, plan }, renewed) {
+export function ownerOf({ rows, plan }) {
   /** @param {Row} row */
   const planOf = (row) => (isInPlan(row) ? plan?.name : (row.other_plan ?? row.kept_by));
-  const laterPlans = new Map(renewed?.rows.map((row) => [row.row, planOf(row)]));
 
   const current = rows.filter(({ outcome }) => outcome !== "past");
-  const owners = Map.groupBy(current, (row) => laterPlans.get(row.row) ?? planOf(row));
+  const owners = Map.groupBy(current, planOf);
   return [...owners].find(([name, { length }]) => name && 2 * length > current.length)?.[0];
 }
 

@@ -364,6 +364,7 @@ export const en = {
   "doubt.reopens": "Has ended, and goes on sale again",
   "doubt.new_overlap": "Sells its SKU beside another sale, from separate stock",
   "doubt.corrected_sku": "May be an earlier sale with a corrected SKU, whose stock would double",
+  "doubt.repeats_leftover": "Has the SKU of a sale that has lost its row, so that stock may be offered twice",
   "doubt.idle_pool": "Its stock pool keeps it from selling",
   "doubt.filtered_out": "Stays on sale, although its row is filtered out",
   "doubt.other_sales": "Another plan already sells these SKUs on the same days",
@@ -562,6 +563,8 @@ export const en = {
   "sheet.decide_terms": "In the column mapping, select a field or “Do not import” for each column named above.",
   "sheet.set_aside":
     "This adds units. Set them aside in your shop first, or customers pay for units that it does not have.",
+  "sheet.set_aside_new":
+    "First set the units of each new sale aside in your shop, under its ID in the preview, such as {id}.",
   "sheet.sheet": "Sheet",
   "sheet.row": "Row",
   "sheet.outcome": "Status",
@@ -614,7 +617,8 @@ export const en = {
   "sheet.plan": "Plan",
   "sheet.about_plan":
     "The plan remembers this sheet. When you import it again, only the cells that you have changed apply, and edits by hand stay.",
-  "sheet.without_plan": "Without a plan, every cell applies, and overrides any edit by hand.",
+  "sheet.without_plan":
+    "Without a plan, every cell applies, and overrides any edit by hand. A sale that no longer has a row stays on.",
   "sheet.other_plan": "This promotion belongs to the plan “{name}”.",
   "sheet.other_plans": "Some rows belong to another plan. Is this file a new version of that plan?",
   "sheet.use_plan": "Use the plan “{name}”",
@@ -640,6 +644,11 @@ export const en = {
   "recreate.done": "The rows are new again. Review the preview, and create them.",
   "leftovers.question":
     "The sheet no longer describes {count|sale|sales} of this plan. Discard or keep before you import.",
+  "leftovers.first": "First decide about {count|sale|sales} without a row",
+  "leftovers.moved":
+    "A row with another start is a new sale with a new ID. It does not get the old sale's edits by hand, and the units in your shop stay set aside under the old ID.",
+  "leftovers.replaced":
+    "If the row replaces that sale, discard the sale. If it has orders, stop it, and subtract their units from the row's quantity.",
   "leftovers.stop": "Stop {count|sale|sales}",
   "prune.title": "Discard {count|sale|sales}",
   "prune.about": "These sales have not started and have no orders. They will be removed.",
@@ -654,22 +663,15 @@ export const en = {
   "obstacle.has_orders": "Has orders",
   "obstacle.started": "Has started",
   "obstacle.pool_in_use": "Pool of a sale that stays",
-  "repeats.question":
-    "{count|row has|rows have} the ID of an existing promotion, but another start. New sale or correction?",
-  "repeats.all_new": "All are new sales",
-  "repeats.all_corrections": "All are corrections",
-  "repeats.old_start": "Its start now",
-  "repeats.start": "Start in the file",
-  "repeats.is": "This row is",
-  "repeats.of": "Meaning of {id}",
-  "repeats.new": "A new sale",
-  "repeats.correction": "A correction that moves the sale",
   "offer.duplicate_id": "Some rows have the same ID or SKU. If they sell at different times, each can be its own sale.",
+  "offer.other_start":
+    "Some rows have the ID of an existing promotion, but another start. If they are new sales, they need their own IDs.",
   "offer.slots_needed": "Some rows have several days or time slots. Each day and slot can be its own sale.",
   "offer.unclear_time": "Some times are ambiguous. If the file has dates such as 2/1/2027, select their order.",
   "offer.unclear_number": "Some numbers are ambiguous. If the file has numbers such as 1.200, select its decimal mark.",
   "rule.id_from": "IDs",
-  "default.id_from": "As in the file",
+  "default.id_from": "Automatic",
+  "rule.id_of_file": "As in the file",
   "rule.id_with_start": "Add the start to each ID",
   "rule.slots": "Time slots",
   "default.slots": "One sale per row",

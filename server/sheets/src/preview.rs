@@ -84,6 +84,9 @@ pub struct Row {
     /// The plan's sales that the row may repeat under a corrected SKU.
     #[serde(skip)]
     pub may_repeat: Vec<Sale>,
+    /// The plan's sales of the same SKU that the row may repeat under a corrected start.
+    #[serde(skip)]
+    pub repeated_leftovers: Vec<Sale>,
     /// In an export: the version that the promotion had.
     #[serde(skip)]
     pub exported_version: Option<u64>,

@@ -275,6 +275,7 @@ impl Row {
             (Warning::Overlaps, !self.overlaps.is_empty()),
             (Warning::NewOverlap, !self.new_overlaps(found).is_empty()),
             (Warning::CorrectedSku, !self.may_repeat.is_empty()),
+            (Warning::RepeatsLeftover, !self.repeated_leftovers.is_empty()),
             (Warning::IdlePool, !self.pool_warnings.is_empty()),
             (Warning::Overrides, !self.plan.overrides.is_empty()),
             (Warning::Adopts, self.plan.adopts && is_update),
@@ -372,6 +373,7 @@ impl Row {
         let others = match code {
             Warning::NewOverlap => self.new_overlaps(found),
             Warning::CorrectedSku => self.may_repeat.clone(),
+            Warning::RepeatsLeftover => self.repeated_leftovers.clone(),
             Warning::Unplanned => self.plan.unplanned.iter().filter_map(unplanned).collect(),
             Warning::OtherSales => self.plan.other_sales.iter().map(Sale::of_other_plan).collect(),
             _ => Vec::new(),

@@ -104,6 +104,8 @@ pub enum Warning {
     NewOverlap,
     #[error("may be an earlier sale with a corrected SKU, whose stock would double")]
     CorrectedSku,
+    #[error("has the SKU of a sale that has lost its row, so that stock may be offered twice")]
+    RepeatsLeftover,
     #[error("has a pool that keeps it from selling")]
     IdlePool,
     #[error("stays on sale, although its row is filtered out")]
@@ -198,6 +200,7 @@ impl Warning {
             | Self::Reopens
             | Self::NewOverlap
             | Self::CorrectedSku
+            | Self::RepeatsLeftover
             | Self::FilteredOut
             | Self::Overrides
             | Self::Adopts

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_api::reply::time::Time;
 use serde::Serialize;
 use serde_json::json;
 
 use super::corrected_skus::{NewSales, SUSPECTS_MAX, SkuCorrection};
+use super::corrected_starts::SalesWithoutRow;
+use super::days::Days;
 use crate::questions::Sale;
 use crate::row::{Mention, without_start};
 use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
@@ -102,7 +103,7 @@ impl<'a> Described<'a> {
 
     fn has(&self, sale: &PlannedJson) -> bool {
         let stem = without_start(&sale.promotion_id);
-        let mut names = sale.planned_sku_ids.iter().chain(&stem);
+        let mut names = sale.planned_sku_ids.iter().chain(&stem).chain([&sale.promotion_id]);
         let start = sale.planned_starts_at.map(Time::timestamp);
         self.ids.contains(sale.promotion_id.as_str())
             || start.is_some_and(|at| names.any(|name| self.starts.contains(&(name, at))))
@@ -123,7 +124,7 @@ impl<'a> Described<'a> {
         let stem = without_start(&sale.promotion_id).unwrap_or_default();
         let skus = sale.planned_sku_ids.iter().map(String::as_str);
         let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
-        let mut names = skus.chain(first_parts).chain([stem.as_str()]);
+        let mut names = skus.chain(first_parts).chain([stem.as_str(), &sale.promotion_id]);
 
         // A year mark does not show which goods it is for.
         let may_need_mark = sale.is_year_mark() && !self.unclear.is_empty();
@@ -184,6 +185,7 @@ impl Sheet {
     pub fn find_leftovers(&mut self, options: &SheetOptions) {
         self.list_untouched(options);
         self.list_leftovers(options);
+        self.mark_corrected_starts(options);
         self.narrow_other_sales(options);
     }
 
@@ -286,6 +288,19 @@ impl Sheet {
         }
     }
 
+    /// Marks the new rows that have the SKU of a sale without a row.
+    fn mark_corrected_starts(&mut self, options: &SheetOptions) {
+        let Some(plan) = &self.plan else { return };
+        let described = Described::by(&self.rows, &plan.mentions);
+
+        let sales = options.planned.values().filter(|sale| sale.is_open() && !described.has(sale));
+        let without_row = SalesWithoutRow::new(sales, options);
+
+        for row in self.rows.iter_mut().filter(|row| row.outcome == Outcome::Valid) {
+            row.repeated_leftovers = without_row.repeated_by(row);
+        }
+    }
+
     /// Keeps only those sales outside the plan that a new sale may really repeat.
     fn narrow_other_sales(&mut self, options: &SheetOptions) {
         let Some(plan) = &self.plan else { return };
@@ -301,22 +316,13 @@ impl Sheet {
             .cloned()
             .collect();
 
-        let zone = options.time_zone.clone().unwrap_or_else(TimeZone::system);
-        // The first and the last day on which a sale still sells.
-        let days = |start: Option<Timestamp>, end: Option<Timestamp>| {
-            let last = end.and_then(|end| end.checked_sub(SignedDuration::from_millis(1)).ok());
-            let first = start.unwrap_or(options.now).max(options.now);
-            [first, last.unwrap_or(Timestamp::MAX)].map(|at| zone.to_datetime(at).date())
-        };
-
         for row in &mut self.rows {
             row.plan.unplanned.retain(|id| doubtful.contains(id));
-            let [first, last] = days(row.time("starts_at"), row.time("ends_at"));
+            let days = Days::of(row.time("starts_at"), row.time("ends_at"), options);
             row.plan.other_sales.retain(|other| {
                 let [start, end] =
                     [other.starts_at, other.ends_at].map(|at| at.map(Time::timestamp));
-                let [other_first, other_last] = days(start, end);
-                has_no_sales && other_first <= last && first <= other_last
+                has_no_sales && days.overlaps(Days::of(start, end, options))
             });
         }
     }

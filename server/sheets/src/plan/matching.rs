@@ -2,8 +2,8 @@
 //!
 //! If staff move a sale, its row can keep the old start. With ids from the SKU and the start, the
 //! row can also take the new start. A later row in the vacated slot then gets an id that ends in
-//! `-2`. A row whose earlier start became a sale of its own goes on describing that sale. Shared
-//! slots keep their pool while the row's period overlaps the pool's.
+//! `-2`. Ids with and without a start find the same sale, so one plan may have both. Shared slots
+//! keep their pool while the row's period overlaps the pool's.
 //!
 //! Invariant: no two rows get the same id, and an unchanged sheet gets the same ids again.
 
@@ -52,46 +52,6 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
                 .map(|number| format!("{}-{number}", row.id()))
                 .find(|id| !planned.contains_key(id) && used.insert(id.clone()));
             row.rename(&id.expect("a plan has fewer ids than numbers"));
-        }
-    }
-}
-
-/// Matches a row that has a plain id and a new start with the sale that it last described. If the
-/// user has made a new sale of the row before, that is the latest open sale whose id adds a start
-/// to the row's. A sale that is kept, or that a row has `named`, is not the row's.
-pub(super) fn match_moved(
-    rows: &mut [Row],
-    planned: &Planned,
-    named: &HashSet<&String>,
-    now: Timestamp,
-) {
-    let is_over = |row: &Row| row.time("ends_at").is_some_and(|end| end <= now);
-    let used: HashSet<String> = rows.iter().map(|row| row.id().to_owned()).collect();
-    let is_current = |sale: &&PlannedJson| sale.is_open() && !sale.kept;
-
-    let mut free: Vec<&PlannedJson> = planned
-        .values()
-        .filter(is_current)
-        .filter(|sale| !used.contains(&sale.promotion_id) && !named.contains(&sale.promotion_id))
-        .collect();
-    free.sort_by_key(|sale| sale.planned_starts_at);
-    let mut latest: HashMap<String, &PlannedJson> = free
-        .into_iter()
-        .filter_map(|sale| Some((without_start(&sale.promotion_id)?, sale)))
-        .collect();
-
-    for row in rows.iter_mut().filter(|row| row.promotion.is_some() && !is_over(row)) {
-        let own = planned.get(row.id());
-        let start = own.map(|sale| sale.planned_starts_at.map(Time::timestamp));
-        if start == Some(row.time("starts_at")) {
-            continue;
-        }
-
-        let own_start = own.filter(is_current).and_then(|sale| sale.planned_starts_at);
-        if let Some(sale) = latest.remove(row.id())
-            && sale.planned_starts_at > own_start
-        {
-            row.rename(&sale.promotion_id);
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Compares a whole sheet with the promotions of its plan. `matching` finds each row's promotion,
 //! and `leftovers` finds the promotions without a row. The node compares the cells of each row.
-//! `corrected_skus` finds a new sale that may repeat a leftover. `years` keeps the year of a
-//! date that is written without one.
+//! `corrected_skus` and `corrected_starts` find a new sale that may repeat a leftover. `years`
+//! keeps the year of a date that is written without one.
 
 mod corrected_skus;
+mod corrected_starts;
+mod days;
 mod leftovers;
 mod matching;
 mod years;
@@ -66,9 +68,6 @@ impl SheetPlan {
 
         matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
         let named = mentions.values().flat_map(|mention| &mention.ids).collect();
-        if table.id_parts.is_empty() {
-            matching::match_moved(rows, planned, &named, options.now);
-        }
         matching::match_pools(rows, planned, &named);
 
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);

@@ -270,6 +270,67 @@ fn a_corrected_sku_is_found_although_its_start_or_quantity_changes_too() {
     }
 }
 
+/// The ids of the sales that the new sales of these rows may repeat under another start.
+fn repeated(rows: &str, options: &SheetOptions) -> Vec<String> {
+    let rows = read_rows(rows, options).rows.into_iter();
+    rows.flat_map(|row| row.repeated_leftovers).map(|sale| sale.promotion_id).collect()
+}
+
+#[test]
+fn a_new_row_may_repeat_a_used_sale_of_its_sku_or_a_kept_one_of_its_day() {
+    let old = "M,5,9,2127/11/11,,10:00-12:00,y";
+    let id = "M-21271111-1000";
+    let same_day = "M,5,9,2127/11/11,,14:00-16:00,y";
+    let other_day = "M,5,9,2127/11/18,,10:00-12:00,y";
+
+    for (state, has_orders, kept, expected) in [
+        ("scheduled", false, false, [false, false]),
+        ("scheduled", false, true, [true, false]),
+        ("stopped", false, true, [false, false]),
+        ("scheduled", true, false, [true, true]),
+        ("stopped", true, true, [true, true]),
+        ("active", false, false, [true, true]),
+        ("ended", true, false, [false, false]),
+    ] {
+        let mut options = imported(old, SlotQuantity::Each);
+        let sale = options.planned.get_mut(id).unwrap();
+        sale.state = state.to_owned();
+        sale.has_orders = has_orders;
+        sale.kept = kept;
+        if state == "active" {
+            sale.starts_at = None;
+        }
+
+        let found = [same_day, other_day].map(|row| repeated(row, &options) == [id]);
+        assert_eq!(found, expected, "{state}, has orders: {has_orders}, kept: {kept}");
+
+        // Neither other goods nor a further sale repeat it.
+        assert_eq!(repeated(&same_day.replace('M', "T"), &options), [""; 0]);
+        assert_eq!(repeated(&format!("{old}\n{same_day}"), &options), [""; 0]);
+    }
+}
+
+#[test]
+fn a_new_slot_repeats_no_slot_of_its_own_pool() {
+    let mut options = imported("M,5,9,2127/11/11,,10:00-15:00,y", SlotQuantity::Shared);
+    options.planned.get_mut("M-21271111-1000").unwrap().has_orders = true;
+
+    assert_eq!(repeated("M,5,9,2127/11/11,,14:00-16:00,y", &options), [""; 0]);
+    assert_eq!(repeated("M,5,9,2127/11/18,,14:00-16:00,y", &options), ["M-21271111-1000"]);
+}
+
+#[test]
+fn a_filtered_row_with_several_skus_protects_its_sale_whose_id_has_no_start() {
+    let mut options = imported("\"A,B\",5,9,2127/11/11,,10:00,y", SlotQuantity::Each);
+    let (_, sale) = options.planned.pop_first().unwrap();
+    options
+        .planned
+        .insert("A,B".to_owned(), PlannedJson { promotion_id: "A,B".to_owned(), ..sale });
+
+    assert_eq!(leftovers("\"A,B\",5,9,2127/11/11,,10:00,n", &options), json!({}));
+    assert_eq!(leftovers("\"A,B\",5,9,soon,,10:00,y", &options), json!({"A,B": "unread_row"}));
+}
+
 #[test]
 fn without_dates_the_same_price_suggests_a_corrected_sku() {
     let mut options = options(&[]);

@@ -187,6 +187,11 @@ fn alternative(question: &Question, sheet: &Sheet) -> Option<String> {
         Warning::Unplanned => {
             Some(format!("if it replaces the other sale, run qiang promo discard {}", other()?))
         }
+        Warning::RepeatsLeftover => Some(format!(
+            "if it replaces that sale, run qiang promo discard {}. If that has orders, stop it, \
+             and subtract their units from the row's quantity",
+            other()?
+        )),
         Warning::OtherSales => {
             let plan = &sheet.rows.iter().find_map(|row| row.plan.other_sales.first())?.plan;
             Some(format!("if this sheet replaces the plan {plan}, import it with --plan {plan}"))

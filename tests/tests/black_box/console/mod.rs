@@ -17,6 +17,7 @@ mod planning;
 mod predictions;
 mod roles;
 mod sale;
+mod sale_ids;
 mod schedules;
 mod search;
 mod settings;

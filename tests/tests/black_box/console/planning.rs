@@ -12,7 +12,7 @@ fn open_import<'a>(page: &'a Browser, node: &Node) -> &'a Browser {
 }
 
 #[test]
-fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
+fn a_new_layout_is_confirmed_once_and_next_weeks_file_can_be_a_new_plan() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
@@ -37,21 +37,22 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
     page.press("Create 2 promotions").press("Create").sees("2 created");
 
     upload(18);
-    page.sees("New sale or correction?").does_not_see("Update 2");
-    page.fill("Meaning of rice", "correction").sees("1 to update").does_not_see("Update 1");
-    page.fill("Meaning of tea", "new");
-    page.sees("no longer describes 1 sale").press("Keep 1 sale").press("Keep");
-    page.sees("Ends rice SKU rice 3 Modified")
-        .press("Update 1 and create 1")
-        .press("Import")
-        .sees("1 created · 1 updated");
+    page.press("A new plan").sees("2 to create").does_not_see("no longer describes");
+    page.press("Create 2 promotions").press("Create").sees("2 created");
     let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
     assert_eq!(
-        ["tea", "tea-20991118-1000", "rice"].map(start),
-        [11, 18, 18].map(|day| json!(format!("2099-11-{day}T02:00:00.000Z")))
+        ["tea-20991111-1000", "tea-20991118-1000"].map(start),
+        [11, 18].map(|day| json!(format!("2099-11-{day}T02:00:00.000Z")))
     );
+
     upload(18);
-    page.sees("2 unchanged").does_not_see("New sale or correction?");
+    page.sees("2 unchanged").does_not_see("no longer describes");
+
+    // Another time zone gives the rows other starts.
+    page.fill("Time zone of the file", "Europe/Berlin").sees("no longer describes 2 sales");
+    page.until(
+        "return field('Time zone of the file').list.querySelector('[value$=Berlin]') !== null",
+    );
 }
 
 #[test]
@@ -93,8 +94,9 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     open_import(&page, &node);
     upload("week.csv", "tea,5,1,9,2099-11-11 10:00\nrice,5,1,9,2099-11-11 10:00\n");
     page.press("Create 2 promotions").press("Create").sees("2 created");
+    let tea_id = "tea-20991111-1000";
     let limit = json!({"limits": {"per_pin": 2}});
-    node.promotion_by_id("tea").patch(&limit).expect(200);
+    node.promotion_by_id(tea_id).patch(&limit).expect(200);
 
     upload("new.csv", "tea,5,1,8,2099-11-11 10:00\n");
     page.press("Use Asia/Shanghai")
@@ -103,19 +105,19 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
         .does_not_see("Update 1 promotion");
     page.press("Discard 1 sale").press("Discard").sees("1 sale discarded");
     page.press("Update 1 promotion").press("Update").sees("1 updated");
-    let tea = node.promotion_by_id("tea").view();
+    let tea = node.promotion_by_id(tea_id).view();
     assert_eq!([&tea["price"]["promotion_cents"], &tea["limits"]["per_pin"]], [800, 2]);
-    assert_eq!(node.promotion_by_id("rice").response().status, 404);
+    assert_eq!(node.promotion_by_id("rice-20991111-1000").response().status, 404);
 
     page.sees("Limit per customer: 2, but the sheet says 1 5 CN¥8.00 2 ");
 
     upload("new (2).csv", "tea,5,3,8,2099-11-11 10:00\n");
     page.sees("Overrides an edit by hand").press("Update 1 promotion");
     let limit = json!({"limits": {"per_pin": 4}});
-    node.promotion_by_id("tea").patch(&limit).expect(200);
+    node.promotion_by_id(tea_id).patch(&limit).expect(200);
     page.press(CONFIRMATION)
         .press("Update")
-        .sees("tea has changed since the preview")
+        .sees("tea-20991111-1000 has changed since the preview")
         .press("Close")
         .sees("Limit per customer: 4 → 3");
 
@@ -169,47 +171,10 @@ fn a_corrected_sku_of_a_running_sale_is_asked_about_before_the_first_create() {
     upload("L1").press("Create 1 promotion").sees("began more than two days ago");
     page.press(CONFIRMATION).press("Create").sees("1 created");
 
-    upload("L01").press("Its next version").sees("beside L1 2020-11-11 10:00:00");
-    page.sees("keep the old SKU").press("Keep 1 sale").press("Keep").sees("1 sale kept");
+    upload("L01").press("Its next version").sees("beside L1-20201111-1000 2020-11-11 10:00:00");
+    page.sees("First edit the SKUs").press("Keep 1 sale").press("Keep").sees("1 sale kept");
     page.press("Create 1 promotion").sees("whose stock would double").sees(CONFIRMATION);
     page.until("return !front.querySelector('form').checkValidity()");
-}
-
-#[test]
-fn a_correction_moves_the_sale_that_its_row_last_described() {
-    let Some(page) = Browser::with_language("en") else {
-        return;
-    };
-    let node = Node::start();
-    let upload = |name: &str, day: u8| {
-        let sheet = format!("SKU,Qty,Price,Start\nJAM,5,9,2099-01-{day} 10:00-12:00\n");
-        page.upload(name, sheet.as_bytes())
-    };
-    open_import(&page, &node);
-    upload("week.csv", 9).press("Create 1 promotion").press("Create").sees("1 created");
-
-    // Without a currency, the row cannot be a new sale yet. It is still not taken for a correction.
-    page.fill("Currency", "").sees("1 unchanged");
-    upload("week.csv", 16).sees("New sale or correction?").does_not_see("to update");
-    page.fill("Currency", "CNY").press("All are new sales");
-    page.press("Keep 1 sale").press("Keep").press("Create 1 promotion").press("Create");
-    page.sees("1 created");
-
-    // The plan has kept the sale with the row's ID, so a file with another name belongs to it too.
-    upload("corrected.csv", 17).press("Use Asia/Shanghai").sees_in("Plan", "week");
-    page.sees("JAM-20990116-1000 2 2099-01-16 10:00:00 2099-01-17 10:00:00");
-    page.press("All are corrections").press("Update 1 promotion").press("Update").sees("1 updated");
-    let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
-    assert_eq!(
-        ["JAM", "JAM-20990116-1000"].map(start),
-        ["2099-01-09T02:00:00.000Z", "2099-01-17T02:00:00.000Z"]
-    );
-
-    // Another time zone moves the sale too.
-    page.fill("Time zone of the file", "Europe/Berlin").sees("New sale or correction?");
-    page.until(
-        "return field('Time zone of the file').list.querySelector('[value$=Berlin]') !== null",
-    );
 }
 
 #[test]

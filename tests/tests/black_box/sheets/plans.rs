@@ -313,6 +313,24 @@ fn following_the_advice_corrects_the_sku_of_a_running_sale() {
 }
 
 #[test]
+fn a_corrected_start_of_a_running_sale_is_asked_about_until_that_sale_is_discarded() {
+    let node = Node::start();
+    let id = "L1-20201111-1000";
+    import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
+    node.promotion_by_id(id).stop().expect(200);
+
+    let moved = "SKU,qty,price,start,end\nL1,5,9,2127/11/18 10:00,2127/11/18 12:00\n";
+    let question = ["stock may be offered twice", &format!("promo discard {id}"), "--yes"];
+    for flag in ["--prune", "--keep"] {
+        import(&node, moved, &format!("{PLAN} {flag}")).fails_naming(2, &question);
+    }
+    assert_eq!(ids(&node), json!([id]));
+
+    node.cli(&["promo", "discard", id, "--yes"]).ok();
+    import(&node, moved, PLAN).fails_naming(0, &["1 created"]);
+}
+
+#[test]
 fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
     let node = Node::start();
     import(&node, RUNNING, "--plan weekly --yes").ok();
