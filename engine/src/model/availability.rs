@@ -48,10 +48,12 @@ impl Promotion {
     }
 
     /// Checks that a late payment may take units. It passes the promotion's end time, but no
-    /// decision of an operator.
-    pub(crate) fn check_late_payment(&self, now: UnixMs) -> Result<(), Code> {
+    /// decision of an operator. A call-off refuses the orders that were granted before it even
+    /// after a reopening, because they may have the price for which it was called off.
+    pub(crate) fn check_late_payment(&self, granted_at: UnixMs, now: UnixMs) -> Result<(), Code> {
         match self.state(now) {
             PromotionState::Deleted => Err(Code::Deleted),
+            _ if self.called_off_at.is_some_and(|at| granted_at <= at) => Err(Code::Ended),
             PromotionState::Ended if !self.has_only_run_out(now) => Err(Code::Ended),
             _ if self.stopped => Err(Code::Stopped),
             _ => Ok(()),

@@ -3,7 +3,8 @@
 
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
 use qiang_engine::command::{Code, CommandResult};
-use qiang_engine::{Answer, Command, codec};
+use qiang_engine::record::CallOff;
+use qiang_engine::{Answer, Command, FlowRecord, codec};
 use qiang_testkit::golden;
 
 use crate::fair_sale_records::check_entry;
@@ -11,7 +12,7 @@ use crate::limits::sale::code;
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
 use crate::short_encoding::LONG_PROTOCOL;
-use crate::support::RECORDS;
+use crate::support::{RECORDS, promotion_id, shard_index_of};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -134,7 +135,7 @@ fn a_late_payment_passes_no_decision_of_an_operator_before_or_after_the_end() {
 }
 
 #[test]
-fn a_call_off_after_the_end_is_stored_and_lasts_until_the_sale_is_reopened() {
+fn a_call_off_after_the_end_is_stored_and_outlasts_a_reopening() {
     let mut sale = expired("ends=+100");
     let entry = sale.accepts("call-off A recorded");
     assert_eq!(golden(RECORDS, "change_set_of_a_call_off_after_the_end", &entry), entry);
@@ -142,7 +143,84 @@ fn a_call_off_after_the_end_is_stored_and_lasts_until_the_sale_is_reopened() {
     assert_eq!(golden(RECORDS, "promotion_called_off_after_the_end", &promotion), promotion);
     sale.accepts("change A ends=+500");
     sale.pass(1_000);
-    sale.accepts("confirm o paid=A:2");
+    sale.refuses("confirm o paid=A:2", Code::Ended);
+}
+
+#[test]
+fn an_order_from_before_a_call_off_gets_a_reopened_sale_only_at_its_new_price() {
+    let mut sale = expired("");
+    sale.accepts("call-off A recorded; change A ends=+9000 price=999");
+    sale.refuses("confirm o paid=A:2 totals=20", Code::Ended);
+
+    sale.pass(1);
+    sale.refuses("grab o ann 10.0.0.1 A:2 revision=2 totals=20", Code::PriceChanged);
+    sale.accepts("grab o ann 10.0.0.1 A:2 revision=2 totals=1998");
+
+    // The new grant can be paid late, also after the sale has run out.
+    sale.pass(10_000);
+    sale.accepts("confirm o paid=A:2 totals=1998");
+}
+
+#[test]
+fn a_call_off_refuses_a_grant_of_its_own_millisecond_and_one_from_its_pool() {
+    for id in ["A", "P"] {
+        let mut sale = SaleScript::new();
+        sale.accepts("create P quantity=2; create A quantity=2 pay_ms=100 pools=P");
+        sale.accepts(&format!("grab o ann ::1 A:1 revision=1; call-off {id} recorded"));
+        sale.accepts(&format!("change {id} ends=+9000"));
+        sale.pass(200);
+        sale.refuses("confirm o paid=A:1", Code::Ended);
+    }
+}
+
+#[test]
+fn a_call_off_refuses_only_the_line_of_its_sale() {
+    let mut sale = SaleScript::new();
+    sale.accepts("create A quantity=1 pay_ms=100; create B quantity=1");
+    sale.accepts("grab o ann ::1 A:1 B:1 revision=1");
+    sale.pass(200);
+    sale.accepts("call-off A recorded; change A ends=+9000");
+
+    sale.refuses("confirm o paid=A:1,B:1", Code::Ended);
+    sale.accepts("confirm o paid=B:1");
+}
+
+#[test]
+fn a_recovery_books_an_order_from_before_a_call_off() {
+    let mut sale = expired("");
+    sale.accepts("call-off A recorded; change A ends=+9000 price=999");
+    for _step in 0..2 {
+        sale.accepts("book o ann paid=A:2 totals=20");
+    }
+
+    let Ok(Answer::Order(order)) = sale.result("order o") else { panic!("o is missing") };
+    assert!(order.confirmed_at().is_some(), "{order:?}");
+}
+
+/// Replicas of 0.10.0 apply such a record without storing its time, so every replica must.
+#[test]
+fn a_call_off_record_without_a_cutoff_stores_no_time() {
+    let sale = expired("");
+    let id = promotion_id("A");
+    let mut shard = sale.driver.replica().shard(shard_index_of(&id)).clone();
+    let call_off =
+        CallOff { promotion_id: id.clone(), refund: false, ends: true, cutoff: None, at: sale.now };
+
+    shard.apply(&FlowRecord::PromotionCalledOff(call_off)).unwrap();
+    assert_eq!(shard.promotion(&id).unwrap().called_off_at, None);
+}
+
+#[test]
+fn a_repeated_call_off_stores_the_time_that_the_first_record_lacks() {
+    for (is_repeated, expected) in [(false, None), (true, Some(Code::Ended))] {
+        let mut sale = expired("");
+        sale.accepts("call-off A");
+        if is_repeated {
+            sale.accepts("call-off A recorded");
+        }
+        sale.accepts("change A ends=+9000");
+        assert_eq!(code(&sale.result("confirm o paid=A:2")), expected);
+    }
 }
 
 #[test]

@@ -327,7 +327,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
                 refund: true,
                 ends: false,
                 at: AT,
-                after_end: None,
+                cutoff: None,
             }),
         ),
         (

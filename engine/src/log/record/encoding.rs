@@ -11,7 +11,7 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{AfterEnd, CallOff, GrantRecord};
+use super::{CallOff, Cutoff, GrantRecord};
 use crate::ids::{PromotionId, UnixMs};
 use crate::model::order::legacy::EncodedLink;
 
@@ -106,7 +106,7 @@ enum CallOffEffect {
     Nothing,
     Ends,
     /// Since protocol 17.
-    AfterEnd(bool, AfterEnd),
+    Cutoff(bool, Cutoff),
 }
 
 impl From<CallOff> for EncodedCallOff {
@@ -114,10 +114,10 @@ impl From<CallOff> for EncodedCallOff {
         EncodedCallOff {
             promotion_id: call_off.promotion_id,
             refund: call_off.refund,
-            effect: match (call_off.ends, call_off.after_end) {
+            effect: match (call_off.ends, call_off.cutoff) {
                 (false, None) => CallOffEffect::Nothing,
                 (true, None) => CallOffEffect::Ends,
-                (ends, Some(after_end)) => CallOffEffect::AfterEnd(ends, after_end),
+                (ends, Some(cutoff)) => CallOffEffect::Cutoff(ends, cutoff),
             },
             at: call_off.at,
         }
@@ -126,16 +126,16 @@ impl From<CallOff> for EncodedCallOff {
 
 impl From<EncodedCallOff> for CallOff {
     fn from(stored: EncodedCallOff) -> Self {
-        let (ends, after_end) = match stored.effect {
+        let (ends, cutoff) = match stored.effect {
             CallOffEffect::Nothing => (false, None),
             CallOffEffect::Ends => (true, None),
-            CallOffEffect::AfterEnd(ends, after_end) => (ends, Some(after_end)),
+            CallOffEffect::Cutoff(ends, cutoff) => (ends, Some(cutoff)),
         };
         CallOff {
             promotion_id: stored.promotion_id,
             refund: stored.refund,
             ends,
-            after_end,
+            cutoff,
             at: stored.at,
         }
     }

@@ -166,14 +166,15 @@ pub struct CallOff {
     pub refund: bool,
     /// Whether this record ends the promotion. If false, the promotion was already closed.
     pub ends: bool,
-    /// Set if the record sets [`Promotion::called_off_at`].
-    pub after_end: Option<AfterEnd>,
+    /// Set if the record sets [`Promotion::called_off_at`]. A continuation does not, and neither
+    /// does a call-off before the end time that 0.10.0 or an earlier release has recorded.
+    pub cutoff: Option<Cutoff>,
     pub at: UnixMs,
 }
 
-/// Marks the call-off of a promotion that has run out.
+/// Marks a call-off that refuses the late payments of all orders granted so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AfterEnd {
+pub struct Cutoff {
     /// The earlier value of [`Promotion::called_off_at`].
     pub previous: Option<UnixMs>,
 }

@@ -308,8 +308,8 @@ pub struct Promotion {
     pub created_at: UnixMs,
     /// The payments and refunds of its buyers.
     pub revenue: Revenue,
-    /// When it was last called off after it had run out. `closed` cannot show such a call-off.
-    /// Readers show [`Promotion::call_off_time`].
+    /// When it was last called off. A reopening keeps this time, because the orders that were
+    /// granted until then are never paid late. Readers show [`Promotion::call_off_time`].
     pub called_off_at: Option<UnixMs>,
 }
 
@@ -349,10 +349,14 @@ impl Promotion {
             && self.terms.ends_at.is_some_and(|end| end <= ended_at)
     }
 
+    /// Whether the promotion is closed, and `called_off_at` was set then or later.
+    pub(crate) fn has_current_cutoff(&self) -> bool {
+        self.closed.is_some_and(|(_, at)| self.called_off_at >= Some(at))
+    }
+
     /// Whether the promotion has run out, and was not called off since.
     pub fn has_only_run_out(&self, now: UnixMs) -> bool {
-        let is_called_off = self.closed.is_some_and(|(_, at)| self.called_off_at >= Some(at));
-        self.has_run_out(now) && !is_called_off
+        self.has_run_out(now) && !self.has_current_cutoff()
     }
 
     /// When an ended promotion was called off: before its end time, or after it.

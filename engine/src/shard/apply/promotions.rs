@@ -108,8 +108,8 @@ impl Shard {
         direction: Direction,
     ) -> Result<(), ApplyError> {
         self.change_promotion(&call_off.promotion_id, |promotion| {
-            if let Some(after_end) = call_off.after_end {
-                promotion.called_off_at = direction.target(after_end.previous, Some(call_off.at));
+            if let Some(cutoff) = call_off.cutoff {
+                promotion.called_off_at = direction.target(cutoff.previous, Some(call_off.at));
             }
 
             if !call_off.ends {

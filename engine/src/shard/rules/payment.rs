@@ -160,7 +160,7 @@ impl ShardSet<'_> {
             let shard = self.shard_of(id);
             let number = known_promotion(&shard.promotions, id)?;
             shard.promotions[number]
-                .check_late_payment(now)
+                .check_late_payment(order.granted_at, now)
                 .or_else(|code| reject(code, Some(id)))?;
 
             let purchase = Purchase {

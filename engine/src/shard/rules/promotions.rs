@@ -11,7 +11,7 @@ use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
-use crate::log::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
+use crate::log::record::{CallOff, Cutoff, FlowRecord, PromotionChanged};
 use crate::model::command::{
     Answer, Code, Command, ExtraTermsChange, PromotionChange, PromotionSearch, Rejection, Revision,
 };
@@ -284,7 +284,7 @@ impl<'a> PromotionRules<'a> {
     }
 
     /// Records a call-off, and ends the promotion if it is open. Nothing is recorded if the
-    /// promotion is already closed, has no units to release, and accepts no late payments.
+    /// promotion is already closed, has no units to release, and has no late payments to refuse.
     fn decide_call_off(
         &self,
         promotion_id: &PromotionId,
@@ -297,7 +297,11 @@ impl<'a> PromotionRules<'a> {
         let ends = promotion.closed.is_none();
         let counters = &promotion.counters;
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
-        let stops_late_payments = counters.granted > 0 && promotion.has_only_run_out(context.now);
+
+        // A large call-off takes several requests. Only the first one sets its time.
+        let is_deleted = matches!(promotion.closed, Some((CloseReason::Deleted, _)));
+        let sets_time = !is_deleted && !promotion.has_current_cutoff();
+        let stops_late_payments = sets_time && counters.granted > 0;
 
         let previous = promotion.called_off_at;
         Ok(if ends || has_units || stops_late_payments {
@@ -305,7 +309,7 @@ impl<'a> PromotionRules<'a> {
                 promotion_id: promotion_id.clone(),
                 refund,
                 ends,
-                after_end: stops_late_payments.then_some(AfterEnd { previous }),
+                cutoff: sets_time.then_some(Cutoff { previous }),
                 at: context.now,
             }))
         } else {

@@ -260,7 +260,8 @@ fn promotion_step() -> impl Strategy<Value = Step> {
         }),
         6 => (any_promotion(), prop::bool::weighted(0.35))
             .prop_map(|(promotion_id, stopped)| Command::StopPromotion { promotion_id, stopped }),
-        1 => promotion().prop_map(|promotion_id| Command::EndPromotion { promotion_id }),
+        1 => (promotion(), any::<bool>())
+            .prop_map(|(promotion_id, refund)| Command::CallOff { promotion_id, refund }),
         1 => promotion().prop_map(|promotion_id| Command::DeletePromotion { promotion_id }),
         1 => promotion().prop_map(|promotion_id| Command::DiscardPromotion { promotion_id }),
         2 => any_promotion().prop_map(|promotion_id| Command::GetPromotion { promotion_id }),
@@ -488,13 +489,16 @@ prop_compose! {
 }
 
 prop_compose! {
-    /// An order expires. Its buyer may try to check out again, and then the payment arrives.
+    /// An order expires. Its buyer may try to check out again, and then the payment arrives. The
+    /// sale may be called off and reopened, before the grant or after the expiry.
     fn late_payment()(
         cart in cart().boxed(),
         promotion_id in any_promotion(),
         limits_unpaid in any::<bool>(),
         (more, excess_cents) in (select(&[0, 0, 0, -1][..]), excess_cents()),
+        call_off_after_batches in option::weighted(0.3, select(&[0, 2][..])),
     ) -> Vec<Batch> {
+        let call_off = call_off_and_reopening(&promotion_id);
         let mut cart = Cart { ahead: 1, excess_cents: None, ..cart };
         cart.grab.items = sale::items(promotion_id.as_str(), 2);
         let change = Box::new(PromotionChange {
@@ -507,12 +511,24 @@ prop_compose! {
         let again = limits_unpaid.then(|| Step::Replace(Some(Pick::Same), cart.clone()));
         let pay = again.into_iter().chain([Step::Pay(Pick::Same, more, excess_cents)]);
         let batch = |after_ms, steps| Batch { after_ms, steps, ending: Ending::Commit };
-        vec![
-            batch(0, vec![restock, Step::Replace(None, cart)]),
+        let mut batches = vec![
+            batch(1, vec![restock, Step::Replace(None, cart)]),
             batch(300, Vec::new()),
             batch(0, pay.collect()),
-        ]
+        ];
+        if let Some(position) = call_off_after_batches {
+            batches.insert(position, batch(0, call_off));
+        }
+        batches
     }
+}
+
+fn call_off_and_reopening(id: &PromotionId) -> Vec<Step> {
+    let change = Box::new(PromotionChange { ends_at: Some(None), ..PromotionChange::default() });
+    vec![
+        Step::Promotion(Command::CallOff { promotion_id: id.clone(), refund: false }),
+        Step::Promotion(Command::ChangePromotion { promotion_id: id.clone(), change }),
+    ]
 }
 
 /// A scenario whose first batch creates the promotions and grabs them.

@@ -356,6 +356,8 @@ impl Model {
             Some((_, at)) if sale.terms.ends_at.is_none_or(|end| at < end) => {
                 refuse(Code::Ended, Some(id))
             }
+            Some((_, at)) if sale.called_off_at >= Some(at) => refuse(Code::Ended, Some(id)),
+            _ if sale.called_off_at >= Some(order.granted_at) => refuse(Code::Ended, Some(id)),
             _ if sale.stopped => refuse(Code::Stopped, Some(id)),
             _ => Ok(()),
         }?;

@@ -44,6 +44,7 @@ struct Sale {
     added: i64,
     stopped: bool,
     closed: Option<(CloseReason, UnixMs)>,
+    called_off_at: Option<UnixMs>,
     version: u64,
     created_at: UnixMs,
     granted: u64,
@@ -210,6 +211,17 @@ impl Model {
             Command::DiscardPromotion { promotion_id } => self.discard(promotion_id, context),
             Command::EndPromotion { promotion_id } | Command::CallOff { promotion_id, .. } => {
                 let sale = self.sale(promotion_id)?;
+                let is_first_call_off = match sale.closed {
+                    _ if matches!(command, Command::EndPromotion { .. }) => false,
+                    None => true,
+                    Some((CloseReason::Ended, at)) => {
+                        sale.granted > 0 && sale.called_off_at < Some(at)
+                    }
+                    Some((CloseReason::Deleted, _)) => false,
+                };
+                if is_first_call_off {
+                    sale.called_off_at = Some(now);
+                }
                 if sale.closed.is_none() {
                     sale.closed = Some((CloseReason::Ended, now));
                     sale.version += 1;

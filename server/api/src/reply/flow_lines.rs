@@ -110,7 +110,8 @@ pub(super) struct CalledOffJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<CloseReason>,
     call_off: CallOffJson,
-    /// Whether the promotion had run out, and now accepts no late payments.
+    /// Whether the orders granted so far can no longer be paid late. Despite the field's name, that
+    /// also applies to a call-off before the end time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     after_end: bool,
 }
@@ -126,7 +127,7 @@ impl<'a> From<&'a CallOff> for CalledOffJson<'a> {
             promotion_id: &call_off.promotion_id,
             reason: call_off.ends.then_some(CloseReason::Ended),
             call_off: CallOffJson { refund: call_off.refund },
-            after_end: call_off.after_end.is_some(),
+            after_end: call_off.cutoff.is_some(),
         }
     }
 }

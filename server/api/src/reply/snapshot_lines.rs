@@ -42,6 +42,10 @@ pub struct SnapshotPromotionJson<'a> {
     pub stopped: bool,
     pub closed: Option<Text<'a>>,
     pub closed_at: Option<Time>,
+    /// Orders that were granted until this time are not paid late. Unlike the view's
+    /// `called_off_at`, it stays after a reopening.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_called_off_at: Option<Time>,
     pub created_terms: CreatedTermsJson<'a>,
     /// False if an earlier qiang version created the promotion, and its `revenue_counted` flow has
     /// not been written yet.
@@ -140,6 +144,7 @@ pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) 
             CloseReason::Deleted => "deleted".into(),
         }),
         closed_at: promotion.closed.map(|(_, at)| Time(at)),
+        last_called_off_at: promotion.called_off_at.map(Time),
         created_terms: (&*promotion.created_terms).into(),
         revenue_counted: promotion.revenue.is_counted(),
     };

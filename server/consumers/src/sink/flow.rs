@@ -70,7 +70,7 @@ pub(super) struct SinkFlow {
     pub(super) counts_as_unpaid: Option<bool>,
     pub(super) revision: Option<u64>,
     pub(super) reuse: Option<String>,
-    /// Whether a call-off came after the end time.
+    /// Whether a call-off sets `called_off_at`, which it may also do before the end time.
     #[serde(default)]
     pub(super) after_end: bool,
     /// The units that an exchange took from stock.

@@ -1,4 +1,4 @@
-//! A sale says when it was called off, until it is reopened.
+//! A sale says when it was called off, until it is reopened. Its earlier orders are never paid late.
 
 use qiang_tests::{Node, rfc3339};
 use serde_json::{Value, json};
@@ -39,6 +39,24 @@ fn a_call_off_has_its_time_before_and_after_the_end() {
     node.kill();
     node.restart();
     assert_eq!(called_off_at(&node), at);
+}
+
+#[test]
+fn an_order_from_before_a_call_off_is_not_paid_late_after_a_reopening_and_a_restart() {
+    let mut node = Node::start();
+    node.disable_outage_hold();
+    let sale = node.promotion("A").price(129_900, 100).payment_timeout_ms(1).create();
+    node.grab("o-1", "ann").replace(1).of("A", 1).granted();
+    node.order("o-1").wait_for_expiry();
+    sale.call_off(false).expect(200);
+    sale.merge(&json!({"ends_at": null, "price": {"promotion_cents": 99_900}})).expect(200);
+
+    node.kill();
+    node.restart();
+    let items = json!([{"promotion_id": "A", "quantity": 1}]);
+    let settled = node.order("o-1").settle(&json!({"items": items})).expect(200);
+    assert_eq!(settled["sold"], json!([]));
+    assert_eq!(settled["unsold"][0]["reason"], "ended");
 }
 
 #[test]

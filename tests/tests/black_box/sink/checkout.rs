@@ -32,6 +32,21 @@ fn changes_keys(database: &Database, node: &Node) {
     assert_eq!(rows.concat(), [expected.as_str(); 2]);
 }
 
+/// Ann's order expires at a mistaken price. The sale is then called off, and reopened.
+fn reopens_after_a_call_off(node: &Node) {
+    let watch = node.promotion("watch").price(129_900, 100).payment_timeout_ms(1).create();
+    node.grab("mistaken", "ann").replace(1).of("watch", 1).granted();
+    node.order("mistaken").wait_for_expiry();
+    watch.call_off(false).expect(200);
+    watch.merge(&json!({"ends_at": null, "price": {"promotion_cents": 99_900}})).expect(200);
+}
+
+#[track_caller]
+fn assert_rebuild_refuses_late_payment(database: &Database, node: &Node) {
+    let rebuilt = assert_rebuilds_exactly(database, node);
+    rebuilt.node.order("mistaken").pay(&[("watch", 1)]).refused(409, "ended");
+}
+
 fn holds_again(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
@@ -71,10 +86,11 @@ fn holds_again(kind: DatabaseKind) {
     short.call_off(false).expect(200);
     node.order("expired").pay(&[("short", 1)]).refused(409, "ended");
     assert_eq!(short.view()["revenue"][0]["paid_cents"], 70);
-    assert_rebuilds_exactly(&database, &node);
+    reopens_after_a_call_off(&node);
+    assert_rebuild_refuses_late_payment(&database, &node);
     drop(sink);
 
-    // A sink of the previous release leaves these columns empty.
+    // A sink of an earlier release leaves these columns empty, so a snapshot must fill them.
     database.query(
         "UPDATE orders SET revision = NULL, reuse = NULL; \
          UPDATE order_lines SET earlier_unpaid = NULL; \
@@ -85,7 +101,7 @@ fn holds_again(kind: DatabaseKind) {
         let rows = database.try_query("SELECT order_id FROM orders WHERE revision IS NULL")?;
         rows.is_empty().then_some(()).ok_or(format!("{rows:?}"))
     });
-    assert_rebuilds_exactly(&database, &node);
+    assert_rebuild_refuses_late_payment(&database, &node);
 }
 
 #[test]

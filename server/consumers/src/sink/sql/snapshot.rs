@@ -114,8 +114,9 @@ fn promotion_row(
         None
     };
 
-    // `closed_at` already shows a call-off before the end.
+    // A node of 0.10.0 omits `last_called_off_at`. Its view shows that time after the end.
     let is_after_end = |at: &Time| view.terms.ends_at.is_some_and(|end| end.0 <= at.0);
+    let called_off_at = line.last_called_off_at.or(view.called_off_at.filter(is_after_end));
 
     PromotionRow {
         promotion_id: view.promotion_id.to_string(),
@@ -130,7 +131,7 @@ fn promotion_row(
         stopped: Some(line.stopped),
         closed: line.closed.map(String::from),
         closed_at: line.closed_at.map(time_column),
-        called_off_at: view.called_off_at.filter(is_after_end).map(time_column),
+        called_off_at: called_off_at.map(time_column),
         created_at: Some(time_column(view.created_at)),
         counted_from: cursor,
         version: Some(view.version),

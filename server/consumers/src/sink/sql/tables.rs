@@ -224,7 +224,7 @@ table! {
         /// The API's field `revenue`. A delta holds the complete new value, or null for no change.
         revenue: Option<String> = later(LongText),
         revenue_incomplete: Option<bool> = later(Flag),
-        /// When it was last called off after its end time.
+        /// When it was last called off. A reopening keeps it.
         called_off_at: Option<String> = later(Time),
     }
 }

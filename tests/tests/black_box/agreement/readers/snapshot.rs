@@ -8,8 +8,15 @@ use crate::agreement::sale::Sale;
 use crate::agreement::state::{ById, State, list, remove, replicated, text};
 
 /// What a snapshot has in addition to the API's promotions, orders and items.
-const PROMOTION_EXTRAS: &[&str] =
-    &["type", "stopped", "closed", "closed_at", "created_terms", "revenue_counted"];
+const PROMOTION_EXTRAS: &[&str] = &[
+    "type",
+    "stopped",
+    "closed",
+    "closed_at",
+    "last_called_off_at",
+    "created_terms",
+    "revenue_counted",
+];
 const ORDER_EXTRAS: &[&str] = &[
     "type",
     "granted_pin",
