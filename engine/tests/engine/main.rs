@@ -14,6 +14,7 @@ mod channels;
 mod checkout;
 mod codes;
 mod concurrent_filter;
+mod deadlines;
 mod discards;
 mod draws;
 mod driver;

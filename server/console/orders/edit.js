@@ -103,7 +103,7 @@ export function editOrder(order, among, titles) {
 
 /**
  * Throws if somebody else has changed the order's buyer or items since the form was `opened`, or the deadline that the
- * form changes. Two exchanges of the same unit would give the buyer both new items.
+ * form sends. Two exchanges of the same unit would give the buyer both new items.
  * @type {(changes: Schemas["OrderChange"], opened: Order, current: Order) => void}
  */
 function checkConflicts(changes, opened, current) {
@@ -233,11 +233,16 @@ function changesOf({ state, items, pin, pay_by }, values) {
   const keys = pairsIn(values.keys, mistake("keys", t("mistake.keys")));
   const due = toField(values.pay_by) !== toField(pay_by) && fromField(values.pay_by);
   if (due && Date.parse(due) <= now()) throw mistake("pay_by", t("mistake.past"));
+
+  // New units with a shorter payment timeout would move the deadline that the form shows.
+  const keepsDue = take.length > 0 && state === "held" && pay_by && Date.parse(pay_by) > now();
+  const deadline = due || (keepsDue && pay_by);
+
   return {
     ...(fewer.length > 0 && { items: fewer, refund: state === "confirmed", restock: Boolean(values.restock) }),
     ...(take.length > 0 && { take, keys: keys.length > 0 ? Object.fromEntries(keys) : undefined }),
     ...(values.keep_price && { keep_price: true }),
     ...(values.pin !== (pin ?? "") && { pin: values.pin }),
-    ...(due && { pay_by: due }),
+    ...(deadline && { pay_by: deadline }),
   };
 }

@@ -169,7 +169,10 @@ impl ShardSet<'_> {
 
         let mut draft = Draft { order, lines, extras, released_prices };
         for item in target.grown {
-            self.apply_terms(&mut draft.order, change, &item.promotion_id, now)?;
+            self.check_pools_on_sale(&draft.order, change, &item.promotion_id, now)?;
+        }
+        if change.pay_by.is_none() && draft.order.state.has_deadline() {
+            draft.order.pay_by = self.deadline_with(original, target.grown, now);
         }
         for position in 0..target.lines.len() {
             self.exchange_line(&mut draft, position, original, change, target, now)?;
@@ -293,12 +296,11 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Applies a promotion's terms to an order that gains units of it. The promotion and its pools
-    /// must be on sale, even if a swap does not change the units taken from a pool. The deadline is
-    /// capped at the promotion's payment timeout from now, unless the change sets a deadline.
-    fn apply_terms(
+    /// Checks the pools of a promotion that gains units, and the promotion if it is a pool itself.
+    /// They must be on sale, even if a swap does not change the units taken from a pool.
+    fn check_pools_on_sale(
         &self,
-        order: &mut Order,
+        order: &Order,
         change: &OrderChange,
         promotion_id: &PromotionId,
         now: UnixMs,
@@ -312,12 +314,25 @@ impl ShardSet<'_> {
         if order.extras().is_pool(promotion_id) {
             self.check_may_take(order, change, promotion_id, now)?;
         }
-
-        if change.pay_by.is_none() && order.state.has_deadline() {
-            let latest = now.max(order.granted_at).plus_ms(terms.payment_timeout_ms);
-            order.pay_by = order.pay_by.min(latest);
-        }
         Ok(())
+    }
+
+    /// The deadline of an unpaid order whose items in `grown` gain units. Staff may have moved it,
+    /// so it changes only for a payment timeout that is shorter than all those of the order's
+    /// items. Otherwise a buyer could hold such a sale's units for as long as another sale allows.
+    fn deadline_with(&self, order: &Order, grown: &[Item], now: UnixMs) -> UnixMs {
+        let timeout_of =
+            |id: &PromotionId| Some(self.shard_of(id).promotion(id)?.terms.payment_timeout_ms);
+        let held = order.items.iter().filter(|item| item.quantity > 0);
+        let held_ms = held.filter_map(|item| timeout_of(&item.promotion_id)).min();
+        let gained_ms = grown.iter().filter_map(|item| timeout_of(&item.promotion_id)).min();
+
+        match gained_ms {
+            Some(gained_ms) if held_ms.is_none_or(|held_ms| gained_ms < held_ms) => {
+                order.pay_by.min(now.max(order.granted_at).plus_ms(gained_ms))
+            }
+            _ => order.pay_by,
+        }
     }
 
     /// Checks that a line's promotion is on sale, and that its limits allow the added units.

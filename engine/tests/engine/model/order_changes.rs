@@ -161,8 +161,12 @@ impl Model {
                 let pools = sale.terms.pools.iter().chain([id]);
                 let closed = pools.map(|pool| self.check_may_take(&order, change, pool, now));
                 refusals.extend(closed.filter_map(Result::err));
-                if open(&order) && change.pay_by.is_none() {
-                    let latest = now.max(order.granted_at).plus_ms(sale.terms.payment_timeout_ms);
+
+                let timeout_ms = sale.terms.payment_timeout_ms;
+                let is_longer = |id| self.sales[id].terms.payment_timeout_ms > timeout_ms;
+                let held = requested(&order);
+                if open(&order) && change.pay_by.is_none() && held.keys().all(is_longer) {
+                    let latest = now.max(order.granted_at).plus_ms(timeout_ms);
                     changed.pay_by = changed.pay_by.min(latest);
                 }
             }

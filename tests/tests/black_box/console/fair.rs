@@ -1,6 +1,6 @@
 //! Waiting lists, draws, pools, keys and exchanges in a browser.
 
-use qiang_tests::{Browser, Node};
+use qiang_tests::{Browser, Node, rfc3339};
 use serde_json::json;
 
 /// All steps share one browser, because starting it takes longer than they do.
@@ -15,6 +15,7 @@ fn a_fair_sale_is_created_changed_and_followed() {
     an_exchange_serves_the_waiting_list(&page, &node);
     support_moves_and_shrinks_an_entry(&page, &node);
     a_paid_unit_is_swapped_at_its_price(&page, &node);
+    an_exchange_keeps_the_deadline_that_its_form_shows(&page, &node);
 }
 
 fn the_form_creates_a_draw_in_a_pool(page: &Browser, node: &Node) {
@@ -146,4 +147,19 @@ fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
         .sees("someone else has just changed this: large × 1 → huge × 1")
         .press("Close");
     assert_eq!(node.promotion_by_id("small").view()["confirmed"], 0);
+}
+
+fn an_exchange_keeps_the_deadline_that_its_form_shows(page: &Browser, node: &Node) {
+    node.promotion("sofa").create();
+    node.promotion("chair").payment_timeout_ms(300_000).create();
+    node.grab("o-7", "gus").of("sofa", 1).granted();
+    let moved = node.order("o-7").change(&json!({"pay_by": rfc3339(604_800_000)})).expect(200);
+
+    page.open(node, "orders?order=o-7").sees("Customer ID gus").press("Edit");
+    page.fill("sofa", "0").fill("Promotion ID of the new item", "chair").press("Save");
+    page.sees("Changes to o-7 saved");
+
+    let order = node.order("o-7").view();
+    assert_eq!(order["items"][0]["promotion_id"], "chair");
+    assert_eq!(order["pay_by"], moved["pay_by"]);
 }
