@@ -688,7 +688,7 @@ export interface Change {
   key_hashes?: KeyHash[];
   /** In `order.granted`: present and true if the order had expired or was emptied, and is held again. */
   again?: boolean;
-  /** Present and true in a call-off after `ends_at`. It stops late payments. */
+  /** Present and true if a call-off refuses the late payments of all earlier orders, before or after `ends_at`. */
   after_end?: boolean;
   /**
    * Present and true if a new promotion has `limits.ipv6_prefix` only because its request set a limit per IP

@@ -459,7 +459,10 @@ public final class Change extends JsonView {
         return again();
     }
 
-    /** Present and true in a call-off after <code>ends_at</code>. It stops late payments. */
+    /**
+     * Present and true if a call-off refuses the late payments of all earlier orders, before or after
+     * <code>ends_at</code>.
+     */
     public Boolean afterEnd() {
         return json.flagOrNull("after_end");
     }
