@@ -3,6 +3,8 @@
 //! Invariant: no cell is a formula, whichever separator a program assumes, and importing exported
 //! promotions restores all their terms.
 
+use std::collections::BTreeSet;
+
 use csv::{Terminator, WriterBuilder};
 use jiff::tz::TimeZone;
 use qiang_api::fields::{Field, Form, Measure};
@@ -99,9 +101,10 @@ pub enum Language {
 #[derive(Debug)]
 pub enum CsvTable {
     Promotions,
-    /// One row per purchase: the grab of an item, or units that an exchange added to it. If a
-    /// promotion id is given, only the items that take units from that promotion are listed.
-    Orders(Option<String>),
+    /// One row per purchase: the grab of an item, or units that an exchange added to it. If ids are
+    /// given, only the items and refunds of those promotions are listed. With a pool's id, also
+    /// give those of its members.
+    Orders(Option<BTreeSet<String>>),
 }
 
 impl CsvTable {
@@ -134,7 +137,7 @@ impl CsvTable {
         lines(listed.iter().flat_map(|object| match self {
             CsvTable::Promotions => vec![row(&as_imported(object), &Value::Null)],
             CsvTable::Orders(only) => {
-                let items = purchases(object, only.as_deref());
+                let items = purchases(object, only.as_ref());
                 items.iter().map(|item| row(object, item)).collect()
             }
         }))
@@ -169,40 +172,34 @@ fn as_imported(promotion: &Value) -> Value {
 }
 
 /// One item for each CSV row of an order. An order without items gets one row, with a null item.
-fn purchases(order: &Value, only: Option<&str>) -> Vec<Value> {
-    let takes_from = |item: &Value, id: &str| {
-        let mut pools = item["pools"].as_array().into_iter().flatten();
-        item["promotion_id"] == id || pools.any(|pool| pool == id)
+fn purchases(order: &Value, only: Option<&BTreeSet<String>>) -> Vec<Value> {
+    let is_wanted = |entry: &&Value| {
+        only.is_none_or(|ids| entry["promotion_id"].as_str().is_some_and(|id| ids.contains(id)))
     };
+    let wanted = |field: &str| order[field].as_array().into_iter().flatten().filter(is_wanted);
 
-    let mut purchases: Vec<Value> = order["items"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|item| only.is_none_or(|id| takes_from(item, id)))
-        .flat_map(by_purchase)
-        .collect();
+    let mut purchases: Vec<Value> = wanted("items").flat_map(by_purchase).collect();
+    for refund in wanted("refunds") {
+        add_refund(&mut purchases, refund);
+    }
 
-    add_refunds(&mut purchases, order, only);
     purchases.resize(purchases.len().max(1), Value::Null);
     purchases
 }
 
 /// Shows each refund once, so that the column can be summed. A refund goes on the first purchase
 /// with the same promotion and currency. If there is none, it gets its own row with no units.
-fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
-    for refund in order["refunds"].as_array().into_iter().flatten() {
-        let is_of_item = |purchase: &Value| purchase["promotion_id"] == refund["promotion_id"];
-        let is_same = |row: &Value| is_of_item(row) && row["currency"] == refund["currency"];
-        let is_wanted = only.is_none_or(|id| refund["promotion_id"] == id);
+fn add_refund(purchases: &mut Vec<Value>, refund: &Value) {
+    let is_same = |row: &Value| {
+        row["promotion_id"] == refund["promotion_id"] && row["currency"] == refund["currency"]
+    };
 
-        if let Some(position) = purchases.iter().position(is_same) {
-            purchases[position]["refunded_cents"] = refund["refunded_cents"].clone();
-        } else if is_wanted || purchases.iter().any(is_of_item) {
-            let mut row = refund.clone();
-            row["quantity"] = json!(0);
-            purchases.push(row);
-        }
+    if let Some(position) = purchases.iter().position(is_same) {
+        purchases[position]["refunded_cents"] = refund["refunded_cents"].clone();
+    } else {
+        let mut row = refund.clone();
+        row["quantity"] = json!(0);
+        purchases.push(row);
     }
 }
 

@@ -61,7 +61,7 @@ impl OrderStage {
 /// Selects orders. A field that is `None` matches every order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OrderFilter {
-    /// Only orders with units of this promotion.
+    /// Only orders with units of this promotion, or with a refund for it.
     pub promotion_id: Option<PromotionId>,
     /// Only orders of this account.
     pub pin: Option<Pin>,

@@ -186,6 +186,15 @@ impl Order {
             .any(|item| item.promotion_id == *id || self.pools_of(item).any(|pool| pool == id))
     }
 
+    /// Whether the order was refunded for a promotion, or for a member of that pool.
+    pub fn has_refund_for(&self, id: &PromotionId) -> bool {
+        let is_member = |member: &PromotionId| {
+            self.extras().pools.iter().any(|link| link.member == *member && link.pool == *id)
+        };
+        let mut refunded = self.refunded().iter().map(|amount| &amount.promotion_id);
+        refunded.any(|refunded| refunded == id || is_member(refunded))
+    }
+
     /// The units that exchanges added to an item, oldest first.
     #[inline]
     pub fn additions_to<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a Addition> {

@@ -6,7 +6,7 @@
 //! promotion. The orders of one waiting list are found in list order. `newest_orders` has the
 //! search by the time of the grant.
 
-use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
+use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
 use crate::model::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::model::order::{OrderState, SubOrderLink};
@@ -239,15 +239,26 @@ impl ShardSet<'_> {
             && filter.pay_before.is_none_or(is_due_before)
             && filter.pin.as_ref().is_none_or(has_pin)
             && match &filter.promotion_id {
-                Some(id) => {
-                    let number = shard.promotions.number_of(id);
-                    shard
-                        .orders
-                        .lines(sub_order.slot)
-                        .any(|line| Some(line.promotion) == number && line.quantity > 0)
-                }
+                Some(id) => self.has_units_or_refund(sub_order, id),
                 None => shard.orders.cart(sub_order.slot).is_none_or(SubOrderLink::is_first),
             }
+    }
+
+    /// Whether a sub-order has a promotion's line, and its order has units of it or a refund.
+    fn has_units_or_refund(&self, sub_order: SubOrderRef, id: &PromotionId) -> bool {
+        let shard = self.shard(sub_order.shard_index);
+        let number = shard.promotions.number_of(id);
+        let mut lines = shard.orders.lines(sub_order.slot);
+        let Some(line) = lines.find(|line| Some(line.promotion) == number) else {
+            return false;
+        };
+        if line.quantity > 0 {
+            return true;
+        }
+
+        // A refunded line is never dropped. The refund of a pool's member may be on another shard.
+        let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
+        !self.order_at(first).state().has_deadline() && self.whole_order(first).has_refund_for(id)
     }
 }
 

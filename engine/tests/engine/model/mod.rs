@@ -265,10 +265,15 @@ impl Model {
         let fits = |order: &&SubOrder| {
             let is_held = order.state == OrderState::Held;
             let buyer = order.buyer.as_ref();
+            let refunds = order.refund.iter().flat_map(|refund| &refund.amounts);
+            let refunded: Vec<_> = refunds.map(|amount| amount.promotion_id.clone()).collect();
+            let has_promotion =
+                |id| self.units_of(order, id) > 0 || self.then_pools(&refunded).contains(id);
+
             buyer.is_some_and(|buyer| filter.pin.as_ref().is_none_or(|pin| buyer.pin == *pin))
                 && filter.state.is_none_or(|state| order.state.as_str() == state.as_str())
                 && filter.pay_before.is_none_or(|time| is_held && order.pay_by < time)
-                && filter.promotion_id.as_ref().is_none_or(|id| self.units_of(order, id) > 0)
+                && filter.promotion_id.as_ref().is_none_or(has_promotion)
         };
         let found = self.orders.values().filter(fits);
         Answer::FoundOrders {

@@ -48,6 +48,17 @@ pub struct OrderJson<'a> {
     pub reusable: Option<bool>,
 }
 
+impl OrderJson<'_> {
+    /// Whether the order has units of a promotion, as an item or as the pool of an item. The list
+    /// of a promotion's orders also has those with only a refund for it.
+    pub fn has_units_of(&self, id: &str) -> bool {
+        let takes_from = |item: &ItemJson<'_>| {
+            item.promotion_id == id || item.pools.iter().any(|pool| pool == id)
+        };
+        self.items.iter().any(takes_from)
+    }
+}
+
 /// A response of `GET /v1/orders`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OrdersPage<T> {

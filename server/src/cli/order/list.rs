@@ -1,8 +1,9 @@
 //! Fetches all pages of a list of orders.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use qiang_api::reply::order_view::{OrderJson, OrdersPage};
+use qiang_api::reply::promotion_view::{PromotionJson, PromotionsPage};
 use qiang_consumers::client::url::with_query;
 use qiang_consumers::client::{Client, Received};
 use qiang_consumers::program::Failure;
@@ -74,6 +75,27 @@ pub(super) async fn fetch(client: &Client, query: &OrderQuery) -> Result<OrderLi
         list.next = page.next;
         if list.next.is_none() || list.orders.len() >= limit {
             return Ok(list);
+        }
+    }
+}
+
+/// The id of a promotion, and those of its members if it is a pool.
+pub(super) async fn with_members(client: &Client, id: &str) -> Result<BTreeSet<String>, Failure> {
+    let mut ids = BTreeSet::from([id.to_owned()]);
+    let mut after = None;
+    loop {
+        let parameters = [
+            ("pool", Some(id.to_owned())),
+            ("after", after),
+            ("limit", Some(PAGE_MAX.to_string())),
+        ];
+        let path = with_query("/v1/promotions", &parameters);
+        let page: PromotionsPage<PromotionJson<'_>> = client.get(&path).await?.read()?;
+        ids.extend(page.promotions.iter().map(|member| member.promotion_id.to_string()));
+
+        after = page.next;
+        if after.is_none() {
+            return Ok(ids);
         }
     }
 }

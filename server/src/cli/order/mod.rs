@@ -14,7 +14,7 @@ use qiang_engine::{OrderId, Pin, PromotionId};
 use qiang_sheets::write::CsvTable;
 use serde_json::{Map, Value, json};
 
-use self::list::{INCOMPLETE, OrderList, OrderQuery, fetch};
+use self::list::{INCOMPLETE, OrderList, OrderQuery, fetch, with_members};
 use super::Session;
 use super::cells::{money_cell, shown, time_cell, unit_price};
 use super::output::Output;
@@ -253,7 +253,11 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
         return out.json(&json!({"orders": orders, "next": next}).to_string());
     }
     if out.is_csv() {
-        return out.csv(&CsvTable::Orders(query.promotion_id), &orders);
+        let only = match &query.promotion_id {
+            Some(id) => Some(with_members(client, id).await?),
+            None => None,
+        };
+        return out.csv(&CsvTable::Orders(only), &orders);
     }
 
     if args.state.as_deref() == Some("waiting") {

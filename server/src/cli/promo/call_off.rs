@@ -5,12 +5,11 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use qiang_api::reply::order_view::OrdersPage;
+use qiang_api::reply::order_view::{OrderJson, OrdersPage};
 use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson};
 use qiang_consumers::client::url::url_encode;
 use qiang_consumers::client::{Client, ClientResponse};
 use qiang_consumers::program::Failure;
-use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::PromotionArg;
@@ -119,7 +118,8 @@ async fn describe(
     (state, adjective): (&str, &str),
     client: &Client,
 ) -> Result<String, Failure> {
-    let id = url_encode(args.promotion.promotion.as_str());
+    let promotion_id = args.promotion.promotion.as_str();
+    let id = url_encode(promotion_id);
     // With a deadline, the node finds the held orders without passing the closed ones.
     let deadline = if state == "held" { "&pay_before=2500-01-01T00:00:00Z" } else { "" };
     let list = format!("/v1/orders?promotion_id={id}&state={state}{deadline}&limit=1000");
@@ -130,8 +130,9 @@ async fn describe(
     while let Some(next) = &path
         && started.elapsed() < COUNT_WITHIN
     {
-        let page: OrdersPage<IgnoredAny> = client.get(next).await?.read()?;
-        orders += page.orders.len() as u64;
+        let page: OrdersPage<OrderJson<'_>> = client.get(next).await?.read()?;
+        orders +=
+            page.orders.iter().filter(|order| order.has_units_of(promotion_id)).count() as u64;
         path = page.next.as_deref().map(url_encode).map(|after| format!("{list}&after={after}"));
     }
 

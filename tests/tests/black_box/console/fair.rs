@@ -16,6 +16,7 @@ fn a_fair_sale_is_created_changed_and_followed() {
     support_moves_and_shrinks_an_entry(&page, &node);
     a_paid_unit_is_swapped_at_its_price(&page, &node);
     an_exchange_keeps_the_deadline_that_its_form_shows(&page, &node);
+    a_sale_lists_the_order_that_its_call_off_has_refunded_in_part(&page, &node);
 }
 
 fn the_form_creates_a_draw_in_a_pool(page: &Browser, node: &Node) {
@@ -162,4 +163,13 @@ fn an_exchange_keeps_the_deadline_that_its_form_shows(page: &Browser, node: &Nod
     let order = node.order("o-7").view();
     assert_eq!(order["items"][0]["promotion_id"], "chair");
     assert_eq!(order["pay_by"], moved["pay_by"]);
+}
+
+fn a_sale_lists_the_order_that_its_call_off_has_refunded_in_part(page: &Browser, node: &Node) {
+    let mug = node.promotion("mug").price(3000, 2000).create();
+    node.grab("o-8", "hal").of("mug", 1).of("sofa", 1).granted();
+    node.order("o-8").confirm().expect(200);
+    mug.call_off(true).expect(200);
+
+    page.open(node, "orders?promotion=mug").sees("o-8").sees("CN¥20.00 (mug)");
 }

@@ -3,6 +3,7 @@
 //! Invariant: a list is fetched page by page while the client reads it. If a page fails, the
 //! response is aborted, so a partial list is never mistaken for a complete one.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
@@ -60,9 +61,31 @@ pub(crate) async fn promotions(context: &ServerContext, query: Option<&str>) -> 
 pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let filter = orders::take_filter(&mut query)?;
-    let table = CsvTable::Orders(filter.promotion_id.as_ref().map(ToString::to_string));
+    let only = match &filter.promotion_id {
+        Some(id) => Some(with_members(&context.service, id).await?),
+        None => None,
+    };
+
     let position = DownloadPosition::Orders(Box::new(Listing::new(filter)), None);
-    download(context, query, table, position).await
+    download(context, query, CsvTable::Orders(only), position).await
+}
+
+/// The id of a promotion, and those of its members if it is a pool.
+async fn with_members(service: &Service, id: &PromotionId) -> Result<BTreeSet<String>, Problem> {
+    let pools = BTreeSet::from([id.clone()]);
+    let filter = PromotionFilter { pools, ..PromotionFilter::default() };
+
+    let mut ids = BTreeSet::from([id.to_string()]);
+    let mut after = None;
+    loop {
+        let found = service.find_promotions(&filter, after, usize::MAX).await?;
+        ids.extend(found.views.iter().map(|view| view.promotion.id.to_string()));
+
+        after = found.resume_after;
+        if after.is_none() {
+            return Ok(ids);
+        }
+    }
 }
 
 async fn download(

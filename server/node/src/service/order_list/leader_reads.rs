@@ -70,8 +70,9 @@ fn is_match(filter: &OrderFilter, order: &Order) -> bool {
     let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
     let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
     let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
+    let has_promotion = |id| order.has_units_of(id) || order.has_refund_for(id);
 
-    filter.promotion_id.as_ref().is_none_or(|id| order.has_units_of(id))
+    filter.promotion_id.as_ref().is_none_or(has_promotion)
         && filter.pin.as_ref().is_none_or(has_pin)
         && filter.state.is_none_or(is_in)
         && filter.pay_before.is_none_or(is_due_before)

@@ -47,9 +47,9 @@ pub(super) async fn compare<'a>(
 ) -> Result<Comparison<'a>, Failure> {
     let mut confirmed = BTreeMap::new();
     for id in sales.known() {
-        for order in
-            fetch(client, &OrderQuery::in_state(id.as_str(), "confirmed")).await?.whole()?
-        {
+        let listed =
+            fetch(client, &OrderQuery::in_state(id.as_str(), "confirmed")).await?.whole()?;
+        for order in listed.into_iter().filter(|order| order.has_units_of(id.as_str())) {
             let pin = order.pin.as_ref().map(ToString::to_string);
             confirmed
                 .insert(order.order_id.to_string(), Known { pin, lines: known_lines(&order)? });

@@ -78,11 +78,10 @@ fn order_rows(order: &Value, state: &State, only: Option<&str>) -> Vec<Value> {
         let mut row = select(refund, &["promotion_id", "currency"]);
         let same =
             rows.iter().position(|other| select(other, &["promotion_id", "currency"]) == row);
-        let is_listed = rows.iter().any(|other| other["promotion_id"] == row["promotion_id"]);
         row["refunded"] = json!(amount(&refund["refunded_cents"]));
         if let Some(at) = same {
             merge(&mut rows[at], row);
-        } else if is_listed || only.is_none_or(|id| row["promotion_id"] == id) {
+        } else if only.is_none_or(|id| state.takes_from(refund, id)) {
             row["quantity"] = json!(0);
             rows.push(row);
         }

@@ -61,7 +61,8 @@ impl Filter {
     pub fn orders(&self, state: &State) -> ById {
         let mut orders = self.matching(&state.orders, |order, name, value| match name {
             "promotion_id" => {
-                list(&order["items"]).iter().any(|item| state.takes_from(item, value))
+                let mut lines = list(&order["items"]).iter().chain(list(&order["refunds"]));
+                lines.any(|line| state.takes_from(line, value))
             }
             "pay_before" => order["state"] == "held" && text(&order["pay_by"]) < value,
             _ => order[name] == value,
