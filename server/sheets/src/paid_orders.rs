@@ -84,7 +84,7 @@ pub struct PaidTotal {
 /// Reads the orders. The error says what is wrong, and where.
 pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
     let check_rows = |rows| options.bounds.check_rows(rows).map_err(|error| error.to_string());
-    check_rows(text_lines(bytes).saturating_sub(ROWS_SEARCHED))?;
+    check_rows(text_rows(bytes).saturating_sub(ROWS_SEARCHED))?;
 
     let guess = if options.encoding.is_none() { file::guess_encoding(bytes) } else { None };
     let encoding = options.encoding.as_deref().or(guess.map(|guess| guess.0));
@@ -129,14 +129,19 @@ pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
     Ok(PaidFile { orders, key_names, added_rows: equal_rows.added })
 }
 
-/// The lines of a text file, or 0 for a workbook. Counting them is far quicker than parsing them.
-fn text_lines(bytes: &[u8]) -> usize {
-    if bytes.starts_with(file::WORKBOOK_MAGIC) {
+/// The filled rows of a text file, which is far quicker to count than to parse. It is 0 for a
+/// workbook and for UTF-16, where the byte of a line break may be part of something else.
+fn text_rows(bytes: &[u8]) -> usize {
+    if bytes.contains(&0) {
         return 0;
     }
 
-    // UTF-16 has one byte between the two characters of a line break.
-    bytes.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| line.len() > 1).count()
+    let mut is_quoted = false;
+    let rows = bytes.split(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted && matches!(byte, b'\n' | b'\r')
+    });
+    rows.filter(|row| row.iter().any(u8::is_ascii_alphanumeric)).count()
 }
 
 /// The sheet that has the orders.

@@ -59,7 +59,7 @@ pub(super) enum Opened {
 }
 
 /// The first bytes of a workbook, which is a ZIP archive.
-pub(super) const WORKBOOK_MAGIC: &[u8] = b"PK\x03\x04";
+const WORKBOOK_MAGIC: &[u8] = b"PK\x03\x04";
 
 fn other_kind(bytes: &[u8]) -> Option<&'static str> {
     OTHER_KINDS.iter().find(|(magic, _)| bytes.starts_with(magic)).map(|(_, kind)| *kind)

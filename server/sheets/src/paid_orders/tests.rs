@@ -157,12 +157,28 @@ fn too_many_rows_are_refused_and_a_long_file_is_not_parsed() {
         let rows: Vec<_> = (0..count).map(|at| format!("o-{at},ann,::1,web,A,1,,\r\n")).collect();
         format!("\u{feff}{HEADINGS}\r\n{}", rows.concat())
     };
-    let utf16: Vec<u8> = file(100).encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert_eq!(orders(utf16)[99]["order_id"], "o-99");
+    assert_eq!(orders(file(100))[99]["order_id"], "o-99");
     assert!(refusal(file(101)).contains("more than 100 rows"));
 
     // A parser would fail at the unclosed quotation mark.
     assert!(refusal(file(200) + "\"a\nb").contains("more than 100 rows"));
+}
+
+#[test]
+fn only_filled_rows_count_against_the_limit() {
+    let file = |note: &str| {
+        let row = |at| format!("o-{at},ann,::1,web,A,1,,,{note}\r\n");
+        let rows: Vec<_> = (0..100).map(row).collect();
+        format!("\u{feff}{HEADINGS},note\r\n{}", rows.concat())
+    };
+    let empty_rows = file("") + &",,,,,,,,\r\n".repeat(100);
+    let addresses = file("\"1 Bund\nShanghai\"");
+    // In UTF-16, one byte of 上 is that of a line break.
+    let utf16: Vec<u8> = file("上海市").encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+    for file in [empty_rows.as_bytes(), addresses.as_bytes(), &utf16] {
+        assert_eq!(orders(file)[99]["order_id"], "o-99");
+    }
 }
 
 #[test]
