@@ -180,6 +180,30 @@ fn a_file_that_contradicts_qiang_books_nothing_without_the_flag() {
 }
 
 #[test]
+fn an_order_that_has_lost_its_zeros_is_never_booked_unnoticed() {
+    let node = Node::start();
+    let watch = node.promotion("watch").price(500, 100).create();
+    node.grab("007", "0042").of("watch", 1).granted();
+    node.order("007").confirm().expect(200);
+    let file = |row| format!("{HEADINGS}\n{row}\n8,bob,::1,web,watch,1,100,CNY\n");
+
+    // The buyer has lost her zeros too, or the node would refuse the order for its empty total.
+    let rows = ["7,42,::1,web,watch,1,100,CNY", "7,0042,::1,web,watch,1,,"];
+    for row in rows {
+        let stopped = repair(&node, &file(row));
+        stopped.fails_naming(1, &["nothing was booked"]);
+        assert!(
+            stopped.stdout.contains("of 007, which the file lacks (contradiction)"),
+            "{stopped}"
+        );
+        assert_eq!(watch.number("confirmed"), 1);
+    }
+
+    let asked = recover(&node, &file(rows[0]), &["--repair", "--ignore-contradictions"]);
+    asked.fails_naming(2, &["although they contradict qiang", "7       it has the buyer"]);
+}
+
+#[test]
 fn the_command_and_the_route_agree_whether_two_payments_are_the_same() {
     let node = Node::start();
     node.promotion("priced").price(500, 100).create();

@@ -363,11 +363,19 @@ fn the_roles_are_enough_for_their_commands() {
     let RoleNode { node, .. } = RoleNode::start(Node::builder());
     let backup = node.scratch("backup");
     let save = format!("backup {}", backup.display());
+
+    let paid = node.scratch("paid.csv");
+    let rows = "order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency\n\
+                o-1,alice,::1,web,B,1,,\n";
+    fs::write(&paid, rows).expect("a file");
+    let compare = format!("order recover {}", paid.display());
+
     for (role, command) in [
         ("merchandiser", "promo create B --quantity 3"),
         ("checkout", "grab --order o-1 --pin alice --ip ::1 B:1"),
         ("checkout", "order confirm o-1"),
         ("support", "order list --pin alice"),
+        ("support", &compare),
         ("support", "order cancel o-1 --refund --yes"),
         ("merchandiser", "timeline B"),
         ("merchandiser", "promo stop B"),

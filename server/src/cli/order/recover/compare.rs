@@ -95,7 +95,7 @@ fn other_currency(order: &PaidOrder, sales: &Sales) -> Option<String> {
 }
 
 /// Marks the lost orders that qiang may have under another number, as after a spreadsheet has
-/// dropped leading zeros. The totals are not compared, because such an export may alter them too.
+/// dropped leading zeros. Such an export may alter the totals too, and the zeros of the buyers.
 fn mark_renumbered(lost: &mut [Lost<'_>], only_in_qiang: &BTreeMap<String, Known>) {
     let order_ids: HashMap<Purchase<'_>, &String> = only_in_qiang
         .iter()
@@ -111,7 +111,8 @@ fn mark_renumbered(lost: &mut [Lost<'_>], only_in_qiang: &BTreeMap<String, Known
 }
 
 fn purchase<'a>(pin: &'a str, lines: &PaidLines) -> Purchase<'a> {
-    (pin, lines.units().map(|(id, units)| (id.clone(), units)).collect())
+    let units = lines.units().map(|(id, units)| (id.clone(), units));
+    (pin.trim_start_matches('0'), units.collect())
 }
 
 fn stated_lines(order: &PaidOrder) -> PaidLines {

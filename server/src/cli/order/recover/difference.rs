@@ -37,13 +37,9 @@ impl Difference {
         Difference { order_id: order_id.to_owned(), finding, detail: None, is_contradiction: false }
     }
 
-    /// An order that is paid only in the shop. `contradiction` says why it may be wrong.
-    pub(super) fn lost(order: &PaidOrder, contradiction: Option<String>) -> Self {
-        Difference {
-            is_contradiction: contradiction.is_some(),
-            detail: contradiction,
-            ..Self::of(&order.order_id, Finding::OnlyInShop)
-        }
+    /// Adds why an order that qiang lacks as paid may be wrong.
+    pub(super) fn with_contradiction(self, detail: Option<String>) -> Self {
+        Difference { is_contradiction: detail.is_some(), detail, ..self }
     }
 
     pub(super) fn other_lines(order: &PaidOrder, mismatch: &Mismatch) -> Self {

@@ -35,7 +35,7 @@ use qiang_sheets::paid_orders::{self, PaidFile, PaidOptions, PaidOrder};
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, Lost};
-use self::difference::Difference;
+use self::difference::{Difference, Finding};
 use self::plan::{Booking, Hold, Plan};
 use self::sales::Sales;
 use super::list::{OrderQuery, fetch};
@@ -107,7 +107,7 @@ pub(super) async fn run(args: RecoverArgs, session: &mut Session) -> Result<(), 
         return Err(Failure::Refused(CONTRADICTS.to_owned()));
     }
 
-    let booked = book(bookings, &file.orders, &sales, &mut differences, session).await?;
+    let booked = book(bookings, &lost, &file.orders, &sales, &mut differences, session).await?;
     report(&differences, Some(booked), &mut session.out)
 }
 
@@ -159,7 +159,7 @@ impl RecoverArgs {
 }
 
 fn only_in_shop(lost: Lost<'_>) -> Difference {
-    Difference::lost(lost.order, lost.contradiction)
+    Difference::of(&lost.order.order_id, Finding::OnlyInShop).with_contradiction(lost.contradiction)
 }
 
 /// Asks a node which of the `lost` orders it would book. Returns those, and what each takes. The
@@ -191,7 +191,10 @@ async fn check<'a>(
             BookingOutcome::Refused { reason, .. } if reason == BookingOutcome::OTHER_LINES => {
                 differences.extend(compare::compare_unlisted(lost.order, client).await?);
             }
-            outcome => differences.extend(Difference::of_outcome(lost.order, outcome)),
+            outcome => {
+                let refused = Difference::of_outcome(lost.order, outcome);
+                differences.extend(refused.map(|it| it.with_contradiction(lost.contradiction)));
+            }
         }
     }
     Ok((bookable, bookings))
@@ -201,6 +204,7 @@ async fn check<'a>(
 /// added to `differences`. `listed` has all orders of the file.
 async fn book(
     bookings: Vec<Booking<'_>>,
+    lost: &[Lost<'_>],
     listed: &[PaidOrder],
     sales: &Sales,
     differences: &mut Vec<Difference>,
@@ -222,7 +226,7 @@ async fn book(
         return Ok(0);
     }
 
-    print_stderr(preview::text(&plan, sales, differences));
+    print_stderr(preview::text(&plan, lost, sales, differences));
     prompt.confirm(&preview::question(&plan))?;
 
     let unpaid = plan.expiring.iter().map(|hold| &hold.order_id);

@@ -1,12 +1,13 @@
 //! Shows what a recovery is about to do. No price is checked in a booking, so the operator must be
 //! able to see a wrong export here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use qiang_consumers::program::terminal::printable;
 use qiang_engine::PromotionId;
 use qiang_sheets::paid_orders::AddedRows;
 
+use super::compare::Lost;
 use super::difference::{Difference, Finding};
 use super::plan::{Hold, Plan};
 use super::sales::Sales;
@@ -21,7 +22,12 @@ struct Sum {
     cents: u64,
 }
 
-pub(super) fn text(plan: &Plan<'_>, sales: &Sales, differences: &[Difference]) -> String {
+pub(super) fn text(
+    plan: &Plan<'_>,
+    lost: &[Lost<'_>],
+    sales: &Sales,
+    differences: &[Difference],
+) -> String {
     let mut parts = vec![totals(plan, sales)];
     if !plan.released.is_empty() {
         let row =
@@ -49,8 +55,27 @@ pub(super) fn text(plan: &Plan<'_>, sales: &Sales, differences: &[Difference]) -
         ));
     }
 
+    parts.extend(contradictions(plan, lost));
     parts.push(unbooked(differences));
     parts.join("\n\n")
+}
+
+/// The orders that only `--ignore-contradictions` lets through. The user may have added that flag
+/// for another order.
+fn contradictions(plan: &Plan<'_>, lost: &[Lost<'_>]) -> Option<String> {
+    let reasons: HashMap<&String, &String> = lost
+        .iter()
+        .filter_map(|lost| Some((&lost.order.order_id, lost.contradiction.as_ref()?)))
+        .collect();
+
+    let row = |id: &String| Some(vec![printable(id), printable(reasons.get(id)?)]);
+    let rows: Vec<_> = plan.orders.iter().filter_map(|order| row(&order.order_id)).collect();
+    if rows.is_empty() {
+        return None;
+    }
+
+    let orders = table(&["ORDER", "CONTRADICTION"], &rows);
+    Some(format!("These orders are booked although they contradict qiang:\n{orders}"))
 }
 
 pub(super) fn added_rows(added: &AddedRows) -> String {
