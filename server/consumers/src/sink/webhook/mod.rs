@@ -22,6 +22,7 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -276,7 +277,15 @@ impl Webhook {
     async fn next_page(&self, sender: u16, source: &mut SinkSource) -> Result<SinkPage, Failure> {
         let mut page = Box::pin(source.next(0));
         loop {
-            self.retry_due(sender).await?;
+            // Keep reading during the retries. A suspended read may hold the lock of a node's
+            // health check, for which a retry would wait forever.
+            let mut retries = pin!(self.retry_due(sender));
+            tokio::select! {
+                biased;
+                retried = &mut retries => retried?,
+                page = &mut page => return retries.await.and(page),
+            }
+
             if let Ok(page) = timeout(POLL_INTERVAL, &mut page).await {
                 return page;
             }

@@ -226,6 +226,29 @@ fn a_running_sink_delivers_no_copy_that_it_has_read_before_an_erasure() {
 }
 
 #[test]
+fn a_retry_during_the_health_check_of_a_frozen_node_does_not_hang_the_sink() {
+    let node = Node::start();
+    let stopped_node = Node::builder().prepare();
+    let shop = Shop::of(&node);
+    sell(&node, "retried");
+
+    let refusals = || shop.service.refusals.lock().expect("the lock is not poisoned");
+    *refusals() = usize::MAX;
+    let servers = format!("--server={},{}", node.http_address(), stopped_node.http_address());
+    let _running = shop.start(&node, &[&servers]);
+    wait_until(WITHIN, "the second attempt has failed", || {
+        (*refusals() < usize::MAX - 1).then_some(()).ok_or_else(String::new)
+    });
+
+    // The next retry is due in two seconds, and a health check takes three.
+    node.pause();
+    wait_for_text(&shop.log, "retrying until the node responds", 1);
+    *refusals() = 0;
+    node.resume();
+    assert_eq!(shop.orders(1), ["retried"]);
+}
+
+#[test]
 fn a_part_of_a_log_entry_reaches_only_a_sink_that_was_behind() {
     let mut old = Node::start();
     let mut archive = Archive::of(&old, &[]);
