@@ -187,4 +187,5 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
+# The generated certificates contain this domain, so an upgrade cannot change it.
 clusterDomain: cluster.local

@@ -187,13 +187,30 @@ secret
 {{- else if $peer.tls_certificate -}}
 settings
 {{- else if hasKey $old "peer-tls.crt" -}}
+{{- include "qiang.checkPeerNames" (list . (get $old "peer-tls.crt" | b64dec)) -}}
 generated
 {{- else if eq (toString $peer.trusted_network) "true" -}}
 settings
 {{- else if and $makesTokens (not .Release.IsUpgrade) (not $old) -}}
 generated
+{{- else if and $makesTokens (not $old) -}}
+{{- fail "the chart cannot read this release's Secret, which has the nodes' certificates. To preview an upgrade, pass --dry-run=server and change no value, because other previews do not connect to the cluster. If this is no preview, put the Secret back. Only if the nodes already run without TLS, make sure that your network plugin enforces the NetworkPolicy for port 7500, and set settings.peer.trusted_network=true" -}}
 {{- else -}}
 {{- fail "any pod could read and change all data through the peer port, because many clusters ignore a NetworkPolicy. For a first installation, set tls.peerSecret. Nodes that already run without TLS cannot connect to nodes with it: make sure that your network plugin enforces the policy for port 7500, and set settings.peer.trusted_network=true" -}}
+{{- end -}}
+{{- end }}
+
+{{/*
+Refuses a generated certificate that lacks the nodes' names. The CA's key is not kept, so the chart cannot issue
+another one. Takes a list of the root context and the certificate's PEM text.
+
+Helm cannot parse a certificate, so this looks for the name's DER encoding: its length, and then its text.
+*/}}
+{{- define "qiang.checkPeerNames" -}}
+{{- $name := printf "*.%s" (include "qiang.domain" (first .)) -}}
+{{- $der := regexReplaceAll "-----[A-Z ]+-----|\\s" (last .) "" | b64dec -}}
+{{- if not (contains (printf "%02x%x" (len $name) $name) (printf "%x" $der)) -}}
+{{- fail (printf "the generated certificate is not valid for %s, so the nodes could not connect to each other. Set clusterDomain back to its value at the installation. If that value was wrong, uninstall the release and install it again, which keeps the volumes and generates new certificates and tokens" $name) -}}
 {{- end -}}
 {{- end }}
 
