@@ -1,5 +1,8 @@
 // Formats prices and times, and changes elements of the page.
 
+const NO_DECIMALS = "BIF CLP DJF GNF ISK JPY KMF KRW PYG RWF UGX VND VUV XAF XOF XPF".split(" ");
+const THREE_DECIMALS = "BHD IQD JOD KWD LYD OMR TND".split(" ");
+
 /** @type {(selector: string, within?: ParentNode) => HTMLElement} */
 export const find = (selector, within = document) => /** @type {HTMLElement} */ (within.querySelector(selector));
 
@@ -27,10 +30,24 @@ export function elementOf(template, sku, list) {
   return element;
 }
 
+/**
+ * The decimals of a currency's minor unit. qiang follows ISO 4217, but `Intl` does not: it gives IDR none, not two.
+ * @type {(currency: string) => number}
+ */
+function decimalsOf(currency) {
+  if (NO_DECIMALS.includes(currency)) return 0;
+  return THREE_DECIMALS.includes(currency) ? 3 : 2;
+}
+
 /** @type {(cents: number, currency: string) => string} */
 export function money(cents, currency) {
-  const format = new Intl.NumberFormat("en", { style: "currency", currency, currencyDisplay: "narrowSymbol" });
-  return format.format(cents / 10 ** (format.resolvedOptions().maximumFractionDigits ?? 2));
+  const decimals = decimalsOf(currency);
+  return (cents / 10 ** decimals).toLocaleString("en", {
+    style: "currency",
+    currency,
+    currencyDisplay: "narrowSymbol",
+    maximumFractionDigits: decimals,
+  });
 }
 
 /** @type {(until: string, now: number) => string} */
