@@ -474,6 +474,30 @@ fn a_shelf_shows_only_free_units_and_its_own_end_and_a_double_tap_removes_nothin
 }
 
 #[test]
+fn the_page_shows_every_currency_with_the_decimals_that_qiang_uses() {
+    const SCRIPT: &str = r#"
+        import assert from "node:assert/strict";
+        import { money } from "./examples/shop/static/display.js";
+        import { CURRENCIES } from "./server/console/base/currencies.js";
+
+        const amounts = { 0: "1,234,567", 2: "12,345.67", 3: "1,234.567" };
+        for (const [decimals, codes] of Object.entries(CURRENCIES)) {
+          for (const code of codes.split(/\s+/)) {
+            assert.equal(money(1234567, code).match(/\d.*/)[0], amounts[decimals], code);
+          }
+        }
+        console.log(money(9900000, "IDR"));
+    "#;
+
+    if Command::new("node").arg("--version").output().is_err() {
+        return skip_missing("npm");
+    }
+    let shown =
+        run(Command::new("node").args(["--input-type=module", "-e", SCRIPT]).current_dir(ROOT));
+    assert_eq!(shown.ok(), "Rp\u{a0}99,000\n");
+}
+
+#[test]
 fn every_refusal_and_every_refund_has_a_sentence() {
     if !has_python_venv() {
         return skip_missing("python3-venv");
