@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A URL with a password is refused, because the process list shows it to every local user.
-//! - No usage error quotes a URL's user, password or query, because a service logs its errors.
+//! - No usage error quotes a URL's user, password, path or query, because services log errors.
 
 use std::ffi::OsStr;
 use std::marker::PhantomData;
@@ -115,12 +115,17 @@ pub fn hide_in(error: &mut clap::Error) {
     {
         if let Some(ContextValue::String(text)) = error.get(kind)
             && let Some((start, rest)) = text.split_once(':')
-            && (rest.contains('@') || rest.starts_with("//") && rest.contains('?'))
+            && (rest.contains('@') || has_path_or_query(rest))
         {
             let hidden = format!("{start}:***");
             error.insert(kind, ContextValue::String(hidden));
         }
     }
+}
+
+/// `rest` is what follows the colon of a URL's scheme.
+fn has_path_or_query(rest: &str) -> bool {
+    rest.strip_prefix("//").is_some_and(|address| address.contains(['/', '?']))
 }
 
 #[cfg(test)]

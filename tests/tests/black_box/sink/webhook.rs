@@ -282,11 +282,12 @@ fn flows_that_are_not_sent_do_not_cut_the_backoff_short() {
 }
 
 #[test]
-fn a_usage_error_shows_no_password() {
+fn a_usage_error_shows_no_password_and_no_path() {
     let url = "http://shop:hidden@127.0.0.1:1/";
     for arguments in [
         ["webhook", "http://127.0.0.1:1/", url],
         ["webhook", "--feed", url],
+        ["webhook", "--feed", "http://127.0.0.1:1/hooks/hidden"],
         ["mysql://shop@127.0.0.1:1/shop", "--force", url],
     ] {
         let refused = run(Command::new(binary()).arg("sink").args(arguments));
@@ -320,7 +321,7 @@ fn a_password_is_sent_from_its_variable_and_never_shown() {
     node.promotion("A").create();
     let service = Service::refusing(1, BROKEN);
     let (state, log) = (node.scratch("webhook.json"), node.scratch("stderr"));
-    let address = format!("shop:hidden@127.0.0.1:{}/flows?key=hidden", service.port);
+    let address = format!("shop:hidden@127.0.0.1:{}/flows/hidden?key=hidden", service.port);
     let refused = run(&mut hook_to(&address, &node, &state));
     refused.fails_naming(2, &["https://"]);
 

@@ -1,6 +1,6 @@
 //! The receiver's URL.
 //!
-//! Invariant: its user and its query appear in no message, because they may be secrets.
+//! Invariant: its user, its path and its query appear in no message, because they may be secrets.
 
 use std::fmt;
 use std::str::FromStr;
@@ -56,7 +56,7 @@ impl fmt::Display for WebhookUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = self.uri.scheme_str().unwrap_or_default();
         let address = self.uri.authority().map_or("", |authority| authority.as_str());
-        write!(f, "{scheme}://{address}{}", self.uri.path())
+        write!(f, "{scheme}://{address}")
     }
 }
 
@@ -79,11 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_address_and_the_path_are_shown() {
+    fn only_the_scheme_and_the_address_are_shown() {
         for (text, user, shown) in [
-            ("https://shop@host/qiang?key=k", Some("shop"), "https://host/qiang"),
-            ("HTTP://token@[::1]:8080", Some("token"), "http://[::1]:8080/"),
-            ("http://[::1]/@shop", None, "http://[::1]/@shop"),
+            ("https://shop@host/qiang?key=k", Some("shop"), "https://host"),
+            ("HTTP://token@[::1]:8080", Some("token"), "http://[::1]:8080"),
+            ("http://[::1]/@shop", None, "http://[::1]"),
         ] {
             let url: WebhookUrl = text.parse().unwrap();
             assert_eq!(url.user.as_deref(), user);
