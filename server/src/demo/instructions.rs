@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use qiang_consumers::program::terminal::shell_quoted;
+
 use super::home::DemoDir;
 use super::process::{NodeProcess, NodeSpec};
 use super::traffic::PROMOTION;
@@ -48,7 +50,8 @@ impl Shell {
     }
 
     fn restart(&self, node: &NodeSpec) -> String {
-        let arguments: Vec<String> = node.arguments().iter().map(|word| quoted(word)).collect();
+        let arguments: Vec<String> =
+            node.arguments().iter().map(|word| shell_quoted(word)).collect();
         format!("{} {}", self.program, arguments.join(" "))
     }
 }
@@ -105,16 +108,6 @@ pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell)
     )
 }
 
-/// Quotes an argument for a POSIX shell, if necessary.
-fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._:-+=@%".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
 /// The command that runs this binary: `qiang` if `PATH` resolves to it, otherwise its path.
 fn program() -> String {
     let Ok(executable) = std::env::current_exe() else {
@@ -134,8 +127,8 @@ fn program() -> String {
     let relative: Option<PathBuf> =
         here.and_then(|here| executable.strip_prefix(here).ok().map(Path::to_owned));
     match relative {
-        Some(relative) => quoted(&format!("./{}", relative.display())),
-        None => quoted(&executable.display().to_string()),
+        Some(relative) => shell_quoted(&format!("./{}", relative.display())),
+        None => shell_quoted(&executable.display().to_string()),
     }
 }
 
@@ -175,13 +168,5 @@ mod tests {
             "qiang serve --node-id 1 --dc a --data-dir '/data of mine/node-1' --listen 127.0.0.1:7400 \
              --peer-listen 127.0.0.1:7500 --demo"
         );
-    }
-
-    #[test]
-    fn words_are_quoted_where_a_shell_would_split_or_expand_them() {
-        assert_eq!(quoted("/a/b-1.log"), "/a/b-1.log");
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's $x"), r"'it'\''s $x'");
-        assert_eq!(quoted(""), "''");
     }
 }

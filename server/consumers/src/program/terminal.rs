@@ -22,6 +22,16 @@ pub(crate) fn print_warning(text: impl Display) {
     let _ = io::stderr().write_all(&Priority::Warning.apply(line.as_bytes()));
 }
 
+/// Quotes an argument for a POSIX shell, if necessary.
+pub fn shell_quoted(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._:-+=@%".contains(c);
+    if !word.is_empty() && word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Formats a table cell: strings without quotes, empty values as a dash, lists with commas.
 pub fn cell(value: &Value) -> String {
     match value {
@@ -89,5 +99,13 @@ mod tests {
         assert_eq!(cell(&json!(["app", "web"])), "app,web");
         assert_eq!(cell(&json!({"a": 5, "b": "c"})), "{a=5 b=c}");
         assert_eq!(cell(&json!(false)), "false");
+    }
+
+    #[test]
+    fn words_are_quoted_where_a_shell_would_split_or_expand_them() {
+        assert_eq!(shell_quoted("/a/b-1.log"), "/a/b-1.log");
+        assert_eq!(shell_quoted("a b"), "'a b'");
+        assert_eq!(shell_quoted("it's $x"), r"'it'\''s $x'");
+        assert_eq!(shell_quoted(""), "''");
     }
 }

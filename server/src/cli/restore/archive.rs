@@ -130,6 +130,7 @@ pub(super) async fn run(
     progress.end();
     let restored = restored?;
 
+    node.create_token_of_copy()?;
     node.announce_take_over();
 
     let point = &restored.point;

@@ -19,6 +19,7 @@ pub(super) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Re
         _ => failure_of(&error),
     })?;
 
+    node.create_token_of_copy()?;
     node.announce_take_over();
     if out.is_json() {
         return out.json(&restored_json(&restored, &options).to_string());

@@ -1,15 +1,21 @@
 //! The arguments that describe a restored node, whatever its source.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use qiang_consumers::program::Failure;
-use qiang_consumers::program::terminal::print_stderr;
+use qiang_consumers::program::terminal::{print_stderr, shell_quoted};
+use qiang_consumers::program::{AtomicFile, Failure};
+use qiang_node::auth::{Role, generate_token};
 use qiang_node::settings::node_config::NodeConfig;
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{RestoreOptions, RestorePurpose};
+use qiang_storage::chown_to_directory_owner;
 
 use crate::cli::machine;
+
+/// The file with a copy's token, in its data directory. Whoever can read it can also read the data.
+const COPY_TOKEN: &str = "admin.token";
 
 /// The arguments that describe a restored node.
 #[derive(Debug, Args)]
@@ -46,6 +52,28 @@ struct PurposeArgs {
 impl NewNodeArgs {
     pub(crate) fn is_copy(&self) -> bool {
         self.purpose.copy
+    }
+
+    /// After a restore with `--copy`: gives the copy an admin token of its own. The copy has
+    /// production's buyers, but must not accept production's tokens.
+    pub(crate) fn create_token_of_copy(&self) -> Result<(), Failure> {
+        if !self.is_copy() {
+            return Ok(());
+        }
+
+        let (token, _) = generate_token("admin", Role::Admin.into())
+            .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
+
+        let path = self.data_dir.join(COPY_TOKEN);
+        let unwritable =
+            |error| Failure::Server(format!("cannot write {}: {error}", path.display()));
+        let file = AtomicFile::create(&path)?;
+        writeln!(file.file(), "{token}").map_err(unwritable)?;
+        file.finish(&path)?;
+        chown_to_directory_owner(&self.data_dir).map_err(unwritable)?;
+
+        print_stderr(format_args!("clients of the copy need the token in {}", path.display()));
+        Ok(())
     }
 
     /// After a restore with `--replace`: prints that the cluster waits for its operator.
@@ -119,12 +147,15 @@ impl NewNodeArgs {
     ///
     /// A copy must not have production's addresses, peers and tokens, so it gets no settings file.
     fn serve_command(&self, node_id: u64) -> String {
-        let node_flags = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
+        let data_dir = shell_quoted(&self.data_dir.to_string_lossy());
+        let node_flags = format!("--data-dir {data_dir} --node-id {node_id}");
         if !self.is_copy() {
             return format!("qiang serve --config /etc/qiang/node.toml {node_flags}");
         }
 
-        let mut words = vec!["qiang serve", node_flags.as_str(), "--trust-local-processes"];
+        let token_file = shell_quoted(&self.data_dir.join(COPY_TOKEN).to_string_lossy());
+        let tokens = format!("QIANG_HTTP__ADMIN_TOKENS=@{token_file}");
+        let mut words = vec![tokens.as_str(), "qiang serve", node_flags.as_str()];
         for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
             if let Some(value) = value {
                 words.extend([flag, value.as_str()]);

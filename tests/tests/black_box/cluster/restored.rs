@@ -4,10 +4,12 @@
 //! Invariant: once the two are in contact, exactly one sells, and the other says why it does not.
 
 use super::FAILS_OVER_WITHIN;
-use qiang_tests::{Cluster, Node, wait_until};
+use qiang_tests::{Cluster, Node, run, wait_until};
 use serde_json::{Value, json};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Creates a promotion, and saves a backup.
 fn back_up(source: &Node) -> PathBuf {
@@ -312,6 +314,31 @@ fn a_recovery_after_a_take_over_sells_at_once_and_warns_that_the_original_can_wi
 }
 
 #[test]
+fn the_printed_command_starts_a_copy_that_accepts_only_its_own_token() {
+    let source = Node::start();
+    let backup = back_up(&source);
+    let dir = source.scratch("Ann's copy");
+    let [backup, data_dir] = [&backup, &dir].map(|path| path.to_str().expect("UTF-8"));
+    let restored = source.cli(&["restore", backup, "--data-dir", data_dir, "--copy"]);
+    let (_, command) = restored.ok().split_once("that directory: ").expect("a command");
+
+    // The shell runs the command with a `qiang` that prints what the node would get.
+    let script =
+        format!(r#"qiang() {{ printf '%s\n' "$QIANG_HTTP__ADMIN_TOKENS" "$@"; }}; {command}"#);
+    let printed = run(Command::new("bash").args(["-c", &script]));
+    let words: Vec<&str> = printed.ok().lines().collect();
+    assert_eq!(words[1..], ["serve", "--data-dir", data_dir, "--node-id", "1"]);
+    let copy = Node::builder().data_dir(&dir).env("QIANG_HTTP__ADMIN_TOKENS", words[0]).start();
+
+    let file = dir.join("admin.token");
+    let token = fs::read_to_string(&file).expect("the token");
+    assert_eq!(fs::metadata(&file).expect("the token").mode() & 0o077, 0);
+    assert!(!restored.to_string().contains(token.trim()), "{restored}");
+    assert_eq!(copy.get("/v1/promotions/A").status, 401);
+    copy.with_token(token.trim()).get("/v1/promotions/A").expect(200);
+}
+
+#[test]
 fn a_restore_needs_one_of_replace_and_copy() {
     let source = Node::start();
     let backup = back_up(&source);
@@ -324,7 +351,7 @@ fn a_restore_needs_one_of_replace_and_copy() {
     for flag in ["--replace", "--copy"] {
         let run = restore(&[flag]);
         assert_eq!(run.ok().contains("node.toml"), flag == "--replace", "{run}");
-        assert_eq!(run.stdout.contains("--trust-local-processes"), flag == "--copy", "{run}");
+        assert_eq!(run.stdout.contains("admin.token"), flag == "--copy", "{run}");
         assert_eq!(run.stderr.contains("take-over"), flag == "--replace", "{run}");
     }
     for flags in [&[][..], &["--replace", "--copy"]] {
