@@ -3,8 +3,9 @@
 //!
 //! Invariants:
 //! - An iteration submits all its commands before it sends any response.
-//! - Idle connections are visited only when the tokens were reloaded, the Redis master changes or
-//!   the node stops. Each request checks its own token, so revocation does not wait for a visit.
+//! - Idle connections are visited only when the tokens were reloaded, the Redis master changes, or
+//!   the node is cut off or stops. Each request checks its own token, so revocation does not wait
+//!   for a visit.
 //! - An iteration handles a bounded number of events, messages and timeout checks.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -62,6 +63,8 @@ pub(super) struct EventLoop<'a> {
     token_generation: u64,
     /// The Redis master at the last timeout check. Subscribers get a message when it changes.
     redis_master: Option<RedisNode>,
+    /// When the node became cut off from the leader, as of the last timeout check.
+    cut_off_at: Option<Instant>,
     submission: Submission<'a>,
     checked_at: Instant,
     headers: HeaderCache,
@@ -85,6 +88,7 @@ impl<'a> EventLoop<'a> {
             is_stopping: false,
             token_generation: context.auth.token_generation(),
             redis_master: None,
+            cut_off_at: None,
             submission: Submission::new(&context.sale, Instant::now()),
             checked_at: Instant::now(),
             headers: HeaderCache::default(),
@@ -202,10 +206,14 @@ impl<'a> EventLoop<'a> {
             != self.redis_master.as_ref().map(RedisNode::address);
         self.redis_master = master;
 
+        let cut_off_at = self.context.service.redis_cut_off_at();
+        let is_newly_cut_off = cut_off_at > self.cut_off_at;
+        self.cut_off_at = cut_off_at;
+
         let is_stopping = *self.context.phase.borrow() > Phase::Serving;
         let starts_to_stop = std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping;
 
-        if were_reloaded || has_new_master || starts_to_stop {
+        if were_reloaded || has_new_master || is_newly_cut_off || starts_to_stop {
             self.full_check_from = Some(Token(0));
         }
         self.checks_due = self.watched.len();
@@ -245,7 +253,8 @@ impl<'a> EventLoop<'a> {
                 continue;
             };
 
-            let has_changed = connection.check_timeouts(now, self.redis_master.as_ref());
+            let has_changed =
+                connection.check_timeouts(now, self.redis_master.as_ref(), self.cut_off_at);
             if has_changed && !connection.is_ready {
                 connection.is_ready = true;
                 self.ready.push(token);

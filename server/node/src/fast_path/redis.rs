@@ -44,6 +44,10 @@ impl<'a> RedisState<'a> {
         RedisState { session: Some(session), command: None, opened_at: Instant::now() }
     }
 
+    pub(super) fn opened_at(&self) -> Instant {
+        self.opened_at
+    }
+
     /// When the connection was opened, if the client still has to authenticate.
     pub(super) fn unauthenticated_since(&self, context: &ServerContext) -> Option<Instant> {
         let session = self.session.as_ref()?;

@@ -295,6 +295,15 @@ async fn exec(
     }
 }
 
+/// Whether a client chooses its node by the reply to this command.
+///
+/// `HELLO` counts, because a cluster client whose connection has closed first reconnects to the
+/// same node. It asks for the topology again only if that fails.
+fn selects_node(name: CommandName) -> bool {
+    use TopologyName::{Cluster, Role, Sentinel};
+    matches!(name, CommandName::Hello | Topology(Cluster | Sentinel | Role | Subscribe(_)))
+}
+
 /// Executes a command that needs only the session and this node's own state.
 fn run_local(
     name: CommandName,
@@ -303,6 +312,11 @@ fn run_local(
     context: &ServerContext,
     replies: &mut Replies,
 ) {
+    if selects_node(name) && context.service.redis_cut_off_at().is_some() {
+        let detail = "this node reaches no leader that accepts writes: use another node";
+        return replies.error("CLUSTERDOWN", detail);
+    }
+
     match name {
         CommandName::EvalSha => script::refuse_sha(replies),
         CommandName::Eval => script::refuse_text(replies),

@@ -1,13 +1,11 @@
 //! Publish/subscribe, as far as Sentinel clients need it. A client may subscribe to any channel,
-//! but qiang publishes only on `+switch-master`, when the leader changes.
+//! but qiang publishes only on `+switch-master` and `+slave`, when the leader changes.
 
 use std::collections::BTreeSet;
 
 use super::reply::Replies;
 use super::topology::MASTER_NAME;
 use crate::service::RedisNode;
-
-const SWITCH_MASTER: &[u8] = b"+switch-master";
 
 /// Maximum number of subscriptions per connection. Sentinel has about thirty channels.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -100,7 +98,7 @@ impl Subscriptions {
         replies.number(i64::try_from(self.names.len()).expect("the number is limited"));
     }
 
-    /// Publishes `+switch-master` if the master has changed since the last call.
+    /// Announces the master if it has changed since the last call.
     pub(super) fn publish(&mut self, master: &RedisNode, replies: &mut Replies) {
         let Some(old) = self.master.replace(master.clone()) else {
             return;
@@ -109,17 +107,27 @@ impl Subscriptions {
             return;
         }
 
-        let RedisNode { host, port, .. } = master;
-        let message = format!("{MASTER_NAME} {} {} {host} {port}", old.host, old.port);
+        let (old_host, old_port) = old.address();
+        let (host, port) = master.address();
+        let switch = format!("{MASTER_NAME} {old_host} {old_port} {host} {port}");
+        self.deliver(b"+switch-master", &switch, replies);
+
+        // Like Sentinel, announce the old master as a replica. node-redis listens only for that.
+        let replica = format!("slave {old_host}:{old_port} {old_host} {old_port}");
+        self.deliver(b"+slave", &format!("{replica} @ {MASTER_NAME} {host} {port}"), replies);
+    }
+
+    /// Writes a message once for each subscription that matches its channel.
+    fn deliver(&self, channel: &[u8], message: &str, replies: &mut Replies) {
         for (kind, name) in &self.names {
             let parts: &[&[u8]] = match kind {
-                SubscriptionKind::Channel if name == SWITCH_MASTER => &[b"message"],
-                SubscriptionKind::Pattern if matches(name, SWITCH_MASTER) => &[b"pmessage", name],
+                SubscriptionKind::Channel if name == channel => &[b"message"],
+                SubscriptionKind::Pattern if matches(name, channel) => &[b"pmessage", name],
                 _ => continue,
             };
 
             replies.push(parts.len() + 2);
-            for part in parts.iter().chain(&[SWITCH_MASTER, message.as_bytes()]) {
+            for part in parts.iter().chain(&[channel, message.as_bytes()]) {
                 replies.bulk(part);
             }
         }

@@ -2,13 +2,19 @@
 
 use super::clients::{HOME, install_node_clients, install_redis_py};
 use super::serving;
-use qiang_tests::{Cluster, Node, NodeBuilder, RedisClient, free_port, skip_missing, wait_until};
+use qiang_tests::{
+    Cluster, Network, Node, NodeBuilder, RedisClient, TcpProxy, free_port, skip, skip_missing,
+    wait_until,
+};
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const WITHIN: Duration = Duration::from_secs(30);
+
+const LIBRARIES: [&str; 3] = ["redis-py", "ioredis", "node-redis"];
 
 fn on_port(node: NodeBuilder, port: u16) -> NodeBuilder {
     node.env("QIANG_REDIS__LISTEN", &format!("127.0.0.1:{port}"))
@@ -22,9 +28,15 @@ fn connect(port: u16) -> RedisClient {
 /// Four nodes that know each other's Redis ports. Returns those ports, and the leader's number.
 pub(super) fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
     let ports = [(); 4].map(|()| free_port());
-    let mut cluster = Cluster::of_one(on_port(Node::builder(), ports[0]));
-    for ((id, dc), port) in [(2, "a"), (3, "b"), (4, "b")].into_iter().zip(&ports[1..]) {
-        cluster.add_with(on_port(Node::builder().node_id(id, dc), *port));
+    form_cluster(ports.map(|port| on_port(Node::builder(), port)), ports)
+}
+
+/// Like [`cluster_of_four`], for nodes that clients reach at `ports`.
+fn form_cluster(nodes: [NodeBuilder; 4], ports: [u16; 4]) -> (Cluster, [u16; 4], usize) {
+    let [first, others @ ..] = nodes;
+    let mut cluster = Cluster::of_one(first);
+    for ((id, dc), node) in [(2, "a"), (3, "b"), (4, "b")].into_iter().zip(others) {
+        cluster.add_with(node.node_id(id, dc));
     }
     cluster.settle();
     let leader = wait_until(WITHIN, "all nodes name the leader and three replicas", || {
@@ -92,6 +104,40 @@ fn every_node_names_the_leader_as_the_master_and_announces_a_new_one() {
     assert_eq!(redis.read(), format!("[pmessage, *, {switch}{new}"));
     let new: u16 = new.trim_end_matches(']').parse().expect("a port");
     assert!(new != master && ports.contains(&new), "{message}");
+    let replica = format!("slave 127.0.0.1:{master} 127.0.0.1 {master} @ qiang 127.0.0.1 {new}");
+    assert_eq!(redis.read(), format!("[pmessage, *, +slave, {replica}]"));
+}
+
+#[test]
+fn a_node_without_a_leader_closes_its_connections_once_and_names_no_master_until_it_has_one() {
+    // A grab still waits for its timeout when the node gives up its clients.
+    let ports = [(); 4].map(|()| free_port());
+    let node = |port| on_port(Node::builder(), port).env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "9000");
+    let (cluster, ports, leader) = form_cluster(ports.map(node), ports);
+    cluster.any().promotion("A").create();
+    let port = ports[leader - 1];
+    let (mut idle, mut busy) = (connect(port), connect(port));
+    let others = || cluster.running().filter(|node| node.id() != leader as u64);
+
+    others().for_each(Node::pause);
+    let reply = busy.call("GRAB o-1 alice 203.0.113.9 app A 1");
+    assert!(
+        reply.starts_with("-UNAVAILABLE ") || reply.starts_with("-OUTCOME_UNKNOWN "),
+        "{reply}"
+    );
+    assert_eq!([busy.read(), idle.read()], ["closed"; 2]);
+
+    let mut later = connect(port);
+    let commands = ["HELLO 2", "CLUSTER SLOTS", "SENTINEL MASTERS", "ROLE", "SUBSCRIBE +slave"];
+    for reply in later.pipeline(&commands) {
+        assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
+    }
+
+    others().for_each(Node::resume);
+    wait_until(WITHIN, "the node names a master on the same connection", || {
+        let reply = later.call("CLUSTER SLOTS");
+        reply.starts_with("[[0, 16383, ").then_some(()).ok_or(reply)
+    });
 }
 
 #[test]
@@ -132,9 +178,13 @@ impl Drop for Shop {
 }
 
 /// Starts each client library in its modes, applies `fault` to the leader, and requires a further
-/// grab of each client on the new leader.
-fn shops_survive(interpreter: &Path, libraries: &[&str], fault: fn(&mut Node)) {
-    let (mut cluster, mut ports, leader) = cluster_of_four();
+/// grab of each client. Returns the role of the node that each client then uses.
+fn shops_survive(
+    (mut cluster, mut ports, leader): (Cluster, [u16; 4], usize),
+    interpreter: &Path,
+    libraries: &[&str],
+    fault: impl FnOnce(&mut Cluster, u64),
+) -> Vec<String> {
     cluster.any().promotion("A").quantity(100).create();
     // The worst case: a client asks the failed node first.
     ports.swap(0, leader - 1);
@@ -166,23 +216,78 @@ fn shops_survive(interpreter: &Path, libraries: &[&str], fault: fn(&mut Node)) {
         shops.iter_mut().map(Shop::role).collect::<Vec<_>>()
     };
     assert_eq!(roles_after_a_grab(), masters);
-    fault(cluster.node_mut(leader as u64));
+    fault(&mut cluster, leader as u64);
     let failed_at = Instant::now();
-    assert_eq!(roles_after_a_grab(), masters);
+    let roles = roles_after_a_grab();
     println!("all clients had grabbed after {:?}", failed_at.elapsed());
     let survivor = cluster.node(leader as u64 % 4 + 1);
     let sold = 100 - survivor.promotion_by_id("A").remaining();
-    assert_eq!(usize::try_from(sold), Ok(2 * masters.len()));
+    assert_eq!(usize::try_from(sold), Ok(2 * masters.len()), "{roles:?}");
+    roles
+}
+
+/// Like [`shops_survive`], and requires that each client has found the new leader.
+fn shops_follow(interpreter: &Path, libraries: &[&str], fault: fn(&mut Cluster, u64)) {
+    let roles = shops_survive(cluster_of_four(), interpreter, libraries, fault);
+    assert_eq!(roles, vec!["master"; roles.len()]);
+}
+
+fn kill(cluster: &mut Cluster, leader: u64) {
+    cluster.node_mut(leader).kill();
+}
+
+fn freeze(cluster: &mut Cluster, leader: u64) {
+    cluster.node(leader).pause();
 }
 
 #[test]
 fn clients_with_the_documented_options_survive_a_killed_and_a_frozen_leader() {
     let python = install_redis_py().filter(|_| install_node_clients());
     let Some(python) = python else { return };
-    let libraries = ["redis-py", "ioredis", "node-redis"];
-    shops_survive(&python, &libraries, Node::kill);
+    shops_follow(&python, &LIBRARIES, kill);
     // The only timeout of node-redis is for idle sockets, so under load it stays on a frozen node.
-    shops_survive(&python, &libraries[..2], |node| node.pause());
+    shops_follow(&python, &LIBRARIES[..2], freeze);
+}
+
+#[test]
+fn clients_leave_a_leader_that_is_cut_off_from_the_other_nodes() {
+    let python = install_redis_py().filter(|_| install_node_clients());
+    let Some(python) = python else { return };
+    let mut network = match Network::create() {
+        Ok(network) => network,
+        Err(why) => return skip(&why),
+    };
+
+    // The clients reach each host through a proxy, which the cut does not affect.
+    let hosts = [1, 2, 3, 4].map(|number| network.host(number).expect("a host"));
+    let listen = SocketAddr::from(([127, 0, 0, 1], 6379));
+    let proxies = hosts.clone().map(|host| TcpProxy::start_into(host, listen));
+    let ports = proxies.each_ref().map(|proxy| proxy.address().port());
+    let nodes = std::array::from_fn(|at| {
+        on_port(Node::builder().on(hosts[at].clone()), listen.port())
+            .env("QIANG_REDIS__ADVERTISE", &proxies[at].address().to_string())
+    });
+
+    // The leadership may move twice, so a client may end on a node that forwards its grab.
+    let isolate = |_: &mut Cluster, leader| network.isolate(leader);
+    shops_survive(form_cluster(nodes, ports), &python, &LIBRARIES, isolate);
+}
+
+#[test]
+fn clients_leave_a_leader_that_was_removed_and_still_runs() {
+    let python = install_redis_py().filter(|_| install_node_clients());
+    let Some(python) = python else { return };
+
+    // redis-py is idle until its connections are closed, so it reconnects without seeing an error.
+    let (cluster, ports, leader) = cluster_of_four();
+    let remove = |cluster: &mut Cluster, id| {
+        cluster.any().delete(&format!("/v1/cluster/nodes/{id}")).expect(200);
+        wait_until(2 * WITHIN, "the node names no master", || {
+            let reply = connect(ports[leader - 1]).call("ROLE");
+            reply.starts_with("-CLUSTERDOWN ").then_some(()).ok_or(reply)
+        });
+    };
+    shops_survive((cluster, ports, leader), &python, &LIBRARIES, remove);
 }
 
 #[test]
@@ -191,6 +296,6 @@ fn phpredis_with_the_documented_options_survives_a_killed_and_a_frozen_leader() 
     if !extension.is_ok_and(|output| output.status.success()) {
         return skip_missing("php-redis");
     }
-    shops_survive("php".as_ref(), &["phpredis"; 4], Node::kill);
-    shops_survive("php".as_ref(), &["phpredis"; 4], |node| node.pause());
+    shops_follow("php".as_ref(), &["phpredis"; 4], kill);
+    shops_follow("php".as_ref(), &["phpredis"; 4], freeze);
 }

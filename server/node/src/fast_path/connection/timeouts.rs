@@ -2,7 +2,8 @@
 //!
 //! Invariant: as on a Redis server, a Redis client may stay idle between commands indefinitely. It
 //! times out if it stalls within a command, does not authenticate when required, or stops reading.
-//! If its token is revoked, the started commands get their replies, and the connection closes.
+//! If its token is revoked, or the node becomes cut off from the leader, the started commands get
+//! their replies, and the connection closes.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 impl Connection<'_> {
     /// Whether the connection needs [`Connection::check_timeouts`] even if it has no further
     /// activity. All connections are checked anyway after a token reload, after a change of the
-    /// Redis master, and at shutdown.
+    /// Redis master, when the node becomes cut off, and at shutdown.
     pub(in crate::fast_path) fn needs_checks(&self) -> bool {
         self.state != ConnectionState::Pipelining
             || !self.is_idle()
@@ -32,6 +33,7 @@ impl Connection<'_> {
         &mut self,
         now: Instant,
         master: Option<&RedisNode>,
+        cut_off_at: Option<Instant>,
     ) -> bool {
         let previous_state = self.state;
 
@@ -55,7 +57,8 @@ impl Connection<'_> {
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
             let is_busy = redis.is_busy();
-            let must_close = is_stopping || redis.is_revoked(self.context);
+            let must_move = cut_off_at.is_some_and(|at| redis.opened_at() < at);
+            let must_close = is_stopping || must_move || redis.is_revoked(self.context);
 
             self.state = match self.state {
                 ConnectionState::Lingering { until } if now > until => ConnectionState::Broken,
