@@ -112,7 +112,7 @@ services:
       - --metrics=0.0.0.0:7410
     environment:
       QIANG_SERVER: node-1:7400,node-2:7400,node-3:7400,node-4:7400
-      QIANG_TOKEN: "@/run/qiang/feed.token"
+      QIANG_TOKEN: "@/run/qiang/sink.token"
     healthcheck: {disable: true}
     volumes: ["secrets:/run/qiang:ro"]
 

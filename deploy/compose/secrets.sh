@@ -6,7 +6,11 @@ umask 077
 founding=/run/founding/env
 touch $founding
 chown 740:740 $founding
-[[ ! -e complete ]] || exit 0
+if [[ -e complete ]]; then
+    # Secrets from 0.10.0 or earlier have no events.token. They get none, because those releases reject its role.
+    [[ -e sink.token ]] || ln -s feed.token sink.token
+    exit 0
+fi
 
 # Only a project with new secrets may found a cluster. The nodes' health check empties this file.
 # shellcheck disable=SC2016 # The node's shell expands it.
@@ -17,9 +21,10 @@ random() { od -An -N32 -tx1 /dev/urandom | tr -d ' \n'; }
 random >peer.secret
 random >database.password
 rm -f tokens
-for role in admin checkout feed monitor; do
+for role in admin checkout events feed monitor; do
     qiang token new "$role" --role "$role" --append-to tokens >"$role.token"
 done
+ln -sf events.token sink.token
 chown 740:740 ./*
 # The users of the Prometheus and MariaDB images.
 chown 65534:65534 monitor.token

@@ -74,6 +74,7 @@ class Compose(ContainerTest):
             sale.survived("down and up, with the same token")
 
         container("node-1").execute("qiang", "flows", "verify")
+        self.assertIn("events", container("sink").execute("qiang", "token", "show").split())
         wait_until("MariaDB has all orders", lambda: images.count_orders(container("mariadb")) == len(sale.orders))
         wait_until("Prometheus scrapes the nodes and the sink", lambda: scraped_services() == {*NODES, "sink"})
         self.assertTrue(request(PROMETHEUS, "/api/v1/rules")[1]["data"]["groups"], "Prometheus has no alerts")

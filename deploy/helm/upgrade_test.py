@@ -1,5 +1,6 @@
 """Renders upgrades of the chart beside an earlier Secret. A mock of Kubernetes' API serves that Secret to `lookup`."""
 
+import base64
 import json
 import os
 import re
@@ -68,6 +69,23 @@ def secret_of(manifests: str) -> dict[str, str]:
     return dict(re.findall(r'^  ([\w.-]+): "(.*)"$', secret, re.MULTILINE))
 
 
+def roles_of(manifests: str) -> set[str]:
+    lines = base64.b64decode(secret_of(manifests)["tokens"]).decode().splitlines()
+    return {line.split()[1] for line in lines}
+
+
+def mounted_tokens(manifests: str) -> list[str]:
+    """The keys that the archiver and the sink use, in that order. Each must mount only that key."""
+    readers = "".join(manifest for manifest in manifests.split("\n---") if "\nkind: Deployment\n" in manifest)
+    used = re.findall(r'"@/etc/qiang/auth/([\w-]+)"', readers)
+    assert used == re.findall(r'key: "?([\w-]+-token)', readers), readers
+    return used
+
+
+def checksums_of(manifests: str) -> list[str]:
+    return re.findall(r"checksum/tokens: (.+)", manifests)
+
+
 class Upgrade(unittest.TestCase):
     def setUp(self) -> None:
         Api.pages.pop(SECRET, None)
@@ -88,6 +106,36 @@ class Upgrade(unittest.TestCase):
         result = self.helm(*self.with_cluster, *flags)
         self.assertEqual(result.returncode, 0, result.stderr)
         return result.stdout
+
+    def test_an_installation_gives_the_sink_the_role_events_and_an_upgrade_keeps_it(self) -> None:
+        installed = self.render()
+        self.assertIn("events", roles_of(installed))
+        self.assertEqual(mounted_tokens(installed), ["feed-token", "events-token"])
+
+        store_secret(secret_of(installed))
+        upgraded = self.render("--is-upgrade")
+        for part in secret_of, mounted_tokens, checksums_of:
+            self.assertEqual(part(upgraded), part(installed))
+
+    def test_an_upgrade_adds_the_role_events_only_after_the_operator_has_added_its_token(self) -> None:
+        secret = secret_of(self.render())
+        token = secret.pop("events-token")
+        store_secret(secret)
+        upgraded = self.render("--is-upgrade")
+        self.assertEqual(roles_of(upgraded), {"admin", "checkout", "feed", "monitor"})
+        self.assertEqual(mounted_tokens(upgraded), ["feed-token", "feed-token"])
+
+        store_secret(secret | {"events-token": token})
+        narrowed = self.render("--is-upgrade")
+        self.assertIn("events", roles_of(narrowed))
+        self.assertEqual(mounted_tokens(narrowed), ["feed-token", "events-token"])
+        self.assertNotEqual(checksums_of(narrowed), checksums_of(upgraded), "the nodes must restart")
+
+    def test_with_an_existing_secret_the_sink_uses_the_named_key(self) -> None:
+        existing = "--set=auth.existingSecret=mine,tls.peerSecret=tls"
+        self.assertEqual(mounted_tokens(self.render(existing)), ["feed-token", "feed-token"])
+        named = self.render(existing, "--set=sink.tokenKey=events-token")
+        self.assertEqual(mounted_tokens(named), ["feed-token", "events-token"])
 
     def test_a_preview_without_a_cluster_names_its_flag_before_the_trusted_network(self) -> None:
         self.assertRegex(self.helm("--is-upgrade").stderr, "--dry-run=server.*trusted_network")

@@ -230,7 +230,7 @@ class TimeLapse:
 
 async def main() -> None:
     started = time.monotonic()
-    roles = "--role checkout --role support --role merchandiser --role feed"
+    roles = "--role checkout --role support --role merchandiser --role events"
     token = await shell(f"qiang token new example {roles} --append-to cluster/tokens && cluster/install.sh >&2")
     os.environ["QIANG_TOKEN"] = token.strip()
     await shell(f"qiang config set order_retention_ms={RETENTION_S}000 flow_retention_ms={RETENTION_S}000 --yes")

@@ -64,8 +64,8 @@ storage:
 settings: {}
 
 auth:
-  # A Secret with the keys peer-secret and tokens, plus feed-token for the sink and the archiver,
-  # monitor-token for the ServiceMonitor, and admin-token for a primary. If empty, the chart
+  # A Secret with the keys peer-secret and tokens, plus sink.tokenKey for the sink, feed-token for the
+  # archiver, monitor-token for the ServiceMonitor, and admin-token for a primary. If empty, the chart
   # generates one. With your own, also set tls.peerSecret or settings.peer.trusted_network.
   existingSecret: ""
   # More lines for the generated token file, as printed by `qiang token new`.
@@ -109,6 +109,9 @@ sink:
   database: ""
   # A Secret with the database password in the key "password".
   passwordSecret: ""
+  # The key of the sink's token in auth.existingSecret. That token needs the role events.
+  # Default: events-token if the chart has generated it, and otherwise feed-token.
+  tokenKey: ""
   # A Secret with the database's certificate authority in the key "ca.crt". To use it, add a
   # parameter to `database`: root_cert_path=/etc/qiang/database-ca/ca.crt for MySQL and MariaDB, or
   # sslrootcert with the same path for PostgreSQL.

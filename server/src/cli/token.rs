@@ -36,7 +36,8 @@ pub(crate) struct NewTokenArgs {
     /// The service or person that uses the token; the access log shows this name
     #[arg(value_name = "NAME", value_parser = parse_name)]
     name: String,
-    /// monitor, checkout, support, merchandiser, feed or admin; separate several with commas
+    /// monitor, checkout, support, merchandiser, events, feed or admin; separate several with
+    /// commas
     #[arg(long, value_name = "ROLE", required = true, value_delimiter = ',')]
     role: Vec<Role>,
     /// Append the line to this file, and print only the token

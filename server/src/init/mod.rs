@@ -281,7 +281,7 @@ fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<St
         ("prometheus", Role::Monitor, format!("{PROMETHEUS}/qiang.token")),
         ("archiver", Role::Feed, format!("{readers}/archive.token")),
     ];
-    let sink = has_sink.then(|| ("sink", Role::Feed, format!("{readers}/sink.token")));
+    let sink = has_sink.then(|| ("sink", Role::Events, format!("{readers}/sink.token")));
 
     let mut lines = String::new();
     for (name, role, path) in always.into_iter().chain(sink) {

@@ -139,7 +139,7 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
     if !tokens.is_empty() && !tokens.ends_with('\n') {
         tokens.push('\n');
     }
-    tokens += &add_token(&mut files, &name, Role::Feed, format!("{host}/sink.token"))?;
+    tokens += &add_token(&mut files, &name, Role::Events, format!("{host}/sink.token"))?;
     files.add(TOKENS, tokens);
 
     prometheus::convert(&mut files, dir, &host)?;

@@ -73,6 +73,17 @@ a setting with another host or port is ignored, and NOTES.txt warns about it.
 {{ .Values.auth.existingSecret | default (include "qiang.name" .) }}
 {{- end }}
 
+{{/*
+"true" if the generated Secret has a token of the role events. An upgrade never adds one, because the nodes of 0.10.0
+and earlier would reject the token file while they still run, and after a rollback.
+*/}}
+{{- define "qiang.hasEventsToken" -}}
+{{- if not .Values.auth.existingSecret -}}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace (include "qiang.name" .)).data | default dict -}}
+{{- if or (hasKey $old "events-token") (not (or .Release.IsUpgrade $old)) }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The fields that all pods share. Takes a list of the root context and the values that place the pod. */}}
 {{- define "qiang.pod" -}}
 {{- $values := (first .).Values -}}

@@ -36,7 +36,7 @@ spec:
         {{- end }}
       annotations:
         # A node does not watch its token file, so changed tokens need a restart.
-        checksum/tokens: {{ toJson $.Values.auth.tokens | sha256sum | quote }}
+        checksum/tokens: {{ print (toJson $.Values.auth.tokens) (include "qiang.hasEventsToken" $) | sha256sum | quote }}
         {{- if $.Values.foundCluster }}
         # A waiting node needs a restart to expect another number of nodes.
         qiang/expect: {{ include "qiang.nodeCount" $ | quote }}

@@ -1,6 +1,8 @@
 {{- $name := include "qiang.name" . }}
 {{- $isSinkPersistent := dig "persistent" true .Values.sink }}
+{{- $sinkToken := .Values.sink.tokenKey | default (include "qiang.hasEventsToken" . | empty | ternary "feed-token" "events-token") }}
 {{- range $component, $reader := include "qiang.readers" . | fromYaml }}
+{{- $token := ternary $sinkToken "feed-token" (eq $component "sink") }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -38,7 +40,7 @@ spec:
             {{- end }}
           env:
             - {name: QIANG_SERVER, value: {{ include "qiang.servers" $ | quote }}}
-            - {name: QIANG_TOKEN, value: "@/etc/qiang/auth/feed-token"}
+            - {name: QIANG_TOKEN, value: {{ printf "@/etc/qiang/auth/%s" $token | quote }}}
             {{- if $.Values.tls.httpSecret }}
             - {name: QIANG_CA, value: /etc/qiang/http-tls/ca.crt}
             {{- end }}
@@ -81,7 +83,7 @@ spec:
             secretName: {{ include "qiang.secret" $ | quote }}
             defaultMode: 0440
             items:
-              - {key: feed-token, path: feed-token}
+              - {key: {{ quote $token }}, path: {{ quote $token }}}
         {{- with $.Values.tls.httpSecret }}
         - name: http-tls
           secret:

@@ -5,6 +5,8 @@
 {{- $name := include "qiang.name" . }}
 {{- /* An upgrade keeps the values that the installation generated. */}}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- $roles := list "admin" "checkout" "feed" "monitor" }}
+{{- if include "qiang.hasEventsToken" . }}{{ $roles = append $roles "events" }}{{ end }}
 {{- $lines := list -}}
 apiVersion: v1
 kind: Secret
@@ -13,7 +15,7 @@ metadata:
   labels: {{- include "qiang.labels" (list . "auth") | nindent 4 }}
 data:
   peer-secret: {{ get $old "peer-secret" | default (randAlphaNum 48 | b64enc) | quote }}
-  {{- range $role := list "admin" "checkout" "feed" "monitor" }}
+  {{- range $role := $roles }}
   {{- $token := get $old (printf "%s-token" $role) | b64dec | default (randAlphaNum 48) }}
   {{- $lines = append $lines (printf "%s %s sha256:%s" $role $role (sha256sum $token)) }}
   {{ $role }}-token: {{ b64enc $token | quote }}

@@ -14,13 +14,21 @@ pub enum Role {
     Checkout,
     Support,
     Merchandiser,
+    Events,
     Feed,
     Admin,
 }
 
 impl Role {
-    const ALL: [Role; 6] =
-        [Role::Monitor, Role::Checkout, Role::Support, Role::Merchandiser, Role::Feed, Role::Admin];
+    const ALL: [Role; 7] = [
+        Role::Monitor,
+        Role::Checkout,
+        Role::Support,
+        Role::Merchandiser,
+        Role::Events,
+        Role::Feed,
+        Role::Admin,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -28,6 +36,7 @@ impl Role {
             Role::Checkout => "checkout",
             Role::Support => "support",
             Role::Merchandiser => "merchandiser",
+            Role::Events => "events",
             Role::Feed => "feed",
             Role::Admin => "admin",
         }
@@ -104,6 +113,8 @@ pub(crate) enum Permission {
     ReadMetrics,
     /// Read the name and the roles of one's own token.
     ReadToken,
+    /// Take backups, read the raw log, and report as an archiver. The log and the backups contain
+    /// the seeds of pending draws, and the log also contains erased buyers.
     Backup,
     ReadAudit,
     /// Read the audit records of one order.
@@ -137,7 +148,7 @@ impl Permission {
 
     /// The roles that have this permission, besides `admin`.
     fn holders(self) -> &'static [Role] {
-        use Role::{Checkout, Feed, Merchandiser, Monitor, Support};
+        use Role::{Checkout, Events, Feed, Merchandiser, Monitor, Support};
         match self {
             Self::Grab | Self::ConfirmOrders => &[Checkout],
             Self::CancelOrders => &[Checkout, Support],
@@ -145,17 +156,17 @@ impl Permission {
                 &[Support]
             }
             // The SQL sink reads single orders when it reconciles its tables.
-            Self::ReadOrder => &[Checkout, Support, Feed],
+            Self::ReadOrder => &[Checkout, Support, Events, Feed],
             Self::ReadPromotions | Self::ReadToken => {
-                &[Monitor, Checkout, Support, Merchandiser, Feed]
+                &[Monitor, Checkout, Support, Merchandiser, Events, Feed]
             }
             Self::ChangePromotions => &[Merchandiser],
             Self::ReadTimeline => &[Monitor, Merchandiser],
-            Self::ReadCluster => &[Monitor, Feed],
+            Self::ReadCluster => &[Monitor, Events, Feed],
             Self::ReadMetrics => &[Monitor],
-            // A backup contains the audit trail, so the same roles may read both.
-            Self::ReadFeed | Self::Backup | Self::ReadAudit => &[Feed],
-            Self::ReadOrderAudit => &[Support, Feed],
+            Self::ReadFeed | Self::ReadAudit => &[Events, Feed],
+            Self::ReadOrderAudit => &[Support, Events, Feed],
+            Self::Backup => &[Feed],
             Self::Administer => &[],
         }
     }

@@ -42,6 +42,8 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
     }
     let before = files();
     assert!(before.concat().contains(r#"targets: ["spare:7410"]"#));
+    let tokens = text(&dir, "tokens");
+    assert!(tokens.contains("\narchiver feed ") && tokens.contains("\nsink events "), "{tokens}");
     init(&dir, flags).fails_naming(2, &["not empty"]);
     init(&dir, "--add-node b=one").fails_naming(2, &["already has a node"]);
     assert_eq!(files(), before);
@@ -144,7 +146,7 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
     init(&dir, "--node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1").ok();
     init(&dir, "--sink mysql://q@db/q").ok();
     init(&dir, "--sink webhook").fails_naming(2, &["has a sink already"]);
-    assert!(text(&dir, "tokens").contains("\nsink feed "));
+    assert!(text(&dir, "tokens").contains("\nsink events "));
     let flag = "/^SINK_FLAGS/s|$| --password-file /etc/qiang/db.password|";
     edit(&dir, flag, "10.1.0.1/sink.env");
     fs::write(dir.join("10.1.0.1/db.password"), "secret").expect("a file");

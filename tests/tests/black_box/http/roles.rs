@@ -18,12 +18,13 @@ use tempfile::NamedTempFile;
 /// Long enough for a busy machine.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
-const NAMED_ROLES: [&str; 6] = ["monitor", "checkout", "support", "merchandiser", "feed", "admin"];
+const NAMED_ROLES: [&str; 7] =
+    ["monitor", "checkout", "support", "merchandiser", "events", "feed", "admin"];
 
 /// Needs no token.
 const PUBLIC: &str = "public";
 
-const EVERY_ROLE: &str = "monitor checkout support merchandiser feed";
+const EVERY_ROLE: &str = "monitor checkout support merchandiser events feed";
 
 /// Each operation, and the roles that may use it besides `admin`.
 #[rustfmt::skip]
@@ -32,7 +33,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/batch", "checkout support"),
     ("GET /v1/orders", "support"),
     ("GET /v1/orders.csv", "support"),
-    ("GET /v1/orders/{}", "checkout support feed"),
+    ("GET /v1/orders/{}", "checkout support events feed"),
     ("PATCH /v1/orders/{}", "support"),
     ("POST /v1/orders/{}/confirm", "checkout"),
     ("POST /v1/orders/{}/settle", "checkout"),
@@ -59,16 +60,16 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/promotions/{}/call-off", ""),
     ("DELETE /v1/promotions/{}", ""),
     ("GET /v1/timeline", "monitor merchandiser"),
-    ("GET /v1/changes", "feed"),
-    ("GET /v1/changes/snapshot", "feed"),
-    ("GET /v1/flows", "feed"),
-    ("GET /v1/config", "monitor feed"),
-    ("GET /v1/config/history", "monitor feed"),
+    ("GET /v1/changes", "events feed"),
+    ("GET /v1/changes/snapshot", "events feed"),
+    ("GET /v1/flows", "events feed"),
+    ("GET /v1/config", "monitor events feed"),
+    ("GET /v1/config/history", "monitor events feed"),
     ("PUT /v1/config", ""),
     ("POST /v1/config/rollback", ""),
-    ("GET /v1/cluster", "monitor feed"),
-    ("GET /v1/cluster/checks", "monitor feed"),
-    ("GET /v1/cluster/moves", "monitor feed"),
+    ("GET /v1/cluster", "monitor events feed"),
+    ("GET /v1/cluster/checks", "monitor events feed"),
+    ("GET /v1/cluster/moves", "monitor events feed"),
     ("POST /v1/cluster/nodes", ""),
     ("DELETE /v1/cluster/nodes/{}", ""),
     ("POST /v1/cluster/nodes/{}/drain", ""),
@@ -80,11 +81,11 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/take-over", ""),
     ("POST /v1/cluster/finalize-upgrade", ""),
     ("POST /v1/cluster/recover", ""),
-    ("POST /v1/cluster/sinks", "feed"),
+    ("POST /v1/cluster/sinks", "events feed"),
     ("POST /v1/cluster/archivers", "feed"),
     ("POST /v1/cluster/snapshot", "feed"),
     ("GET /v1/cluster/log", "feed"),
-    ("GET /v1/audit", "feed"),
+    ("GET /v1/audit", "events feed"),
     ("GET /v1/token", EVERY_ROLE),
     ("GET /metrics", "monitor"),
     ("GET /livez", PUBLIC),
@@ -101,7 +102,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("EVAL {grab} o-2", "checkout"),
     ("EVALSHA {rollback} o-3", "checkout support"),
     ("EVAL {rollback} o-3", "checkout support"),
-    ("GRAB.ORDER o-1", "checkout support feed"),
+    ("GRAB.ORDER o-1", "checkout support events feed"),
     ("GRAB.CONFIRM o-1", "checkout"),
     ("GRAB.CANCEL o-1 user", "checkout support"),
     ("GRAB.CANCEL o-1 user REFUND", "support"),
@@ -380,12 +381,15 @@ fn the_roles_are_enough_for_their_commands() {
         ("merchandiser", "timeline B"),
         ("merchandiser", "promo stop B"),
         ("monitor", "status"),
-        ("feed", "flows verify"),
+        ("events", "flows verify"),
+        ("events", "changes"),
         ("feed", &save),
     ] {
         let arguments: Vec<&str> = command.split(' ').collect();
         node.cli_with_token(&token(role), &arguments).ok();
     }
+    node.cli_with_token(&token("events"), &["backup", "-"])
+        .fails_naming(4, &["`feed` or `admin`", "has `events`"]);
     node.cli_with_token(&token("monitor"), &["order", "list"])
         .fails_naming(4, &["`support` or `admin`", "has `monitor`"]);
 }
