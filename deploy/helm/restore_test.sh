@@ -22,6 +22,7 @@ qiang() {
     [[ $(printf '%s\n' "$@" | grep -cxE -e '--(replace|copy)') == 1 ]] || return 3
     [[ $* != *--fail* ]] || return 2
     mkdir "${VOLUME:?}/restored" && echo "$1" >"$VOLUME/restored/content"
+    [[ $* != *--copy* ]] || touch "$VOLUME/restored/admin.token"
 }
 export -f curl qiang
 
@@ -35,6 +36,7 @@ expect() {
         bash "$(dirname "${BASH_SOURCE[0]}")/qiang/files/restore.sh" "${@:5}" &>/dev/null || status=$?
     result="$(<"$volume/data/content") exit $status"
     grep -qrx old "$volume" || result+=', and the old directory is gone'
+    [[ ! -e $volume/data/admin.token ]] || result+=', and a token that no node accepts is left'
     [[ $result == "$2" ]] || {
         printf 'restore test "%s": expected "%s", but got "%s"\n' "$1" "$2" "$result" >&2
         exit 1

@@ -37,10 +37,12 @@ check_that_no_node_has_data
 rm -rf "$volume/restored"
 qiang restore "$backup" --data-dir "$volume/restored" "$@"
 check_that_no_node_has_data
+# A copy gets a token of its own, but these nodes accept only the release's tokens.
+rm -f "$volume/restored/admin.token"
 
 # The waiting node has locked its directory, and opens the new one at its next start.
 [[ ! -e $volume/data ]] || mv --no-target-directory "$volume/data" "$(mktemp -d "$volume/before-restore-XXXXXX")"
 mv --no-target-directory "$volume/restored" "$volume/data"
 sync "$volume"
-printf '\nThe data is in place, so skip the command above. Restart all nodes, then upgrade without restore.enabled:\n  %s\n' \
-    "${RESTART_COMMAND:?}"
+printf "\nThe data is in place, and clients use this release's tokens. So skip the instructions above.\n"
+printf 'Restart all nodes, then upgrade without restore.enabled:\n  %s\n' "${RESTART_COMMAND:?}"
