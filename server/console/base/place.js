@@ -41,8 +41,8 @@ export function placeOf(hash) {
 }
 
 /** @type {(view: string, shown?: Query) => string} */
-export function linkTo(view, { pin, ...shown } = {}) {
-  const query = parameters({ ...shown, buyer: pin && aliasOf(String(pin)) });
+export function linkTo(view, { pin, buyer, ...shown } = {}) {
+  const query = parameters({ ...shown, buyer: pin ? aliasOf(String(pin)) : buyer });
   return query ? `#${view}?${query}` : `#${view}`;
 }
 

@@ -4,7 +4,6 @@ import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, toAmount } from "../base/format.js";
 import { span, time } from "../base/time.js";
-import { amountsText, byPrice, costOf } from "../orders/cells.js";
 import { link, moment, pages, paragraph, stateName, subheading, table } from "../parts/parts.js";
 import { FIELDS } from "../texts/fields.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -94,6 +93,7 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
  * @type {(entry: Schemas["AuditEntry"], previous?: Schemas["AuditEntry"]) => string}
  */
 function actionText({ action, items = [], changes, released }, previous) {
+  if (released?.held_orders && released.paid_orders) return t("audited.orders_released_and_refunded");
   if (released) return t(released.paid_orders > 0 ? "audited.orders_refunded" : "audited.orders_released");
   if (action === "promotion.called_off" && previous?.action === action) return t("audited.call_off_continued");
   if (action === "order.refunded" && items.some(({ taken }) => taken)) return t("audited.order_exchanged_refunded");
@@ -102,32 +102,15 @@ function actionText({ action, items = [], changes, released }, previous) {
 }
 
 /** @type {(entry: Schemas["AuditEntry"], context: Context) => Maybe<string | false>[]} */
-function details({ action, changes, items = [], released, handed_over, restocked }, { currency = "", titles }) {
+function details({ action, changes, released, handed_over, restocked }, { currency = "", titles }) {
   const shown = changes.filter(({ field }) => !IMPLIED.includes(field));
   const options = { isNew: action === "promotion.created", titles, oldCurrency: currencyBefore(changes, currency) };
-  const total = items.some(({ taken }) => taken) && totalOf(items);
-
   return [
     ...shown.map((change) => changeText(change, currency, options)),
-    total && t("audit.new_total", { amount: total }),
     released && t("audit.released", released),
     handed_over && action !== "order.handed_over" && t("audited.order_handed_over"),
     restocked === false && t("audit.not_restocked"),
   ];
-}
-
-/**
- * What the units cost that an order keeps after a change. The record lacks the prices of those that it has released.
- * @param {Schemas["ChangeItem"][]} items
- */
-function totalOf(items) {
-  const kept = items.map(({ quantity, price_cents, currency, ...item }) => ({
-    ...item,
-    quantity: quantity ?? 0,
-    price_cents: price_cents ?? undefined,
-    currency: currency ?? undefined,
-  }));
-  return amountsText(costOf(kept.flatMap(byPrice)));
 }
 
 /**

@@ -8,7 +8,7 @@ import { timeField } from "../parts/fields.js";
 import { link, momentAndHowFar } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
-import { hasPendingDraw, isUnused, readPromotions } from "./find.js";
+import { hasPendingDraw, isOpen, isUnused, readPromotions } from "./find.js";
 import { limitFacts, limitFields, listOptionFacts, listOptionFields, listOptionsOf, OTHER_LIMITS } from "./limits.js";
 import { availableOf } from "./standing.js";
 
@@ -70,16 +70,14 @@ export function fairTermsOf(values) {
 }
 
 /**
- * A grab enters only the draw of the promotion that it names. So until a pool's draw, its members refuse every entry.
- * @param {Pick<Terms, "pools" | "waiting_list" | "starts_at">} terms
+ * A grab enters only the draw of the promotion that it names. So until a pool's draw, its members refuse every grab.
+ * @param {Pick<Terms, "pools" | "starts_at">} terms
  */
-export async function questionsAboutPoolDraws({ pools = [], waiting_list, starts_at }) {
-  if (!waiting_list) return [];
-
+export async function questionsAboutPoolDraws({ pools = [], starts_at }) {
   // The preview of the other terms already reports a node that is too busy, and saving reports a wrong pool.
   const found = await readPromotions(pools).catch(() => null);
   return [...(found?.values() ?? [])]
-    .filter((pool) => hasPendingDraw(pool) && (starts_at ?? "") < (pool.draw?.at ?? ""))
+    .filter((pool) => isOpen(pool) && hasPendingDraw(pool) && (starts_at ?? "") < (pool.draw?.at ?? ""))
     .map(({ promotion_id, draw }) => t("question.pool_draw", { pool: promotion_id, time: time(draw?.at) }));
 }
 

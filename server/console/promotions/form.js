@@ -165,12 +165,16 @@ const spacedSkus = (before, { sku_ids = [] }) =>
     .map((sku) => t("question.spaced_sku", { sku }));
 
 /**
- * The times that were entered. A start that has no field, or is still the one that was `opened`, is undefined.
+ * The times that were entered. One that has no field, or is still the one that was `opened`, is undefined. A field
+ * cannot tell which of two equal hours is meant when the clocks go back.
  * @type {(values: Values, opened?: Promotion) => Pick<Terms, "starts_at" | "ends_at">}
  */
-function timesOf({ starts_at, ends_at }, opened) {
-  const keepsStart = starts_at === undefined || (opened && toField(starts_at) === toField(opened.starts_at));
-  return { starts_at: keepsStart ? undefined : fromField(starts_at), ends_at: fromField(ends_at) };
+function timesOf(values, opened) {
+  const [starts_at, ends_at] = /** @type {const} */ (["starts_at", "ends_at"]).map((name) => {
+    const isKept = values[name] === undefined || (opened && toField(values[name]) === toField(opened[name]));
+    return isKept ? undefined : fromField(values[name]);
+  });
+  return { starts_at, ends_at };
 }
 
 /** @param {Editable} promotion */
@@ -209,7 +213,7 @@ export function changePromotion(promotion) {
       const questions = await questionsAboutChanges([current], () => changes);
       const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
       const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : spacedSkus(current, changes);
-      const aboutDraws = changes.pools || changes.waiting_list ? await questionsAboutPoolDraws(after) : [];
+      const aboutDraws = changes.pools || "starts_at" in changes ? await questionsAboutPoolDraws(after) : [];
       const aboutBuyers = [...unlisted(current, changes), ...newKeys(current, changes), ...aboutDraws];
       return [...repriced(asInForm(current), changes), ...questions, ...zeroRate(changes), ...aboutBuyers, ...aboutSku];
     },

@@ -19,6 +19,8 @@ fn a_page_says_what_became_of_a_sale_or_an_order() {
     the_total_includes_what_was_refunded(&page, &node);
     a_restocked_sale_explains_its_sell_out(&page, &node);
     a_link_that_has_lost_its_customer_lists_nobody(&page, &node);
+    a_history_states_no_total_that_its_record_lacks(&page, &node);
+    an_unpaid_order_is_not_told_only_of_a_refund(&page, &node);
 }
 
 fn a_deleted_sale_keeps_its_revenue(page: &Browser, node: &Node) {
@@ -98,7 +100,6 @@ fn the_total_includes_what_was_refunded(page: &Browser, node: &Node) {
     node.order("o-4").change(&exchange).expect(200);
     page.open(node, "orders?order=o-4").sees("Items exchanged, with a refund");
     page.sees("Total CN¥40.00").sees("Total after refunds CN¥25.00");
-    page.sees("Value of the order afterwards: CN¥25.00");
     page.does_not_see("Order refunded");
     page.until("return !find('dt', 'Closed')");
 
@@ -136,4 +137,32 @@ fn a_link_that_has_lost_its_customer_lists_nobody(page: &Browser, node: &Node) {
         .until("return location.hash.includes('state')");
     page.press("Erase personal data").press("Erase permanently").sees("o-4 Refunded").back();
     lists_nobody();
+
+    page.open(node, "orders?buyer=lost&after=o-1").press("First page");
+    assert_eq!(
+        page.until("return !location.hash.includes('after') && location.hash"),
+        "#orders?buyer=lost"
+    );
+    lists_nobody();
+}
+
+/// A record has one price for each item, although an exchange can add units at another.
+fn a_history_states_no_total_that_its_record_lacks(page: &Browser, node: &Node) {
+    let sale = node.promotion("jam").price(900, 500).create();
+    node.grab("o-6", "flo").of("jam", 1).granted();
+    node.order("o-6").confirm().expect(200);
+    let price = json!({"original_cents": 900, "promotion_cents": 800, "currency": "CNY"});
+    sale.merge(&json!({"price": price})).expect(200);
+    let more = json!({"take": [{"promotion_id": "jam", "quantity": 2}]});
+    node.order("o-6").change(&more).expect(200);
+
+    page.open(node, "orders?order=o-6").sees("Quantity of jam: 1 → 2").sees("Total CN¥13.00");
+    page.does_not_see("CN¥10.00");
+}
+
+fn an_unpaid_order_is_not_told_only_of_a_refund(page: &Browser, node: &Node) {
+    node.grab("o-7", "gus").of("jam", 1).granted();
+    node.promotion_by_id("jam").call_off(true).expect(200);
+
+    page.open(node, "orders?order=o-7").sees("Unpaid orders cancelled, paid orders refunded");
 }

@@ -13,6 +13,7 @@ fn a_dialog_shows_the_times_that_it_will_save() {
 
     the_end_and_the_draw_follow_an_edited_start(&page, &node);
     a_reschedule_shows_the_times_of_each_sale(&page, &node);
+    an_end_in_a_repeated_hour_keeps_its_duration(&page, &node);
 }
 
 fn the_end_and_the_draw_follow_an_edited_start(page: &Browser, node: &Node) {
@@ -54,4 +55,19 @@ fn a_reschedule_shows_the_times_of_each_sale(page: &Browser, node: &Node) {
     );
     page.press("Reschedule").sees("4 promotions updated");
     assert_eq!(node.promotion_by_id("day-14").view()["ends_at"], "2099-11-27T04:00:00.000Z");
+}
+
+/// In Berlin, the clocks go back on 25 October 2099, and this sale ends at the second 02:30.
+fn an_end_in_a_repeated_hour_keeps_its_duration(page: &Browser, node: &Node) {
+    node.promotion("night")
+        .with("starts_at", "2099-10-24T22:00:00Z")
+        .with("ends_at", "2099-10-25T01:30:00Z")
+        .create();
+
+    page.move_to("Europe/Berlin");
+    page.open(node, "promotion?id=night").reload().press("Edit");
+    page.sees("Ends: 2099-10-25 02:30:00 · Duration: 3 h 30 min");
+
+    page.fill("Starts", "2099-10-26T00:00");
+    page.sees("Ends: 2099-10-26 02:30:00 · Duration: 2 h 30 min");
 }

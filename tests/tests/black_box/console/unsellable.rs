@@ -50,12 +50,23 @@ fn the_form_remembers_the_currency_and_whether_the_shop_uses_skus() {
     new_sale(&page, &node, "sock").fill("SKUs", "sock-1").press("Create").sees("sock created");
     assert_eq!(currency("sock"), "EUR");
 
-    node.promotion("raffle")
+    let raffle = node
+        .promotion("raffle")
         .with("waiting_list", json!({"max": 10}))
         .with("draw", json!({"at": "2099-11-11T13:00:00Z"}))
         .create();
     new_sale(&page, &node, "shoe").fill("Stock pools", "raffle").fill("Waiting list size", "10");
     page.press("Create").sees("The stock pool raffle has a draw at 2099-11-11 21:00:00");
+    page.fill("Waiting list size", "").press("Create").sees("raffle has a draw").press("Close");
+
+    node.promotion("late").pools(&["raffle"]).with("starts_at", "2099-11-12T00:00:00Z").create();
+    page.open(&node, "promotion?id=late").press("Edit").fill("Starts", "2099-11-10T08:00");
+    page.press("Save").sees("raffle has a draw").press("Close");
+
+    // The draw of a pool that was called off never takes place.
+    raffle.call_off(false).expect(200);
+    page.press("Edit").fill("Starts", "2020-01-01T08:00").press("Save");
+    page.sees("I have reviewed these warnings").does_not_see("raffle has a draw");
 }
 
 #[test]
