@@ -18,7 +18,7 @@ use crate::file::{cell_name, column_letters};
 use crate::{Result, Row, SheetError, Unread, Warning};
 
 /// The maximum number of notes in a report.
-pub(super) const NOTES_MAX: usize = 50;
+const NOTES_MAX: usize = 50;
 
 /// How the columns of a table are read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -387,7 +387,24 @@ impl Table<'_> {
         } else {
             // A remark beside the headings has no values below it.
             let is_remark = normalized(text).contains(|c: char| c == ':' || c.is_numeric());
-            is_remark && self.is_unread(at) && self.values(at).next().is_none()
+            is_remark
+                && self.is_unread(at)
+                && self.values(at).next().is_none()
+                && !self.is_numbered(text)
         }
+    }
+
+    /// Whether a heading is one of a series, such as `Image 1` and `Image 2`, or a name such as
+    /// `ean13`. Its number then says nothing about the sales.
+    fn is_numbered(&self, text: &str) -> bool {
+        fn stem(text: &str) -> impl Iterator<Item = char> {
+            text.chars().filter(|c| !c.is_numeric())
+        }
+        let text = trimmed(text);
+        let is_sibling =
+            |other: &Heading| other.own_text != text && stem(&other.own_text).eq(stem(text));
+
+        let is_name = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        text.starts_with(char::is_alphabetic) && (is_name || self.headings.iter().any(is_sibling))
     }
 }

@@ -29,7 +29,7 @@ pub use mapping::{Assignment, Mapping, SlotQuantity};
 pub(super) use meaning::PERIODS;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use qiang_api::fields::{Field, Measure};
 use serde_json::Value;
@@ -50,6 +50,10 @@ use suggest::{Suggestion, is_shop_heading, key};
 /// The maximum number of rows that `fill_down` searches upwards for a value. A product in Shopify
 /// has at most 2,048 variants and 250 images.
 const FILL_ROWS_MAX: usize = 2500;
+
+/// The maximum number of a file's notes that its mapping remembers. Each is compared with every
+/// row of a later file.
+const SAVED_NOTES_MAX: usize = 1000;
 
 /// The headings of two columns of an export.
 const REMAINING: &str = "remaining|剩余数";
@@ -473,16 +477,16 @@ impl<'a> Table<'a> {
         mapping.plan = self.options.plan().cloned();
 
         add_new(&mut mapping.ignore_columns, unread.map(|heading| name(heading.at)));
-        add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
+        add_new(&mut mapping.ignore_notes, notes.take(SAVED_NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());
         mapping
     }
 }
 
 fn add_new(list: &mut Vec<String>, items: impl Iterator<Item = String>) {
-    for item in items {
-        if !list.iter().any(|pattern| matches(pattern, &item)) {
-            list.push(item);
-        }
-    }
+    let mut seen = HashSet::new();
+    let is_listed = |item: &String| list.iter().any(|pattern| matches(pattern, item));
+    let new: Vec<String> =
+        items.filter(|item| seen.insert(item.clone()) && !is_listed(item)).collect();
+    list.extend(new);
 }

@@ -143,6 +143,8 @@ fn a_table_has_at_most_1024_columns() {
         let images: Vec<String> = (2..columns).map(|at| format!("image{at},")).collect();
         sheet(format!("{}SKU,qty\n{}a,5\n", images.concat(), ",".repeat(columns - 2)), &[])
     };
-    assert_eq!(read(1024).unwrap().rows[0].term("quantity"), 5);
+    let widest = read(1024).unwrap();
+    assert_eq!(widest.rows[0].term("quantity"), 5);
+    assert_eq!(widest.layout.skipped_notes, []);
     assert!(read(1025).unwrap_err().to_string().contains("1024 columns: delete"));
 }

@@ -107,3 +107,29 @@ fn many_notes_do_not_each_scan_the_table() {
     let (once, twice) = (visits(200), visits(400));
     assert!(once > 200 && twice <= 2 * once, "{once}, then {twice}");
 }
+
+#[test]
+fn an_empty_column_with_a_number_is_a_note_unless_that_only_numbers_the_column() {
+    let notes = |headings: &str| {
+        let read = sheet(format!("id,qty,{headings}\na,5\n"), &[]).unwrap();
+        read.layout.skipped_notes.len()
+    };
+    for names in ["ean13", "address_line2", "Image 1 URL,Image 2 URL", "图片1,图片2"] {
+        assert_eq!(notes(names), 0, "{names}");
+    }
+    for (remarks, count) in [("Only 2 each", 1), ("每人限购2件", 1), ("2pm", 1), ("10:00,14:00", 2)]
+    {
+        assert_eq!(notes(remarks), count, "{remarks}");
+    }
+}
+
+#[test]
+fn a_saved_mapping_has_more_notes_than_a_report() {
+    let groups = (0..60).map(|number| format!("Aisle no. {number}\nitem-{number},5\n"));
+    let file = format!("id,qty\n{}", groups.collect::<String>());
+    let read = sheet(&file, &[]).unwrap();
+    assert_eq!((read.rows.len(), read.layout.skipped_notes.len()), (60, 50));
+
+    let again = sheet_with(&file, &SheetOptions { saved: read.mapping, ..options(&[]) }).unwrap();
+    assert_eq!(again.layout.skipped_notes, []);
+}
