@@ -2,7 +2,7 @@
 //! a row is a new sale with the full quantity, although the old sale may have sold its units.
 //!
 //! Invariant: stopping or keeping the old sale does not end the question, because neither takes
-//! back what it has sold.
+//! back what it has sold. If that sale ends, the question stays for the rest of the day.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,12 +14,13 @@ use super::days::Days;
 use crate::questions::Sale;
 use crate::{Row, SheetOptions, is_pool_of_slots};
 
-/// The coming and running sales of a plan that have no row, by SKU.
+/// The sales of a plan that have no row, by SKU.
 pub(super) struct SalesWithoutRow<'a> {
-    /// Those that have started or have orders. Their row may have moved to any day.
+    /// The open ones that have started or have orders. Their row may have moved to any day.
     used: HashMap<&'a str, Vec<&'a PlannedJson>>,
-    /// The kept ones among the others. They are no leftovers, so nothing offers to discard them.
-    kept: HashMap<&'a str, Vec<(&'a PlannedJson, Days)>>,
+    /// Those that are kept, or have ended with orders. They are no leftovers, and a row on another
+    /// day is simply the next sale.
+    others: HashMap<&'a str, Vec<(&'a PlannedJson, Days)>>,
     options: &'a SheetOptions,
 }
 
@@ -28,16 +29,19 @@ impl<'a> SalesWithoutRow<'a> {
         sales: impl Iterator<Item = &'a PlannedJson>,
         options: &'a SheetOptions,
     ) -> Self {
-        let mut index = SalesWithoutRow { used: HashMap::new(), kept: HashMap::new(), options };
+        let mut index = SalesWithoutRow { used: HashMap::new(), others: HashMap::new(), options };
         for sale in sales {
             let [start, end] = [sale.starts_at, sale.ends_at].map(|at| at.map(Time::timestamp));
-            let is_used = sale.has_orders || start <= Some(options.now);
+            let is_used = sale.is_open() && (sale.has_orders || start <= Some(options.now));
+            let is_kept = sale.is_open() && sale.kept && sale.state != "stopped";
+            let has_sold = sale.state == "ended" && sale.has_orders;
 
             for sku in &sale.planned_sku_ids {
                 if is_used {
                     index.used.entry(sku).or_default().push(sale);
-                } else if sale.kept && sale.state != "stopped" {
-                    index.kept.entry(sku).or_default().push((sale, Days::of(start, end, options)));
+                } else if is_kept || has_sold {
+                    let days = Days::of(start, end, options);
+                    index.others.entry(sku).or_default().push((sale, days));
                 }
             }
         }
@@ -50,10 +54,10 @@ impl<'a> SalesWithoutRow<'a> {
         let days = Days::of(row.time("starts_at"), row.time("ends_at"), self.options);
 
         let used = skus().filter_map(|sku| self.used.get(sku)).flatten().copied();
-        let kept_on_same_day = skus()
-            .filter_map(|sku| self.kept.get(sku))
+        let on_same_day = skus()
+            .filter_map(|sku| self.others.get(sku))
             .flatten()
-            .filter(|(_, kept_days)| kept_days.overlaps(days))
+            .filter(|(_, own_days)| own_days.overlaps(days))
             .map(|(sale, _)| *sale);
 
         // The slots of one pool sell its quantity only once.
@@ -62,7 +66,7 @@ impl<'a> SalesWithoutRow<'a> {
                 .any(|id| is_pool_of_slots(id) && sale.pools.iter().any(|old| old == id))
         };
         let by_id: BTreeMap<&String, &PlannedJson> = used
-            .chain(kept_on_same_day)
+            .chain(on_same_day)
             .filter(|sale| !shares_stock(sale))
             .take(SUSPECTS_MAX)
             .map(|sale| (&sale.promotion_id, sale))

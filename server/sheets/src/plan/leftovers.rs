@@ -87,8 +87,7 @@ impl<'a> Described<'a> {
             let name = mention.name.as_deref();
             let is_refused = refused_rows.contains(number);
             if !read_rows.contains(number) {
-                described.ids.extend(mention.ids.iter().map(String::as_str));
-                described.starts.extend(mention.starts.iter().filter_map(|at| Some((name?, *at))));
+                described.add(mention);
             }
             if is_refused || mention.ids.is_empty() {
                 described.unclear.extend(name);
@@ -99,6 +98,12 @@ impl<'a> Described<'a> {
         let marks = mentions.values().flat_map(|mention| &mention.year_marks);
         described.ids.extend(marks.map(String::as_str));
         described
+    }
+
+    fn add(&mut self, mention: &'a Mention) {
+        let name = mention.name.as_deref();
+        self.ids.extend(mention.ids.iter().map(String::as_str));
+        self.starts.extend(mention.starts.iter().filter_map(|at| Some((name?, *at))));
     }
 
     fn has(&self, sale: &PlannedJson) -> bool {
@@ -293,7 +298,13 @@ impl Sheet {
         let Some(plan) = &self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
 
-        let sales = options.planned.values().filter(|sale| sale.is_open() && !described.has(sale));
+        // A row or a slot that is over still describes its ended sale.
+        let mut mentioned = Described::default();
+        plan.mentions.values().for_each(|mention| mentioned.add(mention));
+
+        let has_row =
+            |sale: &PlannedJson| described.has(sale) || !sale.is_open() && mentioned.has(sale);
+        let sales = options.planned.values().filter(|sale| !has_row(sale));
         let without_row = SalesWithoutRow::new(sales, options);
 
         for row in self.rows.iter_mut().filter(|row| row.outcome == Outcome::Valid) {

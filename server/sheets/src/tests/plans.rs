@@ -290,7 +290,8 @@ fn a_new_row_may_repeat_a_used_sale_of_its_sku_or_a_kept_one_of_its_day() {
         ("scheduled", true, false, [true, true]),
         ("stopped", true, true, [true, true]),
         ("active", false, false, [true, true]),
-        ("ended", true, false, [false, false]),
+        ("ended", true, false, [true, false]),
+        ("ended", false, true, [false, false]),
     ] {
         let mut options = imported(old, SlotQuantity::Each);
         let sale = options.planned.get_mut(id).unwrap();
@@ -308,6 +309,24 @@ fn a_new_row_may_repeat_a_used_sale_of_its_sku_or_a_kept_one_of_its_day() {
         assert_eq!(repeated(&same_day.replace('M', "T"), &options), [""; 0]);
         assert_eq!(repeated(&format!("{old}\n{same_day}"), &options), [""; 0]);
     }
+}
+
+#[test]
+fn a_new_row_may_repeat_a_sale_that_has_ended_today_unless_that_still_has_its_row() {
+    let morning = "M,5,9,2127/11/11,,10:00-12:00,y";
+    let evening = "M,5,9,2127/11/11,,20:00-22:00,y";
+    let mut options = imported(morning, SlotQuantity::Each);
+    let sale = options.planned.get_mut("M-21271111-1000").unwrap();
+    sale.state = "ended".to_owned();
+    sale.has_orders = true;
+
+    options.now = "2127-11-11T13:00+08:00".parse().unwrap();
+    assert_eq!(repeated(evening, &options), ["M-21271111-1000"]);
+    assert_eq!(repeated(&format!("{morning}\n{evening}"), &options), [""; 0]);
+    assert_eq!(repeated("M,5,9,2127/11/11,,\"10:00-12:00,20:00-22:00\",y", &options), [""; 0]);
+
+    options.now = "2127-11-12T13:00+08:00".parse().unwrap();
+    assert_eq!(repeated(&evening.replace("11/11", "11/12"), &options), [""; 0]);
 }
 
 #[test]
