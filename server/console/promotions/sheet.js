@@ -462,9 +462,10 @@ function importer(rows, query) {
   // A pool must exist before its members, wherever its row is. Corrections are the most urgent.
   const inOrder = rows.toSorted((one, other) => poolCount(one) - poolCount(other) || rankOf(one) - rankOf(other));
   const all = [...inOrder, ...ofPlan];
-  const used = settings;
+  const [used, usedMapping] = [settings, mapping];
   return async (_, tell) => {
     rememberUsed(used);
+    if (rows.length > 0) usedMapping.accept();
 
     // The import would overwrite an edit since the preview without asking.
     const id = (query.update || query.plan) && (await firstOutdated(all, query));

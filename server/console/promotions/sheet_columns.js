@@ -1,7 +1,8 @@
 // The column mapping step: shows how each column of a spreadsheet is read, and lets the user change it.
 //
 // Invariant: only what the user has chosen or confirmed is sent. The node decides about all other
-// columns, so a column that a remembered mapping does not know warns again.
+// columns, so a column that a remembered mapping does not know warns again. A remembered choice is
+// not asked about, so a choice is not remembered while its heading has an open question.
 
 import { element, valuesOf } from "../base/dom.js";
 import { button, choice, paragraph, small, subheading, table } from "../parts/parts.js";
@@ -52,6 +53,8 @@ export class Mapping {
   #rules = {};
   /** @type {Column[]} The columns that the user has to confirm before the preview is shown. */
   #unconfirmed = [];
+  /** Whether the choices are still exactly those that were recalled. */
+  #isAsRecalled = false;
   #isCurrentStock = false;
   #isConfirmed = false;
   #isOpen = false;
@@ -78,6 +81,12 @@ export class Mapping {
     this.#notes = [...this.#ignoredNotes.values(), ...notes, ...skipped_notes];
     if (isFirst && this.#recall()) return true;
 
+    if (this.#openHeadings.length > 0 && this.#isAsRecalled) {
+      this.#ignoreOpenHeadings();
+      return true;
+    }
+    if (this.#openHeadings.length > 0) this.#store(this.#openHeadings.map(({ cell }) => lettersOf(cell)));
+
     const unread = this.#recalled || this.#isConfirmed ? new Set() : unreadColumns(rows);
     /** @param {Column} column */
     const isOpenQuestion = ({ cell, field, suggestion }) => (suggestion && field) || unread.has(lettersOf(cell));
@@ -85,6 +94,26 @@ export class Mapping {
     this.#isCurrentStock = current_stock;
     this.#isOpen ||= isRefusal || this.needsConfirmation || rows.some(hasUnreadTerm);
     return false;
+  }
+
+  /** The notes about unknown words in the headings of chosen columns. Such words may be a unit. */
+  get #openHeadings() {
+    const chosen = this.#columns.filter(({ cell }) => (this.#choices.get(cell)?.field ?? IGNORE) !== IGNORE);
+    /** @param {Note} note */
+    const isHeading = ({ cell, text }) =>
+      chosen.some((column) => lettersOf(column.cell) === lettersOf(cell) && column.heading.includes(text));
+    return this.#notes.filter((note) => !this.#ignoredNotes.has(note.text) && isHeading(note));
+  }
+
+  #ignoreOpenHeadings() {
+    for (const note of this.#openHeadings) this.#ignoredNotes.set(note.text, note);
+  }
+
+  /** Remembers the choices that were asked about, once the user has confirmed an import with them. */
+  accept() {
+    if (this.#openHeadings.length === 0) return;
+    this.#ignoreOpenHeadings();
+    this.#store();
   }
 
   get needsConfirmation() {
@@ -295,17 +324,27 @@ export class Mapping {
     this.#choices = new Map(this.#recalled.choices.map(([name, choice]) => [cells.get(name) ?? "", choice]));
     this.#ignoredNotes = new Map(this.#recalled.notes.map((note) => [note.text, note]));
     this.#rules = this.#recalled.rules ?? {};
+    this.#isAsRecalled = true;
     return true;
   }
 
   #remember() {
+    this.#isAsRecalled = false;
+    this.#store();
+    this.#onChange();
+  }
+
+  /** @param {string[]} omitted The letters of the columns whose choices are left out, except for their filters. */
+  #store(omitted = []) {
     const names = this.#names;
     const headings = [...names.values()];
     /** @type {Remembered["choices"]} */
-    const choices = [...this.#choices].map(([cell, choice]) => [names.get(cell) ?? "", choice]);
+    const choices = [...this.#choices].map(([cell, choice]) => [
+      names.get(cell) ?? "",
+      omitted.includes(lettersOf(cell)) ? { filter: choice.filter } : choice,
+    ]);
     const notes = [...this.#ignoredNotes.values()];
     store([{ headings, choices, notes, rules: this.#rules }, ...rememberedExcept(headings)]);
-    this.#onChange();
   }
 
   #forget() {

@@ -66,6 +66,46 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
 }
 
 #[test]
+fn unknown_words_in_a_chosen_heading_are_asked_about_until_the_mapping_has_been_used() {
+    const QUESTION: &str = "A column, note, comment or sheet will not be imported";
+    const HEADING: &str = "Höchstens (Kartons)";
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |sku: &str| {
+        let file = format!("SKU;Qty;{HEADING}\n{sku};50;2\n");
+        page.upload(&format!("{sku}.csv"), file.as_bytes()).sees(&format!("{sku}.csv"))
+    };
+    let note = format!("Ignore C1: {HEADING}");
+    let create_unasked = |sku| {
+        upload(sku).sees("Your saved mapping").sees("1 to create").does_not_see(QUESTION);
+        page.press("Create 1 promotion").press("Create").sees("1 created");
+        assert_eq!(node.promotion_by_id(sku).view()["limits"]["per_pin"], 2);
+    };
+
+    // Choosing the file again does not answer the question.
+    page.open(&node, "sheet");
+    upload("tea").fill(HEADING, "per_pin").sees(&note).sees(QUESTION);
+    upload("jam").sees("Your saved mapping").sees("1 to create").sees(QUESTION);
+
+    page.press("Reset mapping").sees("Confirm and preview").fill(HEADING, "per_pin").sees(&note);
+    page.press("Create 1 promotion").press("I have reviewed these warnings").press("Create");
+    page.sees("1 created");
+    create_unasked("oat");
+
+    // This is how 0.10.0 has stored such a mapping.
+    let stored = serde_json::json!([{
+        "headings": ["SKU", "Qty", HEADING],
+        "choices": [[HEADING, {"field": "per_pin", "unit": ""}]],
+        "notes": [],
+        "rules": {},
+    }]);
+    page.until(&format!("localStorage.sheet_mappings = '{stored}'; return true"));
+    create_unasked("rye");
+}
+
+#[test]
 fn a_guessed_encoding_is_named_and_can_be_stated() {
     let Some(page) = Browser::with_language("en") else {
         return;
