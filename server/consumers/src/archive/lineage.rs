@@ -9,6 +9,7 @@
 use qiang_engine::{ChangeSetId, UnixMs};
 use qiang_raft::backup::oldest_promotion_at;
 
+use super::attempts::is_attempt;
 use super::catalog::{ArchiveSeries, BaseFile, unusable};
 use super::resume::Tail;
 use crate::program::Failure;
@@ -33,13 +34,16 @@ pub(super) fn abandoned_before<'a>(
     Ok(None)
 }
 
-/// Whether `series` has sales, and none of the `later` series continues them.
+/// Whether `series` has sales, and none of the `later` series continues them. An attempt does not,
+/// because it may have been restored to a wrong target.
 pub(super) fn is_abandoned(series: &ArchiveSeries, later: &[ArchiveSeries]) -> bool {
     if later.iter().any(|other| other.dir.history == series.dir.history) {
         return false;
     }
     end_of_sales(series).is_some_and(|end| {
-        let continues = |later| began_with_sales_until(later, end).unwrap_or(false);
+        let continues = |other| {
+            began_with_sales_until(other, end).unwrap_or(false) && !is_attempt(later, other)
+        };
         !later.iter().any(continues)
     })
 }

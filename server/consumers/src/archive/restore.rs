@@ -17,7 +17,7 @@ use qiang_raft::backup::{
     RestoreError, RestoreOptions, RestoreTarget, RestoredPoint, RollForward, Segment,
 };
 
-use super::attempts::is_attempt;
+use super::attempts::{is_attempt, without_attempts};
 use super::catalog::{ArchiveSeries, BaseFile, check_no_gap, open_archive, unusable};
 use super::lineage::abandoned_before;
 use super::{cursor_after, cursor_text, now, time_text};
@@ -54,22 +54,9 @@ pub fn restore(
     if number.is_none() {
         (series, base) = skip_losers(&all, (series, base), target)?;
         check_no_attempt(&all, series, target)?;
-    }
-    if number.is_none() && target == RestoreTarget::End {
-        check_ends_last(&all, series)?;
-    }
-
-    if number.is_none()
-        && let Some(earlier) = abandoned_before(&all, series)?
-    {
-        let newer = series.dir.number;
-        let earlier = earlier.dir.number;
-        return Err(Failure::Usage(format!(
-            "the cluster of series {newer} began without the promotions of series {earlier}, as \
-             after the loss of all disks. Choose --series {earlier} for the orders from before, or \
-             --series {newer} for the new cluster{}",
-            describe(all.iter())
-        )));
+        if let Some(doubt) = doubt_about(&all, series, target)? {
+            return Err(Failure::Usage(format!("{doubt}{}", describe(all.iter()))));
+        }
     }
 
     let state = roll_forward(series, base, target, &mut on_segment)?;
@@ -212,46 +199,68 @@ pub(super) fn check_no_attempt(
         return Ok(());
     }
 
-    let advice = match series_without_attempts(all, target) {
-        Some(earlier) => format!("choose --series {earlier}"),
-        None => "restore the archive, the backup or the tables that it came from".to_owned(),
-    };
+    let advice = advice_among(&without_attempts(all), target).unwrap_or_else(|| {
+        "restore the archive, the backup or the tables that it came from".to_owned()
+    });
     let number = chosen.dir.number;
     Err(Failure::Usage(format!(
         "series {number} is of a restored or recovered cluster, and shows no take-over. To start \
-         again without that cluster's changes, {advice}. To keep them, choose --series {number}{}",
+         again without that cluster's changes, {advice}. To keep those changes, choose --series \
+         {number}{}",
         describe(all.iter())
     )))
 }
 
-/// The number of the series that a restore would use if there had been no attempt.
-fn series_without_attempts(all: &[ArchiveSeries], target: RestoreTarget) -> Option<u64> {
-    let others: Vec<ArchiveSeries> =
-        all.iter().filter(|series| !is_attempt(all, series)).cloned().collect();
-    let chosen = choose(&others, target).or_else(|_| choose(&others, RestoreTarget::End)).ok()?;
+/// Names the series that a restore of only these would use, or the choice that it would ask for.
+fn advice_among(others: &[ArchiveSeries], target: RestoreTarget) -> Option<String> {
+    let chosen = choose(others, target).or_else(|_| choose(others, RestoreTarget::End)).ok()?;
 
     // The winner may be an attempt, which has sold nothing.
-    let (series, _) = skip_losers(&others, chosen, target).unwrap_or(chosen);
-    Some(series.dir.number)
+    let (series, _) = skip_losers(others, chosen, target).unwrap_or(chosen);
+    Some(match doubt_about(others, series, target) {
+        Ok(Some(doubt)) => format!("note that {doubt}"),
+        Ok(None) | Err(_) => format!("choose --series {}", series.dir.number),
+    })
 }
 
-/// Fails if another series ends later than `chosen`, and has lost no verdict. An archiver that
-/// starts on an emptied directory counts from 1 again, so a copy that has kept the deleted series
-/// has the latest orders under a lower number.
-fn check_ends_last(all: &[ArchiveSeries], chosen: &ArchiveSeries) -> Result<(), Failure> {
-    let latest_other = all
-        .iter()
-        .filter(|series| series.dir != chosen.dir && series.dir.lost_to().is_empty())
-        .map(|series| (series.end_time(), series.dir.number))
-        .max();
-    let Some((other_end, other)) = latest_other else {
-        return Ok(());
+/// Says why another series than `chosen` may have the orders, and how to choose.
+fn doubt_about(
+    all: &[ArchiveSeries],
+    chosen: &ArchiveSeries,
+    target: RestoreTarget,
+) -> Result<Option<String>, Failure> {
+    if target == RestoreTarget::End
+        && let Some(doubt) = doubt_about_end(all, chosen)
+    {
+        return Ok(Some(doubt));
+    }
+
+    let Some(abandoned) = abandoned_before(all, chosen)? else {
+        return Ok(None);
     };
 
+    // An attempt may lack orders of the series that it was restored from.
+    let others = without_attempts(all);
+    let earlier = abandoned_before(&others, chosen)?.unwrap_or(abandoned).dir.number;
+    let newer = chosen.dir.number;
+    Ok(Some(format!(
+        "the cluster of series {newer} began without the promotions of series {earlier}, as after \
+         the loss of all disks. Choose --series {earlier} for the orders from before, or --series \
+         {newer} for the new cluster"
+    )))
+}
+
+/// Reports another series that ends later than `chosen`, unless it has lost a verdict or is an
+/// attempt. An archiver that starts on an emptied directory counts from 1 again, so a copy that has
+/// kept the deleted series has the latest orders under a lower number.
+fn doubt_about_end(all: &[ArchiveSeries], chosen: &ArchiveSeries) -> Option<String> {
     let chosen_end = chosen.end_time();
-    if other_end <= chosen_end {
-        return Ok(());
-    }
+    let (other_end, other) = all
+        .iter()
+        .filter(|series| series.dir != chosen.dir && series.dir.lost_to().is_empty())
+        .filter(|series| series.end_time() > chosen_end && !is_attempt(all, series))
+        .map(|series| (series.end_time(), series.dir.number))
+        .max()?;
 
     let number = chosen.dir.number;
     let advice = if other_end > now() {
@@ -263,12 +272,11 @@ fn check_ends_last(all: &[ArchiveSeries], chosen: &ArchiveSeries) -> Result<(), 
             "Choose --series {other} for the latest orders, or --series {number} to restore without them"
         )
     };
-    Err(Failure::Usage(format!(
-        "series {number} ends at {}, but series {other} continues until {}. {advice}{}",
+    Some(format!(
+        "series {number} ends at {}, but series {other} continues until {}. {advice}",
         time_text(chosen_end),
         time_text(other_end),
-        describe(all.iter())
-    )))
+    ))
 }
 
 /// One line for each series, each after a line break.

@@ -2,7 +2,7 @@
 
 use super::{Archive, WITHIN, feed_end, has_order, sell, text};
 use crate::sink::database::{Sink, wait_for_all};
-use qiang_tests::{Database, DatabaseKind, Node, Random, wait_until};
+use qiang_tests::{Cluster, Database, DatabaseKind, Node, Random, wait_until};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::Path;
@@ -257,4 +257,95 @@ fn a_sale_shows_a_take_over_whose_base_backup_is_missing() {
     let newest = archive.files_ending_in("backup").pop().expect("a base backup");
     fs::remove_file(newest).expect("the file is deleted");
     assert_eq!(archive.restore("new", &[]).json()["held_orders"], 1);
+}
+
+/// A stopped archive whose series 1 has the order `old`.
+fn archive_with_an_order(node: &Node) -> Archive {
+    node.promotion("A").quantity(10).create();
+    sell(node, "old");
+    let mut archive = Archive::of(node, &[]);
+    archive.kill();
+    archive
+}
+
+/// Adds a series of `node` to a stopped archive.
+fn add_series(archive: &mut Archive, node: &Node) {
+    archive.start(&node.http_address(), &[]);
+    archive.wait_for(node);
+    archive.kill();
+}
+
+#[test]
+fn a_cluster_that_restarted_empty_is_not_named_as_the_series_from_before() {
+    let mut node = Node::start();
+    let mut archive = archive_with_an_order(&node);
+    add_series(&mut archive, &Node::start());
+    archive.restore_in_place(&mut node, &["--series", "1"]);
+    add_series(&mut archive, &node);
+
+    let refused = archive.restore("new", &[]);
+    refused.fails_naming(2, &["no take-over", "--series 1 for the orders from before"]);
+}
+
+#[test]
+fn a_restart_on_empty_disks_after_an_attempt_keeps_and_names_the_series_from_before() {
+    let mut node = Node::start();
+    let mut archive = archive_with_an_order(&node);
+    archive.restore_in_place(&mut node, &[]);
+    add_series(&mut archive, &node);
+
+    let empty = Node::start();
+    archive.start(&empty.http_address(), &["--base-interval", "50ms", "--keep", "1ms"]);
+    archive.wait_for_log("is kept beyond --keep", 2);
+    archive.kill();
+
+    archive.restore("new", &[]).fails_naming(2, &["--series 1 for the orders from before"]);
+    assert!(has_order(&archive.restored("new", &["--series", "1"]), "old"));
+}
+
+#[test]
+fn an_attempt_under_a_lower_number_is_not_named_for_the_latest_orders() {
+    let mut node = Node::start();
+    let mut archive = archive_with_an_order(&node);
+    let history = feed_end(&node).0;
+    archive.restore_in_place(&mut node, &[]);
+    add_series(&mut archive, &node);
+
+    let series_dir = |number: u64| archive.dir().join(format!("{number:04}-{history}"));
+    fs::rename(series_dir(1), series_dir(3)).expect("the series is renumbered");
+    assert_eq!(archive.restore("new", &[]).json()["series"], 3);
+}
+
+#[test]
+fn a_damaged_base_backup_shows_no_take_over() {
+    let mut node = Node::start();
+    let mut archive = archive_with_an_order(&node);
+    archive.restore_in_place(&mut node, &[]);
+    add_series(&mut archive, &node);
+
+    // The archiver cannot continue the damaged series, so the attempt gets a second one.
+    let base = archive.files_ending_in("backup").pop().expect("a base backup");
+    fs::write(base, "damaged").expect("the file is overwritten");
+    archive.start(&node.http_address(), &[]);
+    archive.wait_for_bases(|bases| bases.len() == 3);
+    archive.kill();
+
+    archive.restore("new", &[]).fails_naming(2, &["no take-over", "choose --series 1."]);
+}
+
+#[test]
+fn the_series_of_a_forced_recovery_begins_with_its_wait() {
+    let mut cluster = Cluster::of_one(Node::builder().patient());
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    cluster.node(1).promotion("A").quantity(10).create();
+    cluster.settle();
+    let archive = Archive::of(cluster.node(3), &[]);
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+
+    cluster.node(3).cli(&["raft", "recover", "--dc", "b", "--force", "--yes"]).ok();
+    archive.wait_for_log(WAITS_TO_PRUNE, 1);
+    archive.restore("new", &[]).fails_naming(2, &["no take-over", "choose --series 1."]);
 }
