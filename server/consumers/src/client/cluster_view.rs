@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use qiang_api::reply::cluster_view::{ClusterView, GroupView};
+use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::generation_view::EarlierHistoryView;
 
 use super::Client;
@@ -15,6 +16,8 @@ pub(crate) struct FeedStatus {
     /// Whether the operator may still discard the cluster, and restore another.
     pub(crate) awaits_take_over: bool,
     pub(crate) earlier_histories: Vec<EarlierHistoryView>,
+    /// The cursor up to which the cluster was restored, unless it has been recovered since.
+    pub(crate) restored_cursor: Option<Cursor>,
 }
 
 impl Client {
@@ -36,8 +39,14 @@ impl Client {
             return Err(Failure::Server(format!("{server} does not know its generation yet")));
         }
 
-        let awaits_take_over = view.awaits_take_over();
-        Ok(FeedStatus { history, awaits_take_over, earlier_histories: view.earlier_histories })
+        // Each recovery starts the next incarnation.
+        let last_restore = view.earlier_histories.last().filter(|_| view.incarnation == 1);
+        Ok(FeedStatus {
+            history,
+            awaits_take_over: view.awaits_take_over(),
+            restored_cursor: last_restore.map(|restore| restore.shared_until),
+            earlier_histories: view.earlier_histories,
+        })
     }
 
     /// The committed log index of each shard. It is `u64::MAX` if the shard has no known leader

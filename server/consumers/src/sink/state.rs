@@ -7,13 +7,15 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use qiang_api::reply::cursor::Cursor;
 use serde::{Deserialize, Serialize};
 
 use super::feed::Feed;
 use super::take_over::TakeOverWait;
-use super::{FlowOptions, begin};
+use super::{FlowOptions, StartPosition, begin};
 use crate::client::flow_reader::FlowFilter;
 use crate::client::{Client, until_responds};
+use crate::program::terminal::print_warning;
 use crate::program::{AtomicFile, Failure};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,21 @@ pub(super) fn choose_feed(path: &Path, requested: Option<Feed>) -> Result<Feed, 
             path.display()
         ))
     })
+}
+
+/// Moves cursors that a restore has lost back to its end. The new cluster reuses them, so the sink
+/// would skip its first changes. No sink has delivered those while it waits.
+fn rewind_to(restored: Cursor, cursors: &mut BTreeMap<u16, u64>) {
+    if cursors.values().all(|cursor| *cursor <= restored.0) {
+        return;
+    }
+
+    print_warning(format_args!(
+        "the restore has lost what followed cursor {restored}, so the sink starts there instead of \
+         at --from. Your consumer may have orders that the cluster lacks: see \
+         docs/operations/restore.md"
+    ));
+    cursors.values_mut().for_each(|cursor| *cursor = restored.0);
 }
 
 /// Reads the checkpoint file, if it exists.
@@ -168,6 +185,10 @@ impl SinkState {
                 // The operator has discarded that cluster, and has restored another.
                 (history, cursors) = until_responds(|| begin(client, flows.from)).await?;
             } else if status.awaits_take_over {
+                if let (StartPosition::At(_), Some(restored)) = (flows.from, status.restored_cursor)
+                {
+                    rewind_to(restored, &mut cursors);
+                }
                 wait.pause().await;
             } else {
                 break status.earlier_histories;

@@ -3,7 +3,7 @@
 use super::{Hook, Received, Service, WITHIN, hook, json_of, wait_for_text};
 use crate::archive::Archive;
 use crate::sale::erasure::{LEAVER, erase, has_leaver};
-use qiang_tests::{Node, binary, run, wait_until};
+use qiang_tests::{Cluster, Node, binary, run, wait_until};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -191,6 +191,58 @@ fn a_sink_that_starts_from_now_during_the_wait_misses_no_sale() {
     take_over(&node);
     sell(&node, "new");
     assert_eq!(shop.orders(2), ["recovered", "new"]);
+}
+
+#[test]
+fn a_sink_that_starts_from_a_lost_cursor_during_the_wait_misses_no_sale() {
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    let shop = Shop::of(&node);
+    sell(&node, "old");
+    archive.wait_for(&node);
+    archive.kill();
+    for number in 0..30 {
+        sell(&node, &format!("lost-{number}"));
+    }
+    let lost_cursor = cursor_of(node.changes("&type=order.granted").last().expect("a grant"));
+
+    archive.restore_in_place(&mut node, &[]);
+    let _running = shop.start(&node, &[&format!("--from={lost_cursor}")]);
+    wait_for_text(&shop.log, "waits for `qiang raft take-over`", 1);
+
+    take_over(&node);
+    sell(&node, "new");
+    assert!(cursor_of(node.changes("&type=order.granted").last().expect("a grant")) < lost_cursor);
+    assert_eq!(shop.orders(1), ["new"]);
+}
+
+#[test]
+fn after_a_forced_recovery_an_earlier_restore_does_not_move_the_first_cursor() {
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    let shop = Shop::of(&node);
+    archive.wait_for(&node);
+    archive.kill();
+    archive.restore_in_place(&mut node, &[]);
+    take_over(&node);
+    sell(&node, "processed");
+    sell(&node, "awaited");
+    let awaited = cursor_of(node.changes("&type=order.granted").last().expect("a grant"));
+
+    let mut cluster = Cluster::from_node(node);
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    cluster.settle();
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+    let survivor = cluster.node(3);
+    survivor.cli(&["raft", "recover", "--dc", "b", "--force", "--yes"]).ok();
+
+    let _running = shop.start(survivor, &[&format!("--from={awaited}")]);
+    wait_for_text(&shop.log, "waits for `qiang raft take-over`", 1);
+    take_over(survivor);
+    assert_eq!(shop.orders(1), ["awaited"]);
 }
 
 #[test]
