@@ -18,6 +18,8 @@ mod wiring;
 #[cfg(test)]
 mod golden_tests;
 #[cfg(test)]
+mod message_tests;
+#[cfg(test)]
 mod testing;
 
 pub use base::cluster::audit::MetaChange;
