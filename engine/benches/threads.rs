@@ -25,8 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, CommandChunk, CommandResults, Grab};
+use qiang_engine::command::{CommandChunk, CommandResults, Grab};
 use qiang_engine::executor::{Executor, Job};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::Item;
@@ -69,7 +68,7 @@ const ROWS: [Row; 7] = [
             return row.grab(number, 1);
         }
         let order_id = order_id(number / 10 * 5);
-        Command::Confirm { order_id, promotion_hint: None, payment: Since(None) }
+        Command::Confirm { order_id, promotion_hint: None, payment: None }
     }),
 ];
 
@@ -154,16 +153,13 @@ impl Row {
 
     fn grab(&self, number: usize, items: usize) -> Command {
         let item = |offset| Item { promotion_id: self.promotion_id(number + offset), quantity: 1 };
-        Command::Grab(Grab {
-            order_id: order_id(number),
-            pin: Pin::new(&format!("p{number:09}")).expect("a valid pin"),
-            ip: IpAddr::V4(Ipv4Addr::from_bits((number / 8) as u32)),
-            channel: Channel::App,
-            items: (0..items).map(item).collect(),
-            caller_limits: CallerLimits::default(),
-            options: Since::default(),
-            flags: Since(None),
-        })
+        Command::Grab(Grab::new(
+            order_id(number),
+            Pin::new(&format!("p{number:09}")).expect("a valid pin"),
+            IpAddr::V4(Ipv4Addr::from_bits((number / 8) as u32)),
+            Channel::App,
+            (0..items).map(item).collect(),
+        ))
     }
 
     fn run(&self, threads: usize, options: &Options) -> Measured {

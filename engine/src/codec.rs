@@ -1,6 +1,6 @@
 //! Binary encoding and decoding of all values. Every encoding starts with a version byte. So the
 //! format can be replaced without changing callers, and a field can be added to a value at any
-//! nesting depth ([`Since`]).
+//! nesting depth: [`Since`] for a stored value, and [`SentSince`] for a message between members.
 //!
 //! Invariant: bytes written by any released version always decode to the same value. The golden
 //! files under `engine/tests/golden` hold one example of each kind.
@@ -14,12 +14,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::protocol;
 
-/// The encoding version of values in which no [`Since`] field is set: bincode 2, little-endian,
-/// with variable-length integers. Any other value uses the protocol number of the newest `Since`
-/// field that is set.
+/// The encoding version of values in which no added field is set: bincode 2, little-endian, with
+/// variable-length integers. Any other value uses the protocol number of the newest added field
+/// that is set.
 pub const VERSION: u8 = 1;
 
-/// The first protocol version that can have [`Since`] fields.
+/// The first protocol version that can have added fields.
 const ADDED_FIELDS_PROTOCOL_MIN: u16 = 13;
 
 /// Memory limit for decoding one value. It is far above the largest value that qiang writes, and
@@ -47,31 +47,11 @@ pub enum DecodeError {
     },
 }
 
-/// An optional field that was added in protocol `PROTOCOL`, a constant from [`protocol`]. While all
-/// such fields are `None`, the enclosing value keeps its earlier encoding. Set it only once the
-/// cluster uses that protocol.
-///
-/// The field needs a version byte at the start of the encoding. [`put`] writes no such byte, so
-/// records and other values that it writes cannot have this field.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Since<const PROTOCOL: u16, T>(pub Option<T>);
-
-thread_local! {
-    /// The encoding version that this thread is writing or reading. It is a thread-local because
-    /// serde cannot pass context to a field. Writing a newer field raises the version.
-    static CURRENT_VERSION: Cell<Option<u8>> = const { Cell::new(None) };
-}
-
-const NO_VERSION: &str = "a `Since` field needs an encoding with a version byte";
-
-impl<const PROTOCOL: u16, T> Since<PROTOCOL, T> {
-    /// The version byte of an encoding in which this field is the newest that is set.
-    const VERSION: u8 = {
-        let version = PROTOCOL as u8;
-        assert!(version as u16 == PROTOCOL && version != VERSION && is_known(version));
-        version
-    };
-}
+/// An optional field of a value that other releases read: a stored value, a handshake, or a message
+/// of discovery. It is encoded like [`SentSince`], but its encoding can never change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent, bound(serialize = "T: Serialize", deserialize = "T: Deserialize<'de>"))]
+pub struct Since<const PROTOCOL: u16, T>(#[serde(with = "SentSince::<PROTOCOL>")] pub Option<T>);
 
 impl<const PROTOCOL: u16, T> Default for Since<PROTOCOL, T> {
     fn default() -> Self {
@@ -79,29 +59,53 @@ impl<const PROTOCOL: u16, T> Default for Since<PROTOCOL, T> {
     }
 }
 
-impl<const PROTOCOL: u16, T: Serialize> Serialize for Since<PROTOCOL, T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+/// The encoding of an `Option` that only `PROTOCOL` and later protocols have. Name it in the
+/// field's `#[serde(with)]`. Under a lower version byte, the field takes no bytes and is `None`.
+/// Set it only once the cluster uses that protocol.
+///
+/// The field needs a version byte at the start of the encoding. [`put`] writes no such byte, so
+/// records and other values that it writes cannot have this field.
+pub struct SentSince<const PROTOCOL: u16>;
+
+thread_local! {
+    /// The encoding version that this thread is writing or reading. It is a thread-local because
+    /// serde cannot pass context to a field. Writing a newer field raises the version.
+    static CURRENT_VERSION: Cell<Option<u8>> = const { Cell::new(None) };
+}
+
+const NO_VERSION: &str = "an added field needs an encoding with a version byte";
+
+impl<const PROTOCOL: u16> SentSince<PROTOCOL> {
+    /// The version byte of an encoding in which this field is the newest that is set.
+    const VERSION: u8 = {
+        let version = PROTOCOL as u8;
+        assert!(version as u16 == PROTOCOL && version != VERSION && is_known(version));
+        version
+    };
+
+    pub fn serialize<T: Serialize, S: Serializer>(
+        field: &Option<T>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         match CURRENT_VERSION.get() {
             None => Err(serde::ser::Error::custom(NO_VERSION)),
-            Some(version) if version >= Self::VERSION => self.0.serialize(serializer),
+            Some(version) if version >= Self::VERSION => field.serialize(serializer),
             Some(_) => {
-                if self.0.is_some() {
+                if field.is_some() {
                     CURRENT_VERSION.set(Some(Self::VERSION));
                 }
                 serializer.serialize_unit()
             }
         }
     }
-}
 
-impl<'de, const PROTOCOL: u16, T: Deserialize<'de>> Deserialize<'de> for Since<PROTOCOL, T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+    pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<T>, D::Error> {
         match CURRENT_VERSION.get() {
             None => Err(serde::de::Error::custom(NO_VERSION)),
-            Some(version) if version >= Self::VERSION => {
-                Option::deserialize(deserializer).map(Since)
-            }
-            Some(_) => Ok(Since(None)),
+            Some(version) if version >= Self::VERSION => Option::deserialize(deserializer),
+            Some(_) => Ok(None),
         }
     }
 }
@@ -132,7 +136,7 @@ impl Writer for VecWriter<'_> {
 /// Appends `value` to `out` without a version byte. Use it inside an encoding that has one.
 pub fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     bincode::serde::encode_into_writer(value, VecWriter(out), bincode::config::standard()).expect(
-        "writing to memory cannot fail, all lengths are known, and `Since` fields are versioned",
+        "writing to memory cannot fail, all lengths are known, and added fields are versioned",
     );
 }
 
@@ -144,9 +148,21 @@ pub fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, DecodeError> {
     Ok(value)
 }
 
-/// Encodes `value`, preceded by the oldest version byte that can represent it.
+/// Encodes a value that is stored, or sent to a node that may not be a member. It gets the oldest
+/// version byte that can represent it, so that every release that knows its fields can read it.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut version = VERSION;
+    encode_from(VERSION, value)
+}
+
+/// Encodes a request or a response between two members of a cluster. Its version byte is at least
+/// [`protocol::PREVIOUS`], which every member can read. So a later release need not decode the
+/// shapes of earlier protocols.
+pub fn encode_message<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_from(protocol::PREVIOUS as u8, value)
+}
+
+/// Encodes `value` with this version, or with a later one if a field that is set needs it.
+fn encode_from<T: Serialize>(mut version: u8, value: &T) -> Vec<u8> {
     loop {
         let mut out = vec![version];
         let ((), needed) = with_version(version, || put(value, &mut out));
@@ -157,7 +173,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     }
 }
 
-/// Decodes what [`encode`] wrote. Fails for a value larger than 1 GiB.
+/// Decodes what [`encode`] or [`encode_message`] wrote. Fails for a value larger than 1 GiB.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_within::<DECODED_BYTES_MAX, T>(bytes)
 }
@@ -214,6 +230,14 @@ mod tests {
         assert_eq!(bytes, [13, 7, 2, 1, b'a', 0, 1, b'a', 1, 5, 9]);
         assert_eq!(decode::<Later>(&bytes).unwrap(), value);
         assert_eq!(encode(&7_u8), [VERSION, 7], "the next value is as ever");
+    }
+
+    #[test]
+    fn a_message_has_every_field_of_the_previous_protocol() {
+        let value = later([None, None]);
+        let bytes = encode_message(&value);
+        assert_eq!(bytes, [protocol::PREVIOUS as u8, 7, 2, 1, b'a', 0, 1, b'a', 0, 9]);
+        assert_eq!(decode::<Later>(&bytes).unwrap(), value);
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! Compares the encodings of the meta state, votes and memberships with `raft/tests/golden`.
 //!
-//! Invariant: a golden file is never edited. A new field (`codec::Since`) must leave the existing
-//! encodings unchanged, and gets a new file in which it is set. `QIANG_REGENERATE=1` writes missing
-//! files.
+//! Invariant: a golden file is never edited. A new field must leave the existing encodings
+//! unchanged, and gets a new file in which it is set. `QIANG_REGENERATE=1` writes missing files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -36,7 +35,7 @@ use crate::operation::lineage::knowledge::Knowledge;
 use crate::operation::lineage::knowledge::tests::card;
 use crate::operation::messages::NodeReport;
 use crate::replication::clock::uptime::UptimeRecord;
-use crate::replication::lease::liveness::{NodeHeartbeat, SourceMember};
+use crate::replication::lease::liveness::NodeHeartbeat;
 use crate::replication::log::types::{
     Entry, StoredMembership, TypeConfig, decode_entry, encode_entry,
 };
@@ -187,43 +186,43 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         fault: None,
         fenced: None,
         groups: Vec::new(),
-        catching_up: codec::Since(Some("it is behind".to_owned())),
-        snapshot_progress: codec::Since(None),
-        certificate: codec::Since(None),
-        sinks: codec::Since(None),
-        archivers: codec::Since(None),
-        memory: codec::Since(None),
-        disk: codec::Since(None),
-        sites: codec::Since(None),
-        sink_lags_ms: codec::Since(None),
-        self_check: codec::Since(None),
-        health: codec::Since(None),
-        settings: codec::Since(None),
+        catching_up: Some("it is behind".to_owned()),
+        snapshot_progress: None,
+        certificate: None,
+        sinks: None,
+        archivers: None,
+        memory: None,
+        disk: None,
+        sites: None,
+        sink_lags_ms: None,
+        self_check: None,
+        health: None,
+        settings: None,
     };
     golden_value("report_catching_up", &report);
     let mut loading = report.clone();
-    loading.snapshot_progress.0 = Some(70_000);
+    loading.snapshot_progress = Some(70_000);
     golden_value("report_with_snapshot_progress", &loading);
-    report.certificate.0 = Some(crate::operation::messages::CertificateExpiry {
+    report.certificate = Some(crate::operation::messages::CertificateExpiry {
         name: "peer".to_owned(),
         at: UnixMs(1_789_516_800_000),
     });
-    report.sinks.0 = Some([("kafka".to_owned(), UnixMs(7))].into());
+    report.sinks = Some([("kafka".to_owned(), UnixMs(7))].into());
     golden_value("report_with_certificate", &report);
     let mut with_archivers = report.clone();
-    with_archivers.archivers.0 = Some([("/archive".to_owned(), UnixMs(8))].into());
-    with_archivers.memory.0 = Some(crate::base::memory::MemoryStatus {
+    with_archivers.archivers = Some([("/archive".to_owned(), UnixMs(8))].into());
+    with_archivers.memory = Some(crate::base::memory::MemoryStatus {
         needed_bytes: 300,
         budget_bytes: 70_000,
         is_full: false,
     });
     golden_value("report_with_archivers", &with_archivers);
     let mut with_disk = with_archivers;
-    with_disk.disk.0 = Some(crate::base::disk::DiskStatus { free_bytes: 70_000, is_full: true });
+    with_disk.disk = Some(crate::base::disk::DiskStatus { free_bytes: 70_000, is_full: true });
     golden_value("report_with_disk", &with_disk);
-    with_disk.sink_lags_ms.0 = Some([("kafka".to_owned(), 9)].into());
+    with_disk.sink_lags_ms = Some([("kafka".to_owned(), 9)].into());
     golden_value("report_with_sink_lags", &with_disk);
-    with_disk.self_check.0 = Some(crate::operation::messages::SelfCheck {
+    with_disk.self_check = Some(crate::operation::messages::SelfCheck {
         files: crate::operation::messages::ReloadStatus {
             tokens_fingerprint: 70_000,
             failed: vec!["the tokens".to_owned()],
@@ -232,7 +231,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         archives_without_base: [("/archive".to_owned(), UnixMs(9))].into(),
     });
     golden_value("report_with_self_check", &with_disk);
-    with_disk.settings.0 = Some([("a.b".to_owned(), "true".to_owned())].into());
+    with_disk.settings = Some([("a.b".to_owned(), "true".to_owned())].into());
     golden_value("report_with_settings", &with_disk);
     let readiness = crate::operation::control::upgrade::UpgradeReadiness {
         holds: true,
@@ -291,11 +290,11 @@ fn the_state_of_a_founding_keeps_its_encoding() {
 fn a_heartbeat_keeps_its_encoding_unless_the_memory_is_full() {
     let heartbeat = |is_full| NodeHeartbeat {
         lease_ms: 200,
-        is_memory_full: codec::Since(is_full),
-        source_member: codec::Since(None),
-        uptime: codec::Since(None),
-        is_disk_full: codec::Since(None),
-        health: codec::Since(None),
+        is_memory_full: is_full,
+        unused: None,
+        uptime: None,
+        is_disk_full: None,
+        health: None,
     };
     assert_eq!(codec::encode(&heartbeat(None)), codec::encode(&200_u64));
     golden_value("heartbeat_memory_full", &heartbeat(Some(true)));
@@ -309,14 +308,14 @@ fn a_heartbeat_with_an_uptime_record_or_a_full_disk_keeps_its_encoding() {
     };
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
-        is_memory_full: codec::Since(None),
-        source_member: codec::Since(None),
-        uptime: codec::Since(Some(record)),
-        is_disk_full: codec::Since(None),
-        health: codec::Since(None),
+        is_memory_full: None,
+        unused: None,
+        uptime: Some(record),
+        is_disk_full: None,
+        health: None,
     };
     golden_value("heartbeat_uptime", &heartbeat);
-    let is_disk_full = codec::Since(Some(true));
+    let is_disk_full = Some(true);
     let heartbeat = NodeHeartbeat { is_disk_full, ..heartbeat };
     golden_value("heartbeat_disk_full", &heartbeat);
 }
@@ -326,15 +325,15 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
     let disk = DiskHealth { is_slow: false, is_blocked: true, is_hanging: true, is_stalled: true };
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
-        is_memory_full: codec::Since(None),
-        source_member: codec::Since(None),
-        uptime: codec::Since(None),
-        is_disk_full: codec::Since(None),
-        health: codec::Since(Some(PeerHealth {
+        is_memory_full: None,
+        unused: None,
+        uptime: None,
+        is_disk_full: None,
+        health: Some(PeerHealth {
             disk,
             has_stopped_shards: false,
             commit_block: Some(CommitBlock::OtherDc),
-        })),
+        }),
     };
     golden_value("heartbeat_health", &heartbeat);
     let health = |cause: Cause| NodeHealth {
@@ -371,21 +370,6 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
     let cluster =
         Cluster { restored_from: codec::Since(Some("93f7".to_owned())), ..Cluster::default() };
     golden_value("restored_cluster", &cluster);
-    let identity = crate::base::peer::PeerIdentity {
-        cluster_id: "93f7".to_owned(),
-        incarnation: 1,
-        node_id: 3,
-    };
-    let address = String::new();
-    let heartbeat = NodeHeartbeat {
-        lease_ms: 200,
-        is_memory_full: codec::Since(None),
-        source_member: codec::Since(Some(SourceMember { identity, address })),
-        uptime: codec::Since(None),
-        is_disk_full: codec::Since(None),
-        health: codec::Since(None),
-    };
-    golden_value("heartbeat_source_member", &heartbeat);
 }
 
 #[test]
@@ -482,7 +466,7 @@ fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
 fn the_wait_for_a_take_over_keeps_its_encoding() {
     use crate::operation::messages::RecoverRequest;
 
-    let lost_orders_in = codec::Since(Some(2));
+    let lost_orders_in = Some(2);
     let fence = RecoverRequest::Fence { incarnation: 3, attempt: 7, history: None, lost_orders_in };
     golden_value("fence_with_lost_orders", &fence);
 

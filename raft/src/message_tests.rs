@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 
 use openraft::impls::Vote;
 use openraft::raft::VoteRequest;
-use qiang_engine::codec::{self, Since};
+use qiang_engine::codec;
 use qiang_engine::command::*;
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Booking, Currency, LineTotal, Revenue};
@@ -40,12 +40,6 @@ use crate::replication::lease::liveness::NodeHeartbeat;
 
 const AT: UnixMs = UnixMs(1_781_740_800_000);
 
-fn encode_message<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = codec::encode(&(value, Since::<20, ()>(Some(()))));
-    assert_eq!(bytes.pop(), Some(1));
-    bytes
-}
-
 /// Checks `plain`, its result after each of `setters`, and its result after all of them.
 fn assert_sent_with<T>(name: &str, plain: &T, setters: &[fn(&mut T)])
 where
@@ -68,7 +62,7 @@ fn assert_sent<T: Debug + Serialize + DeserializeOwned>(name: &str, values: &[T]
     let oldest: Vec<_> = values.iter().map(codec::encode).collect();
     assert_golden(&format!("sent_{name}"), &codec::encode(&oldest));
 
-    let messages: Vec<_> = values.iter().map(encode_message).collect();
+    let messages: Vec<_> = values.iter().map(codec::encode_message).collect();
     assert_golden(&format!("sent_{name}_{}", protocol::PREVIOUS), &codec::encode(&messages));
 
     for encodings in [oldest, messages] {
@@ -145,51 +139,48 @@ fn report() -> NodeReport {
         fault: None,
         fenced: None,
         groups: Vec::new(),
-        catching_up: Since(None),
-        snapshot_progress: Since(None),
-        certificate: Since(None),
-        sinks: Since(None),
-        archivers: Since(None),
-        memory: Since(None),
-        disk: Since(None),
-        sites: Since(None),
-        sink_lags_ms: Since(None),
-        self_check: Since(None),
-        health: Since(None),
-        settings: Since(None),
+        catching_up: None,
+        snapshot_progress: None,
+        certificate: None,
+        sinks: None,
+        archivers: None,
+        memory: None,
+        disk: None,
+        sites: None,
+        sink_lags_ms: None,
+        self_check: None,
+        health: None,
+        settings: None,
     }
 }
 
 #[test]
 fn a_grab_keeps_its_encoding() {
-    let grab = Grab {
-        order_id: order_id(),
-        pin: "alice".parse().unwrap(),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::Web,
-        items: items(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    };
+    let grab = Grab::new(
+        order_id(),
+        "alice".parse().unwrap(),
+        [203, 0, 113, 9].into(),
+        Channel::Web,
+        items(),
+    );
 
     assert_sent_with(
         "grab",
         &grab,
         &[
             |grab| grab.caller_limits.per_pin = Some(3),
-            |grab| grab.options.0.get_or_insert_default().wait = true,
-            |grab| grab.options.0.get_or_insert_default().keys = keys(),
+            |grab| grab.wait = true,
+            |grab| grab.keys = keys(),
             |grab| {
                 let replace = Replace { revision: NonZeroU64::MAX, totals: totals() };
-                grab.options.0.get_or_insert_default().replace.0 = Some(replace);
+                grab.replace = Some(Box::new(replace));
             },
             |grab| {
                 let sku = ItemSku { promotion_id: tea(), sku_id: "green".parse().unwrap() };
-                grab.options.0.get_or_insert_default().skus.0 = Some(vec![sku]);
+                grab.skus = vec![sku];
             },
-            |grab| grab.flags.0.get_or_insert_default().is_cart_item = true,
-            |grab| grab.flags.0.get_or_insert_default().has_unknown_channel = true,
+            |grab| grab.is_cart_item = true,
+            |grab| grab.has_unknown_channel = true,
         ],
     );
 }
@@ -205,8 +196,9 @@ fn a_change_of_an_order_keeps_its_encoding() {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(None),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     };
 
     assert_sent_with(
@@ -219,9 +211,9 @@ fn a_change_of_an_order_keeps_its_encoding() {
             |change| change.restock = false,
             |change| change.pay_by = Some(AT),
             |change| change.pin = "bob".parse().ok(),
-            |change| change.exchange.0 = Some(Exchange { take: items(), keys: keys() }),
-            |change| change.options.0.get_or_insert_default().keep_price = true,
-            |change| change.options.0.get_or_insert_default().to_front = true,
+            |change| change.exchange = Some(Exchange { take: items(), keys: keys() }),
+            |change| change.keep_price = true,
+            |change| change.to_front = true,
         ],
     );
 }
@@ -242,47 +234,34 @@ fn a_change_of_a_promotion_keeps_its_encoding() {
             |change| change.payment_timeout_ms = Some(70_000),
             |change| change.channels = Some(Channels::ALL),
             |change| change.price = Some(None),
-            |change| {
-                change.extras.0.get_or_insert_default().waiting_list =
-                    Some(Some(WaitingList::of(9)))
-            },
-            |change| change.extras.0.get_or_insert_default().draw_at = Some(AT),
-            |change| change.extras.0.get_or_insert_default().pools = Some(vec![tea()]),
+            |change| change.waiting_list = Some(Some(WaitingList::of(9))),
+            |change| change.draw_at = Some(AT),
+            |change| change.pools = Some(vec![tea()]),
             |change| {
                 let rate = CallerRate { window_ms: 1_000, per_pin: Some(1), per_ip: None };
-                change.extras.0.get_or_insert_default().caller_rate = Some(Some(rate));
+                change.caller_rate = Some(Some(rate));
             },
-            |change| change.revision.0.get_or_insert_default().quantity = Some(300),
-            |change| {
-                change.revision.0.get_or_insert_default().sku_ids = Some(vec!["green".to_owned()])
-            },
-            |change| change.revision.0.get_or_insert_default().kind = Some(7),
-            |change| change.revision.0.get_or_insert_default().caps_remaining.0 = Some(()),
+            |change| change.imported_quantity = Some(300),
+            |change| change.sku_ids = Some(vec!["green".to_owned()]),
+            |change| change.kind = Some(7),
+            |change| change.caps_remaining = true,
         ],
     );
 }
 
 #[test]
 fn the_other_commands_keep_their_encoding() {
-    let confirm = |payment| Command::Confirm {
-        order_id: order_id(),
-        promotion_hint: None,
-        payment: Since(payment),
-    };
+    let confirm =
+        |payment| Command::Confirm { order_id: order_id(), promotion_hint: None, payment };
     let cancel = |scope| Command::Cancel {
         order_id: order_id(),
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: vec![tea()],
         promotion_hint: None,
-        scope: Since(scope),
+        scope,
     };
-    let list = |search| Command::ListPromotions {
-        state: None,
-        after: None,
-        limit: 9,
-        search: Since(search),
-    };
+    let list = |search| Command::ListPromotions { state: None, after: None, limit: 9, search };
     let search = PromotionSearch { from: Some(AT), to: None, text: "tea".to_owned() };
 
     let commands = [
@@ -306,13 +285,13 @@ fn the_responses_to_a_grab_and_a_settle_keep_their_encoding() {
         pay_by: AT,
         items: [].into_iter().collect(),
         prices: Prices::new(),
-        current: Since(None),
+        current: None,
     };
     assert_sent_with(
         "granted",
         &granted,
         &[|granted| {
-            granted.current.0 = Some(Box::new(CurrentOrder { order: order(), is_changed: true }))
+            granted.current = Some(Box::new(CurrentOrder { order: order(), is_changed: true }));
         }],
     );
 
@@ -320,13 +299,13 @@ fn the_responses_to_a_grab_and_a_settle_keep_their_encoding() {
         sold: SettledLines::new(),
         unsold: SettledLines::new(),
         order: Box::new(order()),
-        unsold_reasons: Since(None),
+        unsold_reasons: None,
     };
     assert_sent_with(
         "settlement",
         &settlement,
         &[|settlement| {
-            settlement.unsold_reasons.0 = Some(vec![(tea(), UnsoldReason::PaymentTooLate)])
+            settlement.unsold_reasons = Some(vec![(tea(), UnsoldReason::PaymentTooLate)]);
         }],
     );
 }
@@ -336,18 +315,18 @@ fn the_reads_of_a_promotion_keep_their_encoding() {
     let view = PromotionView {
         promotion: promotion(),
         attempts: 3,
-        waiting: Since(None),
-        pool_remaining: Since(None),
-        kept: Since(None),
-        pools: Since(None),
+        waiting: None,
+        pool_remaining: None,
+        kept: None,
+        pools: None,
     };
     assert_sent_with(
         "promotion_view",
         &view,
         &[
-            |view| view.waiting.0 = Some(4),
-            |view| view.pool_remaining.0 = Some(300),
-            |view| view.kept.0 = Some(kept()),
+            |view| view.waiting = Some(4),
+            |view| view.pool_remaining = Some(300),
+            |view| view.kept = Some(kept()),
             |view| {
                 let pool = Source {
                     closed: None,
@@ -359,7 +338,7 @@ fn the_reads_of_a_promotion_keep_their_encoding() {
                     remaining: 7,
                     free_units: 2,
                 };
-                view.pools.0 = Some(vec![Some(pool), None]);
+                view.pools = Some(vec![Some(pool), None]);
             },
         ],
     );
@@ -369,17 +348,17 @@ fn the_reads_of_a_promotion_keep_their_encoding() {
         applied_index: 70_000,
         lag_entries: 1,
         leader_heard_ms: Some(20),
-        waiting: Since(None),
-        pool_remaining: Since(None),
-        kept: Since(None),
+        waiting: None,
+        pool_remaining: None,
+        kept: None,
     };
     assert_sent_with(
         "stale_read",
         &read,
         &[
-            |read| read.waiting.0 = Some(4),
-            |read| read.pool_remaining.0 = Some(300),
-            |read| read.kept.0 = Some(kept()),
+            |read| read.waiting = Some(4),
+            |read| read.pool_remaining = Some(300),
+            |read| read.kept = Some(kept()),
         ],
     );
 }
@@ -387,14 +366,14 @@ fn the_reads_of_a_promotion_keep_their_encoding() {
 #[test]
 fn a_flow_keeps_its_encoding() {
     let record = FlowRecord::Checkpoint { digest: 7, at: AT };
-    let flow = Flow { cursor: 70_000, shard: ShardId(3), index: 1, record, booking: Since(None) };
+    let flow = Flow { cursor: 70_000, shard: ShardId(3), index: 1, record, booking: None };
 
     assert_sent_with(
         "flow",
         &flow,
         &[|flow| {
             let amounts = [].into_iter().collect();
-            flow.booking.0 =
+            flow.booking =
                 Some(Box::new(Booking { order_id: order_id(), amounts, refund: None, at: AT }));
         }],
     );
@@ -410,27 +389,27 @@ fn a_report_keeps_its_encoding() {
         "report",
         &report(),
         &[
-            |report| report.catching_up.0 = Some("it is behind".to_owned()),
-            |report| report.snapshot_progress.0 = Some(70_000),
+            |report| report.catching_up = Some("it is behind".to_owned()),
+            |report| report.snapshot_progress = Some(70_000),
             |report| {
-                report.certificate.0 = Some(CertificateExpiry { name: "peer".to_owned(), at: AT })
+                report.certificate = Some(CertificateExpiry { name: "peer".to_owned(), at: AT });
             },
-            |report| report.sinks.0 = Some(named(UnixMs(7))),
-            |report| report.archivers.0 = Some(named(UnixMs(8))),
+            |report| report.sinks = Some(named(UnixMs(7))),
+            |report| report.archivers = Some(named(UnixMs(8))),
             |report| {
-                report.memory.0 =
+                report.memory =
                     Some(MemoryStatus { needed_bytes: 3, budget_bytes: 4, is_full: false });
             },
-            |report| report.disk.0 = Some(DiskStatus { free_bytes: 5, is_full: true }),
+            |report| report.disk = Some(DiskStatus { free_bytes: 5, is_full: true }),
             |report| {
                 let mode = SiteMode::default();
-                report.sites.0 =
+                report.sites =
                     Some(SiteStatus { mode, needs_confirmation: true, other_dc_seen_at: None });
             },
-            |report| report.sink_lags_ms.0 = Some(named(9)),
-            |report| report.self_check.0 = Some(SelfCheck::default()),
-            |report| report.health.0 = Some(NodeHealth::default()),
-            |report| report.settings.0 = Some(named("true".to_owned())),
+            |report| report.sink_lags_ms = Some(named(9)),
+            |report| report.self_check = Some(SelfCheck::default()),
+            |report| report.health = Some(NodeHealth::default()),
+            |report| report.settings = Some(named("true".to_owned())),
         ],
     );
 }
@@ -441,7 +420,7 @@ fn the_messages_of_a_recovery_keep_their_encoding() {
         incarnation: 3,
         attempt: 7,
         history: None,
-        lost_orders_in: Since(lost_orders_in),
+        lost_orders_in,
     };
     assert_sent("fence", &[fence(None), fence(Some(2))]);
 
@@ -453,15 +432,15 @@ fn the_messages_of_a_recovery_keep_their_encoding() {
         alive_peers: vec![1],
         is_fenced: false,
         exclusion: None,
-        successor: Since(None),
-        lost_orders_in: Since(None),
+        successor: None,
+        lost_orders_in: None,
     };
     assert_sent_with(
         "survivor_state",
         &state,
         &[
-            |state| state.successor.0 = Some("93f8".to_owned()),
-            |state| state.lost_orders_in.0 = Some(2),
+            |state| state.successor = Some("93f8".to_owned()),
+            |state| state.lost_orders_in = Some(2),
         ],
     );
 }
@@ -470,20 +449,20 @@ fn the_messages_of_a_recovery_keep_their_encoding() {
 fn heartbeats_and_vote_requests_keep_their_encoding() {
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
-        is_memory_full: Since(None),
-        source_member: Since(None),
-        uptime: Since(None),
-        is_disk_full: Since(None),
-        health: Since(None),
+        is_memory_full: None,
+        unused: None,
+        uptime: None,
+        is_disk_full: None,
+        health: None,
     };
     assert_sent_with(
         "heartbeat",
         &heartbeat,
         &[
-            |heartbeat| heartbeat.is_memory_full.0 = Some(true),
-            |heartbeat| heartbeat.uptime.0 = Some(UptimeRecord { served_at: AT, held_until: AT }),
-            |heartbeat| heartbeat.is_disk_full.0 = Some(true),
-            |heartbeat| heartbeat.health.0 = Some(PeerHealth::default()),
+            |heartbeat| heartbeat.is_memory_full = Some(true),
+            |heartbeat| heartbeat.uptime = Some(UptimeRecord { served_at: AT, held_until: AT }),
+            |heartbeat| heartbeat.is_disk_full = Some(true),
+            |heartbeat| heartbeat.health = Some(PeerHealth::default()),
         ],
     );
 

@@ -16,8 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, Granted};
+use qiang_engine::command::{Grab, Granted};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::promotion::{Channel, PromotionState, Terms};
 use qiang_engine::protocol::{OLDEST, PREVIOUS};
@@ -307,16 +306,13 @@ fn promotion(id: &str) -> PromotionId {
 
 fn grab(order: &str, id: &str) -> Command {
     let item = Item { promotion_id: promotion(id), quantity: 1 };
-    Command::Grab(Grab {
-        order_id: OrderId::new(order).expect("an id"),
-        pin: Pin::new("alice").expect("an id"),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::App,
-        items: Items::from_iter([item]),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    })
+    Command::Grab(Grab::new(
+        OrderId::new(order).expect("an id"),
+        Pin::new("alice").expect("an id"),
+        [203, 0, 113, 9].into(),
+        Channel::App,
+        Items::from_iter([item]),
+    ))
 }
 
 #[tokio::test(flavor = "multi_thread")]

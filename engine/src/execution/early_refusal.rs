@@ -99,7 +99,7 @@ pub fn refuse(
 
     // A missing key comes before all limits in the order of checks, so leave it to the actor here.
     for limit in &limits.per_key {
-        let key = grab.keys().iter().find(|key| key.name == limit.name)?;
+        let key = grab.keys.iter().find(|key| key.name == limit.name)?;
         if over(Some(limit.units)) || buyers.may_have(buyers.limit_key(&published.hash_of(key))) {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::ShardId;
 use crate::log::record::FlowRecord;
 use crate::model::money::Booking;
@@ -18,5 +18,6 @@ pub struct Flow {
     pub index: u64,
     pub record: FlowRecord,
     /// The payments and refunds that this change caused.
-    pub booking: Since<{ protocol::EXACT_MONEY }, Box<Booking>>,
+    #[serde(with = "SentSince::<{ protocol::EXACT_MONEY }>")]
+    pub booking: Option<Box<Booking>>,
 }

@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 
-use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
 use crate::model::command::{Basis, Code, Grab, Rejection};
 use crate::model::promotion::{
@@ -17,7 +16,7 @@ impl Grab {
     /// Rejects a grab on a channel that is not declared. Call it once the grab is known to be new.
     #[inline]
     pub(crate) fn check_channel(&self) -> Result<(), Rejection> {
-        if !self.flags().has_unknown_channel {
+        if !self.has_unknown_channel {
             return Ok(());
         }
         Err(Rejection {
@@ -200,16 +199,16 @@ impl PromotionView {
         let remaining = |pool: &Option<PromotionView>| {
             pool.as_ref().map_or(0, |pool| pool.promotion.counters.remaining)
         };
-        self.pool_remaining = Since(pools.iter().map(remaining).min());
+        self.pool_remaining = pools.iter().map(remaining).min();
 
         let sources = || Source::of_pools(pools, best_channel(&self.promotion, pools));
-        self.pools = Since((!pools.is_empty()).then(sources));
+        self.pools = (!pools.is_empty()).then(sources);
     }
 
     /// Removes what a cluster that uses this protocol cannot send.
     pub fn limit_to_protocol(&mut self, protocol_version: u16) {
         if protocol_version < protocol::POOL_DETAILS {
-            self.pools = Since(None);
+            self.pools = None;
         }
     }
 }
@@ -237,7 +236,7 @@ pub struct Availability {
 impl<'a> Sources<'a> {
     /// For a buyer who may use any channel. `None` if the view does not describe its pools.
     pub fn of(view: &'a PromotionView) -> Option<Self> {
-        let pools = view.pools.0.as_deref().unwrap_or_default();
+        let pools = view.pools.as_deref().unwrap_or_default();
         let own = Source::new(view, best_channel(&view.promotion, &[]));
         let is_complete = pools.len() == view.promotion.terms.pools.len();
         is_complete.then_some(Sources { view, own, pools: pools.into() })
@@ -278,7 +277,7 @@ impl<'a> Sources<'a> {
 
     pub fn availability(&self, conditions: Conditions) -> Availability {
         let list = self.view.promotion.terms.waiting_list;
-        let waiting = self.view.waiting.0.unwrap_or(0);
+        let waiting = self.view.waiting.unwrap_or(0);
 
         let mut first = None;
         let mut accepts_waiting = list.is_some_and(|list| waiting < list.max);

@@ -11,12 +11,11 @@ use super::state::discarded::Discards;
 use super::state::numbers::{OrderSlot, PromotionNumber};
 use super::state::slab::SLOT_READS;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
-use crate::codec::Since;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
 use crate::model::command::{
-    Answer, CallerLimits, Code, Command, Grab, GrabOptions, NewestPosition, OrderFilter,
-    OrderSearch, OrderStage, Position, PromotionChange, Rejection, sum_items,
+    Answer, Code, Command, Grab, NewestPosition, OrderFilter, OrderSearch, OrderStage, Position,
+    PromotionChange, Rejection, sum_items,
 };
 use crate::model::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::model::waiting_list::WaitingList;
@@ -65,16 +64,13 @@ fn shard_with(ids: &[&str]) -> Shard {
 }
 
 fn grab(id: &str, order: &str, pin: &str) -> Grab {
-    Grab {
-        order_id: order.parse().unwrap(),
-        pin: pin.parse().unwrap(),
-        ip: [10, 0, 0, 1].into(),
-        channel: Channel::App,
-        items: sum_items([(id.parse().unwrap(), 1)]).unwrap(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    }
+    Grab::new(
+        order.parse().unwrap(),
+        pin.parse().unwrap(),
+        [10, 0, 0, 1].into(),
+        Channel::App,
+        sum_items([(id.parse().unwrap(), 1)]).unwrap(),
+    )
 }
 
 fn hold(shard: &mut Shard, id: &str, order: &str, pin: &str) {
@@ -83,11 +79,8 @@ fn hold(shard: &mut Shard, id: &str, order: &str, pin: &str) {
 
 fn buy(shard: &mut Shard, id: &str, order: &str, pin: &str) {
     hold(shard, id, order, pin);
-    let confirm = Command::Confirm {
-        order_id: order.parse().unwrap(),
-        promotion_hint: None,
-        payment: Since(None),
-    };
+    let confirm =
+        Command::Confirm { order_id: order.parse().unwrap(), promotion_hint: None, payment: None };
     execute(shard, &confirm).unwrap();
 }
 
@@ -133,10 +126,9 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
         ..Terms::default()
     };
     create(&mut shard, "member", 0, terms);
-    let options = GrabOptions { wait: true, ..GrabOptions::default() };
     for order in ["o-1", "o-2"] {
         let mut order = grab("member", order, "alice");
-        order.options = Since(Some(Box::new(options.clone())));
+        order.wait = true;
         execute(&mut shard, &Command::Grab(order)).unwrap();
     }
     hold_others(&mut shard, "B");

@@ -2,10 +2,9 @@
 
 use super::rules::rate_limit::attempts_of;
 use super::{Decision, DecisionContext, Retention, Shard, ShardSet};
-use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::log::record::FlowRecord;
-use crate::model::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
+use crate::model::command::{Code, Command, Grab, Rejection, sum_items};
 use crate::model::order::ReturnReason;
 use crate::model::promotion::Channel;
 
@@ -35,16 +34,13 @@ fn create(name: &str) -> Command {
 
 fn grab(number: usize) -> Command {
     let items = [(promotion_id("A"), 1), (promotion_id("B"), 2)];
-    Command::Grab(Grab {
-        order_id: OrderId::new(&format!("order-{number}")).unwrap(),
-        pin: Pin::new(&format!("pin-{}", number / 2)).unwrap(),
-        ip: [10, 0, 0, u8::try_from(number / 4).unwrap()].into(),
-        channel: Channel::App,
-        items: sum_items(items).unwrap(),
-        caller_limits: CallerLimits::default(),
-        options: Since::default(),
-        flags: Since(None),
-    })
+    Command::Grab(Grab::new(
+        OrderId::new(&format!("order-{number}")).unwrap(),
+        Pin::new(&format!("pin-{}", number / 2)).unwrap(),
+        [10, 0, 0, u8::try_from(number / 4).unwrap()].into(),
+        Channel::App,
+        sum_items(items).unwrap(),
+    ))
 }
 
 fn assert_nothing_is_kept(shard: &Shard) {
@@ -131,7 +127,7 @@ fn purged_orders_leak_no_memory() {
         accept(&mut shard, &grab(number));
         let order_id = OrderId::new(&format!("order-{number}")).unwrap();
         let close = if number % 2 == 0 {
-            Command::Confirm { order_id, promotion_hint: None, payment: Since(None) }
+            Command::Confirm { order_id, promotion_hint: None, payment: None }
         } else {
             let (reason, refund, promotion_ids) = (ReturnReason::User, false, Vec::new());
             Command::Cancel {
@@ -140,7 +136,7 @@ fn purged_orders_leak_no_memory() {
                 refund,
                 promotion_ids,
                 promotion_hint: None,
-                scope: Since(None),
+                scope: None,
             }
         };
         accept(&mut shard, &close);
@@ -151,7 +147,7 @@ fn purged_orders_leak_no_memory() {
         refund: false,
         promotion_ids: vec![promotion_id("A")],
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     };
     accept(&mut shard, &tombstone);
     for name in ["A", "B"] {

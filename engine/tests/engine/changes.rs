@@ -9,7 +9,6 @@ use proptest::prelude::*;
 use qiang_engine::change::{
     ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in, request_starts,
 };
-use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
@@ -72,7 +71,7 @@ pub fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
 }
 
 pub fn confirm(order: &str) -> Command {
-    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: None }
 }
 
 pub fn refund(order: &str) -> Command {
@@ -82,7 +81,7 @@ pub fn refund(order: &str) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -100,8 +99,9 @@ pub fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>
         restock,
         pay_by: None,
         pin: to.map(pin),
-        exchange: Since::default(),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     }))
 }
 

@@ -1,8 +1,8 @@
 //! A promotion that never had an order can move its start, or be discarded.
 
 use qiang_engine::change::{change_set_until, events_in};
-use qiang_engine::codec::{self, Since};
-use qiang_engine::command::{Code, PromotionChange, Revision};
+use qiang_engine::codec;
+use qiang_engine::command::{Code, PromotionChange};
 use qiang_engine::promotion::PromotionState;
 use qiang_engine::{Answer, Command, Refusal};
 use qiang_testkit::golden;
@@ -99,11 +99,8 @@ fn a_restore_to_any_cursor_keeps_a_discard_whole() {
 #[test]
 fn the_planning_commands_keep_their_bytes() {
     let cap = change(PromotionChange {
-        revision: Since(Some(Revision {
-            quantity: Some(25),
-            caps_remaining: Since(Some(())),
-            ..Revision::default()
-        })),
+        imported_quantity: Some(25),
+        caps_remaining: true,
         ..PromotionChange::default()
     });
     for (name, command) in [("command_discard", discard("A")), ("command_cap", cap)] {

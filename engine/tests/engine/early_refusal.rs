@@ -6,8 +6,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, Grab, GrabOptions};
+use qiang_engine::command::{Code, Grab};
 use qiang_engine::early_refusal::{self, EarlyRefusal};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::keys::RequestKey;
@@ -129,13 +128,9 @@ fn a_refusal_overtakes_no_grab_that_could_take_a_unit_or_needs_its_attempt() {
 
 fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
     let key = RequestKey { name: "card".to_owned(), value: card.to_string() };
-    let options = GrabOptions { keys: [key].into_iter().collect(), ..GrabOptions::default() };
     let order = format!("{promotion}-{buyer}-{card}");
     let ip = format!("203.0.113.{buyer}");
-    Grab {
-        options: Since(Some(Box::new(options))),
-        ..grab(&order, &format!("pin-{buyer}"), &ip, &[(promotion, 1)])
-    }
+    Grab { keys: vec![key], ..grab(&order, &format!("pin-{buyer}"), &ip, &[(promotion, 1)]) }
 }
 
 #[test]

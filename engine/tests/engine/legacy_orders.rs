@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
@@ -198,7 +197,7 @@ fn later_leaders_do_not_settle_an_order_again() {
         settle_at(&mut driver, now);
         for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, promotion_hint) = (id(order), None);
-            let confirm = Command::Confirm { order_id, promotion_hint, payment: Since(None) };
+            let confirm = Command::Confirm { order_id, promotion_hint, payment: None };
             driver.decide(&[confirm]);
         }
         assert_eq!(driver.end_batch().is_some(), decides);
@@ -234,8 +233,9 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     restock,
                     pay_by: None,
                     pin: to.map(pin),
-                    exchange: Since::default(),
-                    options: Since(None),
+                    exchange: None,
+                    keep_price: false,
+                    to_front: false,
                 }));
                 driver.decide(&[change]);
             }

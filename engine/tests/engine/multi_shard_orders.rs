@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, OrderChange};
 use qiang_engine::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, ITEMS_MAX};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
@@ -195,7 +194,7 @@ impl Shop {
                 let command = Command::Confirm {
                     order_id: order_id(&id(*order)),
                     promotion_hint: None,
-                    payment: Since(None),
+                    payment: None,
                 };
                 let expected = match self.orders.get(order).map(|known| known.state) {
                     None => Err(Code::OrderNotFound),
@@ -314,7 +313,7 @@ impl Shop {
             refund,
             promotion_ids: named.iter().map(|at| promotion_id(PROMOTIONS[*at])).collect(),
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         };
         let returned = OrderState::Returned { at: UnixMs(self.now), reason: ReturnReason::User };
         let Some(known) = self.orders.get(&order) else {
@@ -558,12 +557,12 @@ fn an_order_is_not_found_by_a_promotion_that_it_does_not_have() {
             refund: true,
             promotion_ids: named.iter().map(|name| promotion_id(name)).collect(),
             promotion_hint: Some(promotion_id(other)),
-            scope: Since(None),
+            scope: None,
         };
         let confirm = Command::Confirm {
             order_id: order_id.clone(),
             promotion_hint: Some(promotion_id(other)),
-            payment: Since(None),
+            payment: None,
         };
         for (command, code) in [
             (read(other), Code::OrderNotFound),
@@ -592,7 +591,7 @@ fn a_cancel_that_came_first_is_found_by_each_promotion_that_it_named() {
         refund: false,
         promotion_ids: vec![promotion_id("A"), promotion_id("C")],
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     };
     shop.ask(ShardIndex(0), &cancel).unwrap();
     for name in ["A", "C"] {
@@ -622,8 +621,9 @@ fn change(order: usize, kept: &[(&str, u32)], restock: bool, pin: Option<&str>) 
         restock,
         pay_by: None,
         pin: pin.map(support::pin),
-        exchange: Since::default(),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     }))
 }
 
@@ -708,7 +708,7 @@ fn cancel(order: usize, promotions: &[&str]) -> Command {
         refund: false,
         promotion_ids: promotions.iter().map(|id| promotion_id(id)).collect(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -741,8 +741,7 @@ fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_can_be_reopened
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
     shop.ask(shard_index_of("A"), &of_a).unwrap();
     let (order_id, promotion_hint) = (order_id(&id(0)), None);
-    shop.ask(ShardIndex(0), &Command::Confirm { order_id, promotion_hint, payment: Since(None) })
-        .unwrap();
+    shop.ask(ShardIndex(0), &Command::Confirm { order_id, promotion_hint, payment: None }).unwrap();
     let promotion_id = promotion_id("A");
     let end = Command::EndPromotion { promotion_id: promotion_id.clone() };
     shop.ask(shard_index_of("A"), &end).unwrap();

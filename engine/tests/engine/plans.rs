@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qiang_engine::change::change_set_until;
-use qiang_engine::codec::{self, Since};
+use qiang_engine::codec;
 use qiang_engine::command::{Code, PlanCommand, PromotionSearch};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::limits::PROMOTIONS_SCAN_BUDGET;
@@ -123,7 +123,7 @@ fn a_search_among_closed_promotions_stops_at_its_budget_and_continues() {
         driven.at(1, &Command::EndPromotion { promotion_id }).unwrap();
     }
     let text = format!("p{PROMOTIONS_SCAN_BUDGET}");
-    let search = Since(Some(Box::new(PromotionSearch { text, from: None, to: None })));
+    let search = Some(Box::new(PromotionSearch { text, from: None, to: None }));
     let list =
         |after| Command::ListPromotions { state: None, after, limit: 9, search: search.clone() };
     let Ok(Answer::PromotionsUpTo { views, scanned_to }) = driven.at(1, &list(None)) else {

@@ -3,7 +3,6 @@
 //! seed.
 
 use proptest::prelude::*;
-use qiang_engine::codec::Since;
 
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::executor::SingleThread;
@@ -211,11 +210,7 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
     driven
         .at(
             2_500,
-            &qiang_engine::Command::Confirm {
-                order_id,
-                promotion_hint: None,
-                payment: Since(None),
-            },
+            &qiang_engine::Command::Confirm { order_id, promotion_hint: None, payment: None },
         )
         .unwrap();
     let mut replica = Replica::from_shards([driven.shard]);

@@ -2,7 +2,6 @@
 //! it over all sixteen shards, also for orders that only old data or a forced recovery can contain.
 
 use proptest::prelude::*;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{CommandResult, OrderChange, sum_items};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::routing::{SHARDS, shard_of};
@@ -35,7 +34,7 @@ fn cancel(order: &str, promotions: &[&str], hint: Option<&str>) -> Command {
         refund: true,
         promotion_ids: promotions.iter().map(|name| promotion_id(name)).collect(),
         promotion_hint: hint.map(promotion_id),
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -105,7 +104,7 @@ fn commands() -> impl Strategy<Value = Command> {
         match kind {
             0 => grab_of(order, &promotions),
             1 => cancel(order, &promotions[1..], hint),
-            2 => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
+            2 => Command::Confirm { order_id, promotion_hint, payment: None },
             3 => Command::GetOrder { order_id, promotion_hint },
             _ => Command::ChangeOrder(Box::new(OrderChange {
                 order_id,
@@ -117,8 +116,9 @@ fn commands() -> impl Strategy<Value = Command> {
                 restock: true,
                 pay_by: None,
                 pin: Some(pin("bob")),
-                exchange: Since::default(),
-                options: Since(None),
+                exchange: None,
+                keep_price: false,
+                to_front: false,
             })),
         }
     })

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
-use qiang_engine::codec::{self, Since};
+use qiang_engine::codec;
 use qiang_engine::command::{Basis, Code, CommandResult, Refusal};
 use qiang_engine::limits::{KEPT_POOLS_SCAN_BUDGET, PURGE_BUDGET, PURGE_SCAN_BUDGET};
 use qiang_engine::order::ReturnReason;
@@ -98,7 +98,7 @@ fn cancel(order: &str) -> Command {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -183,8 +183,7 @@ fn purging_a_cancelled_order_during_a_sale_keeps_counters_and_limits() {
             ..Terms::default()
         }),
     };
-    let pay =
-        Command::Confirm { order_id: order_id("paid"), promotion_hint: None, payment: Since(None) };
+    let pay = Command::Confirm { order_id: order_id("paid"), promotion_hint: None, payment: None };
     let mut driven = DrivenShard::new(1);
     let (paid, cancelled) = (by_alice("paid", 2), by_alice("cancelled", 1));
     for command in [limited, paid, pay, cancelled, cancel("cancelled")] {

@@ -1,7 +1,6 @@
 //! A corrected import changes the stock by the difference to the quantity that was imported before.
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, PromotionChange, Revision};
+use qiang_engine::command::{Code, PromotionChange};
 use qiang_engine::promotion::Promotion;
 use qiang_engine::{Command, UnixMs};
 
@@ -9,10 +8,7 @@ use crate::changes::{Leader, grab_of};
 use crate::support::promotion_id;
 
 fn importing(quantity: u64) -> PromotionChange {
-    PromotionChange {
-        revision: Since(Some(Revision { quantity: Some(quantity), ..Revision::default() })),
-        ..PromotionChange::default()
-    }
+    PromotionChange { imported_quantity: Some(quantity), ..PromotionChange::default() }
 }
 
 fn command(change: PromotionChange) -> Command {
@@ -51,11 +47,8 @@ fn a_correction_cannot_remove_units_that_are_sold() {
 
 fn with_current_stock(quantity: u64) -> Command {
     command(PromotionChange {
-        revision: Since(Some(Revision {
-            quantity: Some(quantity),
-            caps_remaining: Since(Some(())),
-            ..Revision::default()
-        })),
+        imported_quantity: Some(quantity),
+        caps_remaining: true,
         ..PromotionChange::default()
     })
 }

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, Grab, OrderChange, OrderFilter, OrderSearch, OrderStage, PromotionChange,
-    Revision, sum_items,
+    sum_items,
 };
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::{Item, Items, ReturnReason, SubOrder};
@@ -286,27 +285,25 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         let promotion_at = |position: &usize| support::promotion_id(PROMOTIONS[*position]);
         let command = match step {
             Step::Grab { order, pin, ip, channel, items, caller_limits } => Command::Grab(Grab {
-                order_id: order_at(order),
-                pin: support::pin(PINS[*pin]),
-                ip: support::ip(IPS[*ip]),
-                channel: Channel::ALL[*channel],
-                items: items_of(items),
                 caller_limits: *caller_limits,
-                options: Since::default(),
-                flags: Since(None),
+                ..Grab::new(
+                    order_at(order),
+                    support::pin(PINS[*pin]),
+                    support::ip(IPS[*ip]),
+                    Channel::ALL[*channel],
+                    items_of(items),
+                )
             }),
-            Step::Confirm { order } => Command::Confirm {
-                order_id: order_at(order),
-                promotion_hint: None,
-                payment: Since(None),
-            },
+            Step::Confirm { order } => {
+                Command::Confirm { order_id: order_at(order), promotion_hint: None, payment: None }
+            }
             Step::Cancel { order, reason, refund, promotion } => Command::Cancel {
                 order_id: order_at(order),
                 reason: *reason,
                 refund: *refund,
                 promotion_ids: promotion.iter().map(promotion_at).collect(),
                 promotion_hint: None,
-                scope: Since(None),
+                scope: None,
             },
             Step::GetOrder { order } => {
                 Command::GetOrder { order_id: order_at(order), promotion_hint: None }
@@ -330,8 +327,9 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                     restock: *restock,
                     pay_by: pay_by.map(|ms| self.context.now.plus_ms(ms)),
                     pin: pin.map(|position| support::pin(PINS[position])),
-                    exchange: Since::default(),
-                    options: Since(None),
+                    exchange: None,
+                    keep_price: false,
+                    to_front: false,
                 }))
             }
             Step::Create { promotion, quantity, terms } => Command::CreatePromotion {
@@ -372,7 +370,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 Command::GetPromotion { promotion_id: promotion_at(promotion) }
             }
             Step::List { state, after, limit } => Command::ListPromotions {
-                search: Since(None),
+                search: None,
                 state: *state,
                 after: after.as_ref().map(promotion_at),
                 limit: *limit,
@@ -399,7 +397,7 @@ pub fn from_now(terms: &Terms, now: UnixMs) -> Terms {
 /// The times in a generated change are relative to the time of the command.
 pub fn change_from_now(change: &PromotionChange, now: UnixMs) -> PromotionChange {
     let mut change = change.clone();
-    let draw_at = change.extras.0.as_mut().map(|extras| &mut extras.draw_at);
+    let draw_at = Some(&mut change.draw_at);
     let times = [change.starts_at.as_mut(), change.ends_at.as_mut(), draw_at];
     for time in times.into_iter().flatten().flatten() {
         *time = now.plus_ms(time.0);
@@ -504,10 +502,9 @@ prop_compose! {
         payment_timeout_ms in prop::option::weighted(0.2, payment_timeout_ms()),
         channels in prop::option::weighted(0.2, channels()),
         price in prop::option::weighted(0.2, price()),
-        imported in prop::option::weighted(0.15, 0..12u64),
+        imported_quantity in prop::option::weighted(0.15, 0..12u64),
     ) -> PromotionChange {
-        let revision = imported.map(|quantity| Revision { quantity: Some(quantity), ..Revision::default() });
-        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, extras: Since::default(), revision: Since(revision) }
+        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, imported_quantity, ..PromotionChange::default() }
     }
 }
 

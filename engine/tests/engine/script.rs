@@ -4,11 +4,9 @@
 use std::cell::RefCell;
 use std::str::FromStr;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, ItemSku,
-    OrderChange, PaidOrder, Payment, PromotionChange, Recover, Rejection, Replace, Revision,
-    Settle, StatedTotals, sum_items,
+    Exchange, Grab, Granted, ItemSku, OrderChange, PaidOrder, Payment, PromotionChange, Recover,
+    Rejection, Replace, Settle, StatedTotals, sum_items,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Currency, LineTotal};
@@ -167,8 +165,6 @@ impl<'l> ScriptLine<'l> {
 
     fn order_change(&self) -> OrderChange {
         let exchange = self.items("take").map(|take| Exchange { take, ..Exchange::default() });
-        let options =
-            ChangeOptions { keep_price: self.says("keep-price"), to_front: self.says("front") };
         OrderChange {
             order_id: order_id(self.word(0)),
             promotion_hint: None,
@@ -178,8 +174,9 @@ impl<'l> ScriptLine<'l> {
             restock: !self.says("no-restock"),
             pay_by: self.time("pay_by"),
             pin: self.text("pin").map(pin),
-            exchange: Since(exchange),
-            options: Since((options != ChangeOptions::default()).then_some(options)),
+            exchange,
+            keep_price: self.says("keep-price"),
+            to_front: self.says("front"),
         }
     }
 
@@ -207,12 +204,6 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn change(&self) -> PromotionChange {
-        let extras = ExtraTermsChange {
-            waiting_list: self.text("list").map(|_| self.waiting_list()),
-            draw_at: self.time("draw"),
-            pools: self.pools(),
-            ..ExtraTermsChange::default()
-        };
         PromotionChange {
             expected_version: self.number("version"),
             add_quantity: self.number("add"),
@@ -224,10 +215,11 @@ impl<'l> ScriptLine<'l> {
             payment_timeout_ms: self.number("pay_ms"),
             channels: self.channels(),
             price: self.price().map(Some),
-            extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
-            revision: Since(
-                self.sku_ids().map(|ids| Revision { sku_ids: Some(ids), ..Revision::default() }),
-            ),
+            waiting_list: self.text("list").map(|_| self.waiting_list()),
+            draw_at: self.time("draw"),
+            pools: self.pools(),
+            sku_ids: self.sku_ids(),
+            ..PromotionChange::default()
         }
     }
 
@@ -253,7 +245,7 @@ impl<'l> ScriptLine<'l> {
             "call-off" => Command::EndPromotion { promotion_id: named() },
             "promotion" => Command::GetPromotion { promotion_id: named() },
             "list" => Command::ListPromotions {
-                search: Since(None),
+                search: None,
                 state: None,
                 after: self.text("after").map(promotion_id),
                 limit: self.number("limit").unwrap_or(100),
@@ -263,7 +255,7 @@ impl<'l> ScriptLine<'l> {
             "confirm" => Command::Confirm {
                 order_id: order(),
                 promotion_hint: self.text("lead").map(promotion_id),
-                payment: Since(self.payment().map(Box::new)),
+                payment: self.payment().map(Box::new),
             },
             "settle" => Command::Settle(std::sync::Arc::new(Settle {
                 order_id: order(),
@@ -278,7 +270,7 @@ impl<'l> ScriptLine<'l> {
                     .text("of")
                     .map_or_default(|ids| ids.split(',').map(promotion_id).collect()),
                 promotion_hint: self.text("lead").map(promotion_id),
-                scope: Since(None),
+                scope: None,
             },
             "order" => Command::GetOrder {
                 order_id: order(),
@@ -305,24 +297,17 @@ impl<'l> ScriptLine<'l> {
         }
     }
 
-    fn grab(&self) -> qiang_engine::command::Grab {
-        let options = GrabOptions {
-            wait: self.says("wait"),
-            replace: Since(
-                self.number("revision").map(|revision| Replace { revision, totals: self.totals() }),
-            ),
+    fn grab(&self) -> Grab {
+        let channel = self.text("channel").map_or(Channel::App, channel);
+        let items = items(self.plain[3..].iter().copied().filter(|word| *word != "wait"));
+        let replace = |revision| Box::new(Replace { revision, totals: self.totals() });
+
+        Grab {
             keys: self.keys(),
-            skus: Since(self.item_skus()),
-        };
-        qiang_engine::command::Grab {
-            order_id: order_id(self.word(0)),
-            pin: pin(self.word(1)),
-            ip: ip(self.word(2)),
-            channel: self.text("channel").map_or(Channel::App, channel),
-            items: items(self.plain[3..].iter().copied().filter(|word| *word != "wait")),
-            caller_limits: CallerLimits::default(),
-            options: Since((options != GrabOptions::default()).then(|| Box::new(options))),
-            flags: Since(None),
+            skus: self.item_skus().unwrap_or_default(),
+            replace: self.number("revision").map(replace),
+            wait: self.says("wait"),
+            ..Grab::new(order_id(self.word(0)), pin(self.word(1)), ip(self.word(2)), channel, items)
         }
     }
 }
@@ -446,8 +431,8 @@ fn format_order(order: &Order) -> String {
 
 fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
     let (promotion, counters) = (&view.promotion, &view.promotion.counters);
-    let waiting = view.waiting.0.map(|count| format!(", {count} waiting"));
-    let available = view.pool_remaining.0.map(|_| format!(", {} available", view.available()));
+    let waiting = view.waiting.map(|count| format!(", {count} waiting"));
+    let available = view.pool_remaining.map(|_| format!(", {} available", view.available()));
     format!(
         "{} {}: {}{:+} offered = {} remaining + {} held + {} confirmed; {} granted, {} returned, {} attempts, version {}{}{}",
         promotion.id,

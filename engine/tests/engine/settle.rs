@@ -8,7 +8,6 @@ use proptest::sample::{select, subsequence};
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
     Basis, Code, CommandResult, Settle, SettledLine, Settlement, UnsoldReason,
 };
@@ -59,7 +58,7 @@ impl SaleScript {
                 Some(payment) => Command::Confirm {
                     order_id: settle.order_id.clone(),
                     promotion_hint: None,
-                    payment: Since(Some(Box::new(payment))),
+                    payment: Some(Box::new(payment)),
                 },
                 None => commands(&format!("cancel {} downstream", settle.order_id)).remove(0),
             };
@@ -88,7 +87,7 @@ impl SaleScript {
 #[track_caller]
 fn reasons_in(result: CommandResult) -> String {
     let Ok(Answer::Settled(settled)) = result else { panic!("{result:?}") };
-    let reasons = settled.unsold_reasons.0.into_iter().flatten();
+    let reasons = settled.unsold_reasons.into_iter().flatten();
     let reasons = reasons.map(|(id, reason)| format!("{id}:{}", reason.as_str()));
     reasons.collect::<Vec<_>>().join(" ")
 }
@@ -309,7 +308,7 @@ fn records_and_messages_are_encoded_as_they_were_written() {
     let (mut results, _) = sale.batch(sent.clone());
     // The reasons have a golden file of their own.
     if let Ok(Answer::Settled(settlement)) = &mut results[0] {
-        settlement.unsold_reasons = Since(None);
+        settlement.unsold_reasons = None;
     }
     let messages = (sent, results);
     let stored = golden(RECORDS, "settle_messages", &codec::encode(&messages));
@@ -390,7 +389,7 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
         let reasons = reasons_in(Ok(Answer::Settled(Box::new(found.clone()))));
         assert!(retry.is_empty() || retry == reasons, "{step} in {steps:?}");
         if before.state.live() && before.confirmed_at().is_none() {
-            let explained = found.unsold_reasons.0.as_ref().map_or(0, Vec::len);
+            let explained = found.unsold_reasons.as_ref().map_or(0, Vec::len);
             assert_eq!(explained, found.unsold.len(), "{step} in {steps:?}");
         }
         let outcome = match (found.sold.is_empty(), found.unsold.is_empty()) {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Basis, Code, Payment, SettledLine, Settlement, UnsoldReason};
 use qiang_engine::money::LineTotal;
 use qiang_engine::order::{Item, Order, OrderLine, OrderState, ReturnReason};
@@ -88,7 +87,7 @@ impl Wanted {
         let mut settled = settlement(payment, order);
         let ids = settled.unsold.iter().map(|line| &line.promotion_id);
         let reasons = ids.filter_map(|id| Some((id.clone(), *self.reasons.get(id)?)));
-        settled.unsold_reasons.0 = Some(reasons.collect::<Vec<_>>()).filter(|it| !it.is_empty());
+        settled.unsold_reasons = Some(reasons.collect::<Vec<_>>()).filter(|it| !it.is_empty());
         settled
     }
 }
@@ -151,7 +150,7 @@ pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
         }
         sold.extend((part.quantity > 0).then_some(part));
     }
-    Settlement { sold: sold.into(), unsold: unsold.into(), order, unsold_reasons: Since(None) }
+    Settlement { sold: sold.into(), unsold: unsold.into(), order, unsold_reasons: None }
 }
 
 fn lines_of(payment: &Payment) -> impl Iterator<Item = SettledLine> {

@@ -3,8 +3,7 @@
 
 use std::net::IpAddr;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::command::{Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{Decision, DecisionContext, Records, ShardSet};
@@ -39,16 +38,7 @@ pub fn ip(text: &str) -> IpAddr {
 /// A grab by the app, of items as `(promotion, quantity)`.
 pub fn grab(order: &str, buyer: &str, from: &str, items: &[(&str, u32)]) -> Grab {
     let items = items.iter().map(|(promotion, quantity)| (promotion_id(promotion), *quantity));
-    Grab {
-        order_id: order_id(order),
-        pin: pin(buyer),
-        ip: ip(from),
-        channel: Channel::App,
-        items: sum_items(items).unwrap(),
-        caller_limits: CallerLimits::default(),
-        options: Since::default(),
-        flags: Since(None),
-    }
+    Grab::new(order_id(order), pin(buyer), ip(from), Channel::App, sum_items(items).unwrap())
 }
 
 /// A command that creates a promotion with plain terms.

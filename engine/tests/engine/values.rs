@@ -1,6 +1,5 @@
 //! Tests of ids, times, channels and item sums, and of the bounds on expiry and purging.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::sum_items;
 use qiang_engine::ids::{IdError, NameError, check_id, check_name};
 use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, PURGE_BUDGET, QUANTITY_MAX};
@@ -153,7 +152,7 @@ fn closed_with_orders(orders: usize) -> DrivenShard {
         driven.at(1_000, &Command::Grab(order)).unwrap();
         let order_id = order_id(&format!("o-{number}"));
         driven
-            .at(1_000, &Command::Confirm { order_id, promotion_hint: None, payment: Since(None) })
+            .at(1_000, &Command::Confirm { order_id, promotion_hint: None, payment: None })
             .unwrap();
     }
     driven.at(2_000, &Command::DeletePromotion { promotion_id: promotion_id("A") }).unwrap();

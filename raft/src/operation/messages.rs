@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use qiang_engine::UnixMs;
-use qiang_engine::codec::Since;
+use qiang_engine::codec::SentSince;
 use qiang_engine::protocol;
 use qiang_engine::sites::SiteMode;
 use qiang_storage::OldLogs;
@@ -171,27 +171,39 @@ pub struct NodeReport {
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
     /// Why this node cannot count towards a quorum yet: it is behind, or is not a voter yet.
-    pub catching_up: Since<{ protocol::CATCHING_UP }, String>,
+    #[serde(with = "SentSince::<{ protocol::CATCHING_UP }>")]
+    pub catching_up: Option<String>,
     /// While it catches up from a snapshot: the bytes that it has received, verified and loaded.
-    pub snapshot_progress: Since<{ protocol::SNAPSHOT_PROGRESS }, u64>,
+    #[serde(with = "SentSince::<{ protocol::SNAPSHOT_PROGRESS }>")]
+    pub snapshot_progress: Option<u64>,
     /// The certificate that expires first, if it uses any.
-    pub certificate: Since<{ protocol::CERTIFICATE_EXPIRY }, CertificateExpiry>,
+    #[serde(with = "SentSince::<{ protocol::CERTIFICATE_EXPIRY }>")]
+    pub certificate: Option<CertificateExpiry>,
     /// For each sink that reports to this node, the time of its last progress.
-    pub sinks: Since<{ protocol::CERTIFICATE_EXPIRY }, BTreeMap<String, UnixMs>>,
+    #[serde(with = "SentSince::<{ protocol::CERTIFICATE_EXPIRY }>")]
+    pub sinks: Option<BTreeMap<String, UnixMs>>,
     /// For each archiver that reports to this node, the time up to which its archive is complete.
-    pub archivers: Since<{ protocol::READINESS_CHECKS }, BTreeMap<String, UnixMs>>,
+    #[serde(with = "SentSince::<{ protocol::READINESS_CHECKS }>")]
+    pub archivers: Option<BTreeMap<String, UnixMs>>,
     /// Its memory, if it has a budget.
-    pub memory: Since<{ protocol::READINESS_CHECKS }, MemoryStatus>,
+    #[serde(with = "SentSince::<{ protocol::READINESS_CHECKS }>")]
+    pub memory: Option<MemoryStatus>,
     /// Its disk, once it has been measured.
-    pub disk: Since<{ protocol::DISK_FULL }, DiskStatus>,
+    #[serde(with = "SentSince::<{ protocol::DISK_FULL }>")]
+    pub disk: Option<DiskStatus>,
     /// Its view of the data centres, if the cluster has a primary.
-    pub sites: Since<{ protocol::PRIMARY_DC }, SiteStatus>,
+    #[serde(with = "SentSince::<{ protocol::PRIMARY_DC }>")]
+    pub sites: Option<SiteStatus>,
     /// The lag that each of its `sinks` reported last.
-    pub sink_lags_ms: Since<{ protocol::READINESS_CHECKS }, BTreeMap<String, u64>>,
-    pub self_check: Since<{ protocol::SELF_CHECKS }, SelfCheck>,
-    pub health: Since<{ protocol::NODE_HEALTH }, NodeHealth>,
+    #[serde(with = "SentSince::<{ protocol::READINESS_CHECKS }>")]
+    pub sink_lags_ms: Option<BTreeMap<String, u64>>,
+    #[serde(with = "SentSince::<{ protocol::SELF_CHECKS }>")]
+    pub self_check: Option<SelfCheck>,
+    #[serde(with = "SentSince::<{ protocol::NODE_HEALTH }>")]
+    pub health: Option<NodeHealth>,
     /// The settings that all nodes should share, by name.
-    pub settings: Since<{ protocol::SHARED_SETTINGS }, BTreeMap<String, String>>,
+    #[serde(with = "SentSince::<{ protocol::SHARED_SETTINGS }>")]
+    pub settings: Option<BTreeMap<String, String>>,
 }
 
 /// Faults that leave a node ready, but would fail a sale, a restart or a restore.
@@ -273,7 +285,8 @@ pub enum RecoverRequest {
         /// existing cursors to different flows.
         history: Option<String>,
         /// The latest incarnation whose recovery may lose orders: this one, or an earlier attempt.
-        lost_orders_in: Since<{ protocol::RECOVERY_WAITS }, u64>,
+        #[serde(with = "SentSince::<{ protocol::RECOVERY_WAITS }>")]
+        lost_orders_in: Option<u64>,
     },
     /// Restart the groups with new voters. Accepted only if the same attempt's `Fence` stopped the
     /// groups, and the groups have not run since.
@@ -301,9 +314,11 @@ pub struct SurvivorState {
     /// Why it is excluded from the cluster, if it is.
     pub exclusion: Option<Exclusion>,
     /// Describes a generation that may have replaced its own, if it knows one.
-    pub successor: Since<{ protocol::GENERATIONS }, String>,
+    #[serde(with = "SentSince::<{ protocol::GENERATIONS }>")]
+    pub successor: Option<String>,
     /// The latest incarnation whose recovery may have lost orders, if it knows of one.
-    pub lost_orders_in: Since<{ protocol::RECOVERY_WAITS }, u64>,
+    #[serde(with = "SentSince::<{ protocol::RECOVERY_WAITS }>")]
+    pub lost_orders_in: Option<u64>,
 }
 
 impl SurvivorState {

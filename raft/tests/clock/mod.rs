@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, Granted};
+use qiang_engine::command::{Grab, Granted};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::routing::shard_of;
@@ -68,16 +67,13 @@ pub async fn create(node: &Node, id: &str, quantity: u64) {
 
 pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
     let item = Item { promotion_id: promotion(id), quantity: 1 };
-    let grab = Grab {
-        order_id: OrderId::new(order).expect("an id"),
-        pin: Pin::new("alice").expect("an id"),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::App,
-        items: Items::from_iter([item]),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    };
+    let grab = Grab::new(
+        OrderId::new(order).expect("an id"),
+        Pin::new("alice").expect("an id"),
+        [203, 0, 113, 9].into(),
+        Channel::App,
+        Items::from_iter([item]),
+    );
     let shard = shard_of(&promotion(id));
     match node.execute_one(shard, Command::Grab(grab), deadline()).await? {
         Answer::Granted(granted) => Ok(granted),
@@ -122,7 +118,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
             refund: false,
             promotion_ids: Vec::new(),
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         },
         Command::DeletePromotion { promotion_id: promotion("A") },
     ];

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, OrderId, Pin};
 use qiang_raft::{FlowQuery, Node, StartMode};
@@ -50,7 +49,7 @@ async fn an_erasure_arrives_with_a_snapshot() {
     let confirm = Command::Confirm {
         order_id: OrderId::new("old").expect("an id"),
         promotion_hint: None,
-        payment: Since(None),
+        payment: None,
     };
     let step = Command::ErasePin {
         pin: Pin::new("alice").expect("an id"),

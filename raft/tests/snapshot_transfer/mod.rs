@@ -97,7 +97,7 @@ async fn a_snapshot_is_not_sent_again_if_the_connection_breaks_while_it_is_loade
     let first = cluster.addresses[&1].clone();
     cluster.start(2, StartMode::Join(vec![first])).await;
     cluster.add(1, 2).await;
-    let progress = || cluster.nodes[&2].status().report().snapshot_progress.0;
+    let progress = || cluster.nodes[&2].status().report().snapshot_progress;
     let received = until("the snapshot arrives", async || progress().ok_or_else(String::new)).await;
     assert!(received > ENTRIES_FOR_SNAPSHOT, "{received}");
     link.0.release.notify_one();

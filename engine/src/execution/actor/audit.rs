@@ -22,7 +22,7 @@ pub(super) fn mark_records(
         let record_count = records.iter().filter(|(shard, _)| *shard == actor.index).count();
         if record_count > 0 {
             let change = if actor.index == *first_shard { change.take() } else { None };
-            let content = MarkContent::new(change, audited.recovered.0.is_some());
+            let content = MarkContent::new(change, audited.recovered.is_some());
             let by = audited.by.clone();
             let bytes = actor.records.push_audit(record_count, first.at(), by, content);
             actor.accepted.size.items += bytes.div_ceil(AUDIT_BYTES_PER_ITEM);

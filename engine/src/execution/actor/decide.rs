@@ -241,7 +241,7 @@ impl DecideJob {
         }
 
         Ok(Ok(match (answer, command) {
-            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
+            (Answer::Order(order), Command::Grab(grab)) if grab.replace.is_some() => {
                 self.shard_set(actors, task).answer_to_replace(*order, false)
             }
             (Answer::Order(order), Command::Settle(settle)) => refused.answer(settle, order),

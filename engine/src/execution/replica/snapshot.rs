@@ -330,7 +330,7 @@ mod tests {
             refund: false,
             promotion_ids: vec![promotion_id.clone()],
             promotion_hint: None,
-            scope: codec::Since(None),
+            scope: None,
         };
         let mut shard = Shard::new(1);
         for command in std::iter::once(create).chain((0..orders).map(cancel)) {

@@ -88,7 +88,7 @@ impl<R> Sequencer<R> {
         let mut filters = None;
         for command in chunk.commands() {
             if let Command::Grab(grab) = command.inner()
-                && (grab.flags().is_cart_item || grab.replace().is_some())
+                && (grab.is_cart_item || grab.replace.is_some())
             {
                 let filters = filters.get_or_insert_with(|| self.known_keys.filters());
                 let key = filters.orders().order(&grab.order_id);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::recover::Bookable;
 use super::search::Position;
 use super::settle::Settlement;
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::{OrderId, PromotionId, SkuId, UnixMs};
 use crate::model::money::LineTotal;
 use crate::model::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
@@ -27,7 +27,8 @@ pub struct Granted {
     pub items: GrantedItems,
     pub prices: Prices,
     /// Set if a grab with `replace` found an order, or if a replayed order has changed.
-    pub current: Since<{ protocol::CHECKOUT }, Box<CurrentOrder>>,
+    #[serde(with = "SentSince::<{ protocol::CHECKOUT }>")]
+    pub current: Option<Box<CurrentOrder>>,
 }
 
 /// The order of a grab as it is now.
@@ -52,7 +53,7 @@ impl Granted {
             pay_by: order.pay_by,
             items: items.collect(),
             prices: listed_prices(order.held_items().map(|item| item.price)),
-            current: Since(Some(Box::new(CurrentOrder { order, is_changed: false }))),
+            current: Some(Box::new(CurrentOrder { order, is_changed: false })),
         }
     }
 }

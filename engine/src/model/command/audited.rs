@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Command;
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::PromotionId;
 use crate::protocol;
 
@@ -20,7 +20,8 @@ pub struct AuditedCommand {
     /// The inner command. It is never `Command::Audited` itself.
     pub command: Command,
     /// Set if the command repeats a change that the cluster has lost.
-    pub recovered: Since<{ protocol::RECOVERY }, ()>,
+    #[serde(with = "SentSince::<{ protocol::RECOVERY }>")]
+    pub recovered: Option<()>,
 }
 
 impl Command {
@@ -45,7 +46,7 @@ impl Command {
     /// Whether the command repeats a lost change.
     #[inline]
     pub fn is_recovery(&self) -> bool {
-        matches!(self, Command::Audited(audited) if audited.recovered.0.is_some())
+        matches!(self, Command::Audited(audited) if audited.recovered.is_some())
     }
 
     /// The command without its audit wrapper, if it has one.
@@ -71,7 +72,7 @@ impl Command {
             by: by.map(str::to_owned),
             called_off,
             command,
-            recovered: Since(recovered),
+            recovered,
         }))
     }
 }

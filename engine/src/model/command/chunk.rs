@@ -10,7 +10,6 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{Answer, ChangeSetSize, Command, Refusal};
-use crate::codec::Since;
 use crate::ids::ShardIndex;
 use crate::limits::{
     AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, CHUNK_ITEMS_MAX, COMMAND_ITEMS_MAX,
@@ -126,12 +125,12 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
-            let items_per_line = if grab.keys().is_empty() { 2 } else { 2 + KEYS_MAX / 2 };
+            let items_per_line = if grab.keys.is_empty() { 2 } else { 2 + KEYS_MAX / 2 };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
 
-        Command::Cancel { scope: Since(Some(_)), .. }
-        | Command::Confirm { payment: Since(Some(_)), .. }
+        Command::Cancel { scope: Some(_), .. }
+        | Command::Confirm { payment: Some(_), .. }
         | Command::Settle(_)
         | Command::Recover(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),

@@ -1,56 +1,42 @@
-//! The parameters of a grab: its items, its options and the caller's limits.
-//!
-//! Invariant: the order of the fields is part of the peer protocol.
+//! The parameters of a grab: its buyer, its items and the caller's limits.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
 use super::Replace;
-use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId, SkuId};
 use crate::model::keys::RequestKey;
 use crate::model::order::Items;
 use crate::model::promotion::Channel;
-use crate::protocol;
 
 /// A request to reserve stock. Either all items are granted or none.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grab {
     /// The idempotency key: a grab with the same id and content is a retry.
     pub order_id: OrderId,
+
     pub pin: Pin,
     pub ip: IpAddr,
-    pub channel: Channel,
-    /// 1 to 32 items, each promotion once (see [`sum_items`]). With `replace`, 0 to 32.
-    pub items: Items,
-    /// Stricter limits that the caller sets for this grab.
-    pub caller_limits: CallerLimits,
-    /// Set only if the grab uses one of these options.
-    pub options: Since<{ protocol::FAIR_SALES }, Box<GrabOptions>>,
-    /// Set only if one of the flags is.
-    pub flags: Since<{ protocol::ORDER_OPTIONS }, GrabFlags>,
-}
-
-/// The options of a [`Grab`] that need [`crate::protocol::ORDER_OPTIONS`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct GrabFlags {
-    /// Whether the grab's only item may join a held order with the same id and buyer.
-    pub is_cart_item: bool,
-    /// Whether the channel is not declared. Such a grab succeeds only as a retry.
-    pub has_unknown_channel: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct GrabOptions {
-    /// Whether to join the waiting list if no units are free. The grab must have exactly one item.
-    pub wait: bool,
     /// The buyer's keys, each name once.
     pub keys: Vec<RequestKey>,
+    pub channel: Channel,
+    /// Whether the channel is not declared. Such a grab succeeds only as a retry.
+    pub has_unknown_channel: bool,
+
+    /// 1 to 32 items, each promotion once (see [`sum_items`]). With `replace`, 0 to 32.
+    pub items: Items,
+    /// The SKUs that the items name.
+    pub skus: Vec<ItemSku>,
+    /// Stricter limits that the caller sets for this grab.
+    pub caller_limits: CallerLimits,
+
     /// Set if the grab states the whole order. It then does not wait, and may have no items.
-    pub replace: Since<{ protocol::CHECKOUT }, Replace>,
-    /// Set if any item names its SKUs.
-    pub skus: Since<{ protocol::ITEM_SKUS }, Vec<ItemSku>>,
+    pub replace: Option<Box<Replace>>,
+    /// Whether to join the waiting list if no units are free. The grab must have exactly one item.
+    pub wait: bool,
+    /// Whether the grab's only item may join a held order with the same id and buyer.
+    pub is_cart_item: bool,
 }
 
 /// A SKU that the shop sells in an item. It is checked, and never stored.
@@ -62,28 +48,27 @@ pub struct ItemSku {
 }
 
 impl Grab {
-    /// The flags, which are all off unless the grab sets them.
-    pub fn flags(&self) -> GrabFlags {
-        self.flags.0.unwrap_or_default()
+    /// A grab that only asks for these items.
+    pub fn new(order_id: OrderId, pin: Pin, ip: IpAddr, channel: Channel, items: Items) -> Self {
+        Grab {
+            order_id,
+            pin,
+            ip,
+            keys: Vec::new(),
+            channel,
+            has_unknown_channel: false,
+            items,
+            skus: Vec::new(),
+            caller_limits: CallerLimits::default(),
+            replace: None,
+            wait: false,
+            is_cart_item: false,
+        }
     }
 
     /// Whether the buyer wants to join a waiting list.
     pub fn waits(&self) -> bool {
-        self.options.0.as_deref().is_some_and(|options| options.wait && self.items.len() == 1)
-    }
-
-    #[inline]
-    pub fn replace(&self) -> Option<&Replace> {
-        self.options.0.as_deref()?.replace.0.as_ref()
-    }
-
-    pub fn keys(&self) -> &[RequestKey] {
-        self.options.0.as_deref().map_or(&[], |options| &options.keys)
-    }
-
-    #[inline]
-    pub fn skus(&self) -> Option<&[ItemSku]> {
-        self.options.0.as_deref()?.skus.0.as_deref()
+        self.wait && self.items.len() == 1
     }
 }
 

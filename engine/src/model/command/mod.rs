@@ -1,11 +1,12 @@
 //! The commands of the engine. Their responses are in `answer`. The parameters of the larger
 //! commands are in `grab`, `checkout`, `settle`, `order_change`, `promotion_change`, `recover`
-//! and `search`.
+//! and `search`. `encoding` has the layout in which nodes send some of them.
 
 mod answer;
 mod audited;
 mod checkout;
 mod chunk;
+mod encoding;
 mod grab;
 mod order_change;
 mod plan;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::model::order::ReturnReason;
 use crate::model::promotion::{PromotionState, Terms};
@@ -33,10 +34,10 @@ pub use audited::AuditedCommand;
 pub use checkout::{Payment, Replace, StatedTotals};
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub(crate) use grab::lower_of;
-pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, ItemSku, sum_items};
-pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
+pub use grab::{CallerLimits, Grab, ItemSku, sum_items};
+pub use order_change::{CancelScope, Exchange, OrderChange};
 pub use plan::PlanCommand;
-pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
+pub use promotion_change::PromotionChange;
 pub use recover::{Bookable, PaidOrder, Recover, StockChange};
 pub use search::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
 pub use settle::{Settle, SettledLine, SettledLines, Settlement, UnsoldReasons};
@@ -54,7 +55,8 @@ pub enum Command {
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
         /// Set if the confirm names what was paid for.
-        payment: Since<{ protocol::CHECKOUT }, Box<Payment>>,
+        #[serde(with = "SentSince::<{ protocol::CHECKOUT }>")]
+        payment: Option<Box<Payment>>,
     },
     Cancel {
         order_id: OrderId,
@@ -67,7 +69,8 @@ pub enum Command {
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
         /// Set unless the cancel puts all units of the order back on sale.
-        scope: Since<{ protocol::ORDER_OPTIONS }, CancelScope>,
+        #[serde(with = "SentSince::<{ protocol::ORDER_OPTIONS }>")]
+        scope: Option<CancelScope>,
     },
     GetOrder {
         order_id: OrderId,
@@ -102,7 +105,8 @@ pub enum Command {
         after: Option<PromotionId>,
         /// The most promotions to return.
         limit: usize,
-        search: Since<{ protocol::PROMOTION_SEARCH }, Box<PromotionSearch>>,
+        #[serde(with = "SentSince::<{ protocol::PROMOTION_SEARCH }>")]
+        search: Option<Box<PromotionSearch>>,
     },
     ChangeOrder(Box<OrderChange>),
     EndPromotion {
@@ -199,8 +203,8 @@ impl Command {
     #[inline]
     pub fn states_items(&self) -> bool {
         match self.inner() {
-            Command::Grab(grab) => grab.replace().is_some(),
-            Command::Confirm { payment, .. } => payment.0.is_some(),
+            Command::Grab(grab) => grab.replace.is_some(),
+            Command::Confirm { payment, .. } => payment.is_some(),
             Command::Settle(_) => true,
             Command::Recover(recover) => matches!(**recover, Recover::Book(_)),
             _ => false,
@@ -225,9 +229,7 @@ impl Command {
     /// The promotions that a cancel reports as [missing](CancelScope::Missing).
     pub(crate) fn missing(&self) -> Option<&[PromotionId]> {
         match self.inner() {
-            Command::Cancel { scope: Since(Some(CancelScope::Missing(missing))), .. } => {
-                Some(missing)
-            }
+            Command::Cancel { scope: Some(CancelScope::Missing(missing)), .. } => Some(missing),
             _ => None,
         }
     }

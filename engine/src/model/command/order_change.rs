@@ -1,21 +1,21 @@
 //! The parameters of a change or a cancel of an order.
 //!
-//! Invariant: the order of the fields and variants is part of the peer protocol.
+//! Invariant: the order of the variants, and of an exchange's fields, is part of the peer protocol.
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::model::keys::RequestKey;
 use crate::model::order::{Items, ReturnReason};
-use crate::protocol;
 
 /// The desired state of an order. Fields that are `None` stay unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct OrderChange {
     pub order_id: OrderId,
     /// One of the order's promotions, to tell apart orders with the same id.
     pub promotion_hint: Option<PromotionId>,
+
     /// How many units to keep of each listed item, at most its quantity. The rest is returned.
     pub items: Items,
     /// The return reason, used if the order keeps no units.
@@ -24,28 +24,23 @@ pub struct OrderChange {
     pub refund: bool,
     /// Whether returned units go back on sale. If not, the promotion's quantity is reduced.
     pub restock: bool,
+
+    /// Set only if the order may get more units.
+    pub exchange: Option<Exchange>,
+    /// Whether the exchange swaps paid units one for one, at the prices that were paid.
+    pub keep_price: bool,
+
     /// The new payment deadline. It is ignored once the order is paid.
     pub pay_by: Option<UnixMs>,
     /// The new owner.
     pub pin: Option<Pin>,
-    /// Set only if the order may get more units.
-    pub exchange: Since<{ protocol::FAIR_SALES }, Exchange>,
-    /// Set only if the change uses one of these options.
-    pub options: Since<{ protocol::LIST_OPTIONS }, ChangeOptions>,
-}
-
-/// The options of an [`OrderChange`] that need [`protocol::LIST_OPTIONS`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ChangeOptions {
-    /// Whether the exchange swaps paid units one for one, at the prices that were paid.
-    pub keep_price: bool,
     /// Whether to move the order to the front of its waiting list, if it still waits.
     pub to_front: bool,
 }
 
 impl OrderChange {
     /// A change of this order that changes nothing.
-    pub(crate) fn of(order_id: &OrderId) -> Self {
+    pub fn of(order_id: &OrderId) -> Self {
         OrderChange {
             order_id: order_id.clone(),
             promotion_hint: None,
@@ -53,16 +48,12 @@ impl OrderChange {
             reason: ReturnReason::User,
             refund: false,
             restock: true,
+            exchange: None,
+            keep_price: false,
             pay_by: None,
             pin: None,
-            exchange: Since(None),
-            options: Since(None),
+            to_front: false,
         }
-    }
-
-    /// The options, which are all off unless the change sets them.
-    pub fn options(&self) -> ChangeOptions {
-        self.options.0.unwrap_or_default()
     }
 }
 
@@ -77,12 +68,12 @@ pub struct Exchange {
     pub keys: Vec<RequestKey>,
 }
 
-/// The variants of a cancel that need [`protocol::ORDER_OPTIONS`].
+/// A cancel that does not put all units of the order back on sale.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelScope {
     /// The units of these items are taken off sale, or all units if the list is empty.
     Missing(Vec<PromotionId>),
     /// Only the item of the one named promotion is released. See
-    /// [`GrabFlags::is_cart_item`](super::GrabFlags::is_cart_item).
+    /// [`Grab::is_cart_item`](super::Grab::is_cart_item).
     CartItem,
 }

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::checkout::Payment;
 use super::unsold_reason::UnsoldReason;
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::{OrderId, PromotionId};
 use crate::model::keys::RequestKey;
 use crate::model::money::LineTotal;
@@ -35,7 +35,8 @@ pub struct Settlement {
     /// It is paid, or returned and not reusable.
     pub order: Box<Order>,
     /// In the order of `unsold`, and never empty. They are not stored, so a retry may lack them.
-    pub unsold_reasons: Since<{ protocol::UNSOLD_REASONS }, UnsoldReasons>,
+    #[serde(with = "SentSince::<{ protocol::UNSOLD_REASONS }>")]
+    pub unsold_reasons: Option<UnsoldReasons>,
 }
 
 /// The reasons of unsold lines, by promotion.
@@ -81,7 +82,7 @@ impl Settle {
             }
         }
 
-        Box::new(Settlement { sold, unsold, order, unsold_reasons: Since(None) })
+        Box::new(Settlement { sold, unsold, order, unsold_reasons: None })
     }
 }
 

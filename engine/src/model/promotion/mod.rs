@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::channel::{Channel, ChannelNameError, Channels, DeclaredName};
 use self::encoding::{EncodedLimits, EncodedPromotion, EncodedTerms, LimitTag, TermTag};
-use crate::codec::Since;
+use crate::codec::SentSince;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
     IPV6_PREFIX_DEFAULT, PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX,
@@ -421,14 +421,18 @@ pub struct PromotionView {
     /// Attempts in the current rate window.
     pub attempts: u64,
     /// The number of waiting orders, if the promotion has a waiting list.
-    pub waiting: Since<{ protocol::FAIR_SALES }, u32>,
+    #[serde(with = "SentSince::<{ protocol::FAIR_SALES }>")]
+    pub waiting: Option<u32>,
     /// The lowest remaining stock among its pools, if it has any. A purged pool counts as 0.
-    pub pool_remaining: Since<{ protocol::FAIR_SALES }, u64>,
+    #[serde(with = "SentSince::<{ protocol::FAIR_SALES }>")]
+    pub pool_remaining: Option<u64>,
     /// The units that are kept for waiting orders, if any are. Only reads report them, because the
     /// lists are served after the commands of a batch.
-    pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
+    #[serde(with = "SentSince::<{ protocol::STOCK_DETAILS }>")]
+    pub kept: Option<Kept>,
     /// Its pools in order, if it has any. A purged pool is `None`.
-    pub pools: Since<{ protocol::POOL_DETAILS }, Vec<Option<Source>>>,
+    #[serde(with = "SentSince::<{ protocol::POOL_DETAILS }>")]
+    pub pools: Option<Vec<Option<Source>>>,
 }
 
 /// What a grab on one channel finds at its promotion, or at one of its pools. It does not depend on
@@ -450,18 +454,18 @@ pub struct Source {
 impl PromotionView {
     /// The state at `now`. A promotion is sold out if one of its pools is.
     pub fn state(&self, now: UnixMs) -> PromotionState {
-        self.promotion.state_with_pools(self.pool_remaining.0, now)
+        self.promotion.state_with_pools(self.pool_remaining, now)
     }
 
     /// The remaining units that are not kept.
     pub fn free_units(&self) -> u64 {
-        let kept = self.kept.0.as_ref().map_or(0, |kept| kept.units);
+        let kept = self.kept.as_ref().map_or(0, |kept| kept.units);
         self.promotion.counters.remaining.saturating_sub(kept)
     }
 
     /// The lowest remaining stock among the promotion and its pools.
     pub fn available(&self) -> u64 {
         let remaining = self.promotion.counters.remaining;
-        remaining.min(self.pool_remaining.0.unwrap_or(remaining))
+        remaining.min(self.pool_remaining.unwrap_or(remaining))
     }
 }

@@ -1,7 +1,6 @@
 //! The responses that one shard can build: those to a grab, and to a command about a promotion.
 
 use super::order::OrderView;
-use crate::codec::Since;
 use crate::ids::PromotionId;
 use crate::log::record;
 use crate::log::record::FlowRecord;
@@ -87,7 +86,7 @@ impl Shard {
             pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
             items,
             prices,
-            current: Since(None),
+            current: None,
         }
     }
 
@@ -141,7 +140,7 @@ impl OrderView<'_> {
             pay_by: order.pay_by(),
             items,
             prices: Prices::new(),
-            current: Since(None),
+            current: None,
         })
     }
 }

@@ -20,7 +20,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use crossbeam::atomic::AtomicCell;
 
-use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
 use crate::model::command::{Code, Grab};
 use crate::model::keys::{KeyHash, RequestKey};
@@ -245,10 +244,10 @@ impl PublishedPromotion {
         PromotionView {
             promotion: self.promotion(),
             attempts,
-            waiting: Since(self.waiting()),
-            pool_remaining: Since(None),
-            kept: Since(self.kept()),
-            pools: Since(None),
+            waiting: self.waiting(),
+            pool_remaining: None,
+            kept: self.kept(),
+            pools: None,
         }
     }
 
@@ -358,7 +357,7 @@ impl Shard {
         context: &DecisionContext,
     ) -> PromotionView {
         let kept = self.promotions.newest_kept(number).cloned();
-        PromotionView { kept: Since(kept), ..self.view_at(number, context) }
+        PromotionView { kept, ..self.view_at(number, context) }
     }
 
     /// The update that publishes new kept units. `None` if the promotion is not published.

@@ -17,7 +17,6 @@ use super::rollback::Cancel;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
-use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId};
 use crate::limits::CART_ITEM_ITEMS_MAX;
 use crate::model::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
@@ -75,7 +74,7 @@ impl ShardSet<'_> {
                 remaining: line.remaining,
             }]),
             prices: Prices::new(),
-            current: Since(None),
+            current: None,
         };
         Ok(Decision::Answer(self.complete(Answer::Granted(granted))))
     }
@@ -98,8 +97,7 @@ impl ShardSet<'_> {
         LimitRules::of(shard).check_limits(number, &purchase, &mut Vec::new())?;
 
         let exchange = Exchange { take: grab.items.clone(), keys: Vec::new() };
-        let change =
-            OrderChange { exchange: Since(Some(exchange)), ..OrderChange::of(&grab.order_id) };
+        let change = OrderChange { exchange: Some(exchange), ..OrderChange::of(&grab.order_id) };
         let decision = self.decide_change_of(first, &change, context)?;
 
         if let Decision::Records(records) = &decision {

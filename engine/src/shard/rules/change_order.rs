@@ -140,7 +140,7 @@ impl ShardSet<'_> {
             return reject(Code::OrderConfirmed, None);
         }
 
-        let is_swap = change.options().keep_price;
+        let is_swap = change.keep_price;
         if is_swap && (grows != releases || grows && !is_paid) {
             return reject(Code::UnevenSwap, None);
         }
@@ -188,7 +188,7 @@ impl ShardSet<'_> {
         pools: &mut Vec<PoolLink>,
     ) -> Result<Items, Rejection> {
         let mut grown = Items::new();
-        for target in change.exchange.0.iter().flat_map(|exchange| &exchange.take) {
+        for target in change.exchange.iter().flat_map(|exchange| &exchange.take) {
             let id = &target.promotion_id;
             let old_quantity = units_in(kept, id);
             if target.quantity < old_quantity {
@@ -315,7 +315,7 @@ fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), R
 /// that removes all of the order's units can be such a retry.
 fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
     let items = order.requested_items();
-    let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
+    let take = change.exchange.iter().flat_map(|exchange| &exchange.take);
     let targets = change.items.iter().chain(take);
     let is_named =
         |item: &Item| targets.clone().any(|target| target.promotion_id == item.promotion_id);
@@ -323,7 +323,7 @@ fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
     // A change that removes all units ignores any new pin, deadline or list position.
     let mut items_with_units = items.iter().filter(|item| item.quantity > 0);
     let keeps_nothing = targets.clone().next().is_some() && items_with_units.all(is_named);
-    let wants_more = change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
+    let wants_more = change.pay_by.is_some() || change.pin.is_some() || change.to_front;
 
     // A returned order still lists the units that were restocked, and lists 0 for the others.
     // The items of a tombstone are unknown.

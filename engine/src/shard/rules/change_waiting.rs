@@ -22,11 +22,11 @@ impl ShardSet<'_> {
         change: &OrderChange,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let to_front = change.options().to_front;
+        let to_front = change.to_front;
         let now = context.now;
         let is_for_list = to_front || !change.items.is_empty();
         let needs_units =
-            change.exchange.0.is_some() || change.pay_by.is_some() || change.pin.is_some();
+            change.exchange.is_some() || change.pay_by.is_some() || change.pin.is_some();
         if !is_for_list || needs_units {
             return reject(Code::OrderWaiting, None);
         }

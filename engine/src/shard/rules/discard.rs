@@ -11,7 +11,6 @@ use smallvec::SmallVec;
 use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::PoolRules;
-use crate::codec::Since;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::log::record::FlowRecord;
 use crate::model::command::{Answer, Code, Rejection};
@@ -55,10 +54,10 @@ pub(super) fn answer(purged: &Promotion) -> Answer {
     let view = PromotionView {
         promotion: purged.clone(),
         attempts: 0,
-        waiting: Since(purged.terms.waiting_list.map(|_| 0)),
-        pool_remaining: Since(None),
-        kept: Since(None),
-        pools: Since(None),
+        waiting: purged.terms.waiting_list.map(|_| 0),
+        pool_remaining: None,
+        kept: None,
+        pools: None,
     };
     Answer::Promotion { view: Box::new(view), created: false }
 }

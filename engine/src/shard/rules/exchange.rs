@@ -160,7 +160,7 @@ impl ShardSet<'_> {
             listing.is_offer &= target.grown.is_empty();
         }
 
-        let is_swap = change.options().keep_price;
+        let is_swap = change.keep_price;
         let released_prices = if is_swap {
             original.released_prices(|id| target.requested_units(id))
         } else {
@@ -287,7 +287,7 @@ impl ShardSet<'_> {
         let number = known_promotion(&shard.promotions, id)?;
         let promotion = &shard.promotions[number];
 
-        if !(change.options().keep_price && promotion.has_run_out(now)) {
+        if !(change.keep_price && promotion.has_run_out(now)) {
             check_on_sale(&shard.promotions, id, &buyer.channel, false, now)
         } else if promotion.terms.channels.contains(buyer.channel) {
             Ok(number)
@@ -349,7 +349,7 @@ impl ShardSet<'_> {
         let shard = self.shard_of(&line.promotion_id);
         let number = self.check_may_take(order, change, &line.promotion_id, now)?;
 
-        let exchange = change.exchange.0.as_ref();
+        let exchange = change.exchange.as_ref();
         let purchase = Purchase {
             pin: &buyer.pin,
             ip: buyer.ip,

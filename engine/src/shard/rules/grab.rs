@@ -40,10 +40,10 @@ impl ShardSet<'_> {
         grab: &Grab,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        if let Some(replace) = grab.replace() {
+        if let Some(replace) = grab.replace.as_deref() {
             return self.decide_replace(first_shard, grab, replace, context);
         }
-        if grab.flags().is_cart_item
+        if grab.is_cart_item
             && let Some(first) = self.granted_order(&grab.order_id)
         {
             return self.decide_cart_item(first, grab, context);
@@ -200,7 +200,7 @@ impl ShardSet<'_> {
             let order = self.order_response(first);
             let is_changed =
                 order.granted_pin.is_some() || !order.holds_exactly(&items_of(&granted.items));
-            granted.current.0 = is_changed.then(|| Box::new(CurrentOrder { order, is_changed }));
+            granted.current = is_changed.then(|| Box::new(CurrentOrder { order, is_changed }));
         }
 
         answer
@@ -211,7 +211,7 @@ pub(super) fn purchase_of<'a>(grab: &'a Grab, line: &Item, now: UnixMs) -> Purch
     Purchase {
         pin: &grab.pin,
         ip: grab.ip,
-        keys: grab.keys(),
+        keys: &grab.keys,
         caller_limits: grab.caller_limits,
         order_units: line.quantity,
         new_units: line.quantity,

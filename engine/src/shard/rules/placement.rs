@@ -265,6 +265,6 @@ pub(super) fn grant_record(
         at: context.now,
         pay_within_ms: u32::try_from(pay_within_ms).expect("the longest timeout fits 32 bits"),
         cart,
-        revision: grab.replace().map(|replace| replace.revision),
+        revision: grab.replace.as_deref().map(|replace| replace.revision),
     }
 }

@@ -12,9 +12,7 @@ use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
 use crate::log::record::{CallOff, Cutoff, FlowRecord, PromotionChanged};
-use crate::model::command::{
-    Answer, Code, Command, ExtraTermsChange, PromotionChange, PromotionSearch, Rejection, Revision,
-};
+use crate::model::command::{Answer, Code, Command, PromotionChange, PromotionSearch, Rejection};
 use crate::model::money::{Coverage, Revenue};
 use crate::model::order::OrderState;
 use crate::model::promotion::{CloseReason, Counters, Limits, Promotion, PromotionState, Terms};
@@ -73,7 +71,7 @@ pub(super) fn decide(
         }
 
         Command::ListPromotions { state, after, limit, search } => {
-            let search = search.0.as_deref();
+            let search = search.as_deref();
             let page =
                 list_promotions(shard, shards, *state, search, after.as_ref(), *limit, context);
             return respond(page);
@@ -482,7 +480,6 @@ fn check_change(
     // A draw cannot be repeated, so a sale that started again after its draw would have none.
     let is_drawn = promotion.terms.draw.is_some_and(|draw| draw.drawn);
     let is_start_fixed = has_started && (has_had_order || is_drawn);
-    let draw_at = change.extras.0.as_ref().and_then(|extras| extras.draw_at);
 
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
@@ -492,7 +489,7 @@ fn check_change(
         Err(Code::Ended)
     } else if is_start_fixed && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)
-    } else if draw_at.is_some_and(|at| terms.draw.is_none_or(|draw| draw.at != at))
+    } else if change.draw_at.is_some_and(|at| terms.draw.is_none_or(|draw| draw.at != at))
         || terms.pending_draw().is_some() && terms.waiting_list.is_none()
     {
         Err(Code::InvalidDraw)
@@ -518,9 +515,7 @@ fn units_to_add(
     let imported = terms.imported_quantity.unwrap_or(original);
     let difference = i128::from(imported) - i128::from(promotion.imported_quantity());
 
-    let revision = change.revision.0.as_ref();
-    let is_cap = revision.is_some_and(|revision| revision.caps_remaining.0.is_some());
-    let correction = if is_cap && difference < 0 {
+    let correction = if change.caps_remaining && difference < 0 {
         -i128::from(remaining.saturating_sub(imported))
     } else {
         difference
@@ -542,20 +537,23 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     let PromotionChange {
         expected_version: _,
         add_quantity: _,
+        imported_quantity,
+        caps_remaining: _,
+        pools,
         title,
+        kind,
+        sku_ids,
+        price,
         starts_at,
         ends_at,
-        limits,
-        rate,
         payment_timeout_ms,
         channels,
-        price,
-        extras,
-        revision,
+        limits,
+        rate,
+        caller_rate,
+        waiting_list,
+        draw_at,
     } = change.clone();
-    let ExtraTermsChange { waiting_list, draw_at, pools, caller_rate } =
-        extras.0.unwrap_or_default();
-    let Revision { quantity, sku_ids, kind, caps_remaining: _ } = revision.0.unwrap_or_default();
 
     let old = terms.clone();
     let mut draw = old.draw;
@@ -578,6 +576,6 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
         draw,
         pools: pools.unwrap_or(old.pools),
         caller_rate: caller_rate.unwrap_or(old.caller_rate),
-        imported_quantity: quantity.or(old.imported_quantity),
+        imported_quantity: imported_quantity.or(old.imported_quantity),
     }
 }

@@ -11,7 +11,6 @@ use super::exchange::TargetLines;
 use super::rate_limit::check_open;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::model::command::{
     Answer, Basis, Code, Exchange, Grab, Granted, OrderChange, Rejection, Replace,
@@ -168,9 +167,9 @@ impl ShardSet<'_> {
             buyer.channel = grab.channel;
         }
 
-        let changed_keys = self.changed_keys(&before, grab.keys());
+        let changed_keys = self.changed_keys(&before, &grab.keys);
         let items = &grab.items;
-        let keys = grab.keys();
+        let keys = &grab.keys;
         let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;
         self.check_skus(grab)?;
 
@@ -190,7 +189,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let change = OrderChange {
-            exchange: Since(Some(Exchange { take: items.clone(), keys: keys.to_vec() })),
+            exchange: Some(Exchange { take: items.clone(), keys: keys.to_vec() }),
             ..OrderChange::of(&before.order_id)
         };
 
@@ -230,7 +229,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let first_shard = self.shard_index_of(&grab.items[0].promotion_id);
-        let keys = self.omitted_keys(before, grab.keys());
+        let keys = self.omitted_keys(before, &grab.keys);
         let decided = self.decide_new_order(first_shard, grab, keys, context)?;
         let Decision::Records(records) = decided else {
             unreachable!("a new order always has records")
@@ -325,7 +324,7 @@ impl ShardSet<'_> {
     /// If a grab replaces the items of a held order, the items that the order has before.
     #[inline]
     pub(super) fn replaced_items(&self, grab: &Grab) -> Option<Items> {
-        grab.replace()?;
+        grab.replace.as_deref()?;
         let order = self.order_at(self.orders(&grab.order_id).next()?);
         (order.state() == OrderState::Held).then(|| order.requested_items())
     }
@@ -357,6 +356,6 @@ fn grant_of_nothing(grab: &Grab, now: UnixMs) -> Decision {
         pay_by: now,
         items: GrantedItems::new(),
         prices: Prices::new(),
-        current: Since(None),
+        current: None,
     }))
 }

@@ -11,7 +11,6 @@
 use super::shard_set::ShardSet;
 use super::stock::pools::{PoolRules, new_pools};
 use super::stock::view::ShardStock;
-use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::model::command::{CancelScope, Command, Payment, Recover};
 use crate::model::order::CartRole;
@@ -45,13 +44,11 @@ impl<'a> ShardSet<'a> {
 
             // Exchanges and moves to the front of a list require all shards. They are rare, and the
             // shards that they read depend on the order's lines.
-            Command::ChangeOrder(change) if change.exchange.0.is_some() => all(),
-            Command::ChangeOrder(change) if change.options().to_front => all(),
+            Command::ChangeOrder(change) if change.exchange.is_some() => all(),
+            Command::ChangeOrder(change) if change.to_front => all(),
 
             // It may add an empty line to the order, with the pools of that line.
-            Command::Cancel {
-                promotion_ids, scope: Since(Some(CancelScope::CartItem)), ..
-            } => {
+            Command::Cancel { promotion_ids, scope: Some(CancelScope::CartItem), .. } => {
                 let pools = |id| PoolRules::of(self).shards_of_pools(self.shard_index_of(id), id);
                 promotion_ids
                     .iter()
@@ -62,7 +59,7 @@ impl<'a> ShardSet<'a> {
             Command::Cancel { promotion_ids, promotion_hint, .. } => {
                 self.shards_of(promotion_ids.iter().chain(promotion_hint))
             }
-            Command::Confirm { payment: Since(Some(payment)), .. } => {
+            Command::Confirm { payment: Some(payment), .. } => {
                 self.shards_to_pay(payment) | self.shards_of(command.promotion_hint())
             }
             Command::Settle(settle) => self.shards_to_pay(&settle.payment),

@@ -9,7 +9,6 @@
 use super::rollback::Cancel;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::codec::Since;
 use crate::ids::PromotionId;
 use crate::model::command::{
     Answer, Code, Payment, Rejection, Settle, SettledLine, UnsoldReason, UnsoldReasons,
@@ -30,7 +29,7 @@ impl RefusedLines {
     pub(crate) fn answer(&self, settle: &Settle, order: Box<Order>) -> Answer {
         let mut settlement = settle.settlement(order);
         if !settlement.unsold.is_empty() {
-            settlement.unsold_reasons = Since(self.reasons_of(&settlement.unsold));
+            settlement.unsold_reasons = self.reasons_of(&settlement.unsold);
         }
         Answer::Settled(settlement)
     }

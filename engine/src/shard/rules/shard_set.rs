@@ -86,12 +86,9 @@ impl<'a> ShardSet<'a> {
         match command {
             Command::Audited(audited) => self.decide(shard_index, &audited.command, context),
             Command::Grab(grab) => self.decide_grab(shard_index, grab, context),
-            Command::Confirm { order_id, promotion_hint, payment } => self.decide_confirm(
-                order_id,
-                promotion_hint.as_ref(),
-                payment.0.as_deref(),
-                context,
-            ),
+            Command::Confirm { order_id, promotion_hint, payment } => {
+                self.decide_confirm(order_id, promotion_hint.as_ref(), payment.as_deref(), context)
+            }
             Command::Settle(settle) => {
                 self.decide_settle(settle, &mut RefusedLines::default(), context)
             }
@@ -105,7 +102,7 @@ impl<'a> ShardSet<'a> {
                             promotion_ids,
                             missing: command.missing(),
                         };
-                        if scope.0 == Some(CancelScope::CartItem) {
+                        if *scope == Some(CancelScope::CartItem) {
                             self.decide_cart_rollback(first, cancel, context)
                         } else {
                             self.decide_cancel(first, cancel, context)

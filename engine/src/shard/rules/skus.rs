@@ -11,20 +11,17 @@ impl ShardSet<'_> {
     /// does not matter, and neither do the SKUs of its pools.
     #[inline]
     pub(super) fn check_skus(&self, grab: &Grab) -> Result<(), Rejection> {
-        match grab.skus() {
-            Some(skus) => self.check_item_skus(grab, skus),
-            None => Ok(()),
-        }
+        if grab.skus.is_empty() { Ok(()) } else { self.check_item_skus(grab) }
     }
 
     #[inline(never)]
-    fn check_item_skus(&self, grab: &Grab, skus: &[ItemSku]) -> Result<(), Rejection> {
+    fn check_item_skus(&self, grab: &Grab) -> Result<(), Rejection> {
         for item in &grab.items {
             let id = &item.promotion_id;
             let promotion = self.shard_of(id).promotion(id);
             let offered = promotion.map_or(&[][..], |promotion| &promotion.terms.sku_ids);
 
-            for ItemSku { sku_id, .. } in skus.iter().filter(|sku| sku.promotion_id == *id) {
+            for ItemSku { sku_id, .. } in grab.skus.iter().filter(|sku| sku.promotion_id == *id) {
                 if !offered.iter().any(|offered_id| offered_id == sku_id.as_str()) {
                     return Err(Rejection {
                         code: Code::SkuMismatch,

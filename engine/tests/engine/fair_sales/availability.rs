@@ -1,8 +1,7 @@
 //! The availability of a promotion predicts what the rules decide about a grab.
 
 use qiang_engine::availability::{Cause, Conditions, Sources};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, Grab, GrabOptions};
+use qiang_engine::command::{Code, Grab};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
@@ -34,7 +33,7 @@ pub fn check(
         |channel| Sources::on_channel(&published.view(0), &pools, channel).availability(conditions);
     let shown = on_channel(None);
     let rejection = shown.cause.and_then(Cause::rejection);
-    let mut kept = pools.iter().flatten().filter_map(|pool| pool.kept.0.as_ref());
+    let mut kept = pools.iter().flatten().filter_map(|pool| pool.kept.as_ref());
     seen.note_if(kept.any(|kept| kept.promotion_id != *id), "kept_by_another_list");
 
     let shards = ShardSet::new(leader.replica().shards());
@@ -43,7 +42,7 @@ pub fn check(
     let Ok(Decision::Answer(Answer::Promotion { view, .. })) = read else {
         panic!("{read:?}");
     };
-    assert_eq!(view.kept.0, published.kept());
+    assert_eq!(view.kept, published.kept());
     let read_availability = Sources::of(&view).map(|sources| sources.availability(conditions));
     let has_pools = !pools.is_empty();
     let is_complete = !has_pools || context.protocol_version >= protocol::POOL_DETAILS;
@@ -84,8 +83,5 @@ pub fn check(
 fn new_buyers_grab(id: &PromotionId, wait: bool) -> Grab {
     let key = |name: &str| RequestKey { name: name.to_owned(), value: "unused".to_owned() };
     let keys = KEY_NAMES.map(key).into();
-    Grab {
-        options: Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() }))),
-        ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)])
-    }
+    Grab { wait, keys, ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)]) }
 }

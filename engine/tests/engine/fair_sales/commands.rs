@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch, Payment, Replace, Settle,
     StatedTotals,
@@ -68,7 +67,7 @@ impl Clients {
             Step::Confirm(pick) => Command::Confirm {
                 order_id: self.pick(*pick, model),
                 promotion_hint: None,
-                payment: Since(None),
+                payment: None,
             },
             Step::Cancel(pick, reason, refund) => {
                 cancel(self.pick(*pick, model), *reason, *refund, model)
@@ -152,12 +151,11 @@ fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
         .and_then(|order| order.extras().checkout)
         .map_or(5, |checkout| checkout.revision.get());
     let totals = totals(&grab.items, cart.excess_cents, model);
-    let options = grab.options.0.get_or_insert_default();
-    options.wait = false;
-    options.replace.0 = Some(Replace {
+    grab.wait = false;
+    grab.replace = Some(Box::new(Replace {
         revision: known.saturating_add_signed(cart.ahead).try_into().unwrap(),
         totals,
-    });
+    }));
     grab
 }
 
@@ -175,7 +173,7 @@ fn payment(order_id: &OrderId, more: i32, excess_cents: Option<u64>, model: &Mod
 }
 
 fn confirm(order_id: OrderId, payment: Payment) -> Command {
-    Command::Confirm { order_id, promotion_hint: None, payment: Since(Some(Box::new(payment))) }
+    Command::Confirm { order_id, promotion_hint: None, payment: Some(Box::new(payment)) }
 }
 
 /// With the reason `stock`, the units are missing: all of them, or those of the order's first item.
@@ -189,7 +187,7 @@ fn cancel(order_id: OrderId, reason: ReturnReason, refund: bool, model: &Model) 
         refund,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since((reason == ReturnReason::Stock).then_some(missing)),
+        scope: (reason == ReturnReason::Stock).then_some(missing),
     }
 }
 
@@ -231,8 +229,9 @@ fn change_of(order_id: OrderId, change: &Amendment, model: &Model, now: UnixMs) 
         restock: change.restock,
         pay_by: change.pay_within_ms.map(|ms| now.plus_ms(ms)),
         pin: change.pin.map(pin),
-        exchange: Since((!change.take.is_empty()).then_some(exchange)),
-        options: Since(None),
+        exchange: (!change.take.is_empty()).then_some(exchange),
+        keep_price: false,
+        to_front: false,
     }))
 }
 
@@ -250,7 +249,7 @@ fn waiting_change(order_id: &OrderId, keep: Option<u32>, to_front: bool, model: 
     if let Some((item, keep)) = items_of(order_id, model).next().zip(keep) {
         change.items = sale::items(item.promotion_id.as_str(), keep);
     }
-    change.options.0.get_or_insert_default().to_front = to_front;
+    change.to_front = to_front;
     Command::ChangeOrder(Box::new(change))
 }
 
@@ -270,8 +269,8 @@ fn swap(
         wanted += if units == 3 { 3 } else { units.min(item.quantity) };
     }
     let (take, keys) = (sale::items(id.as_str(), wanted), keys.to_vec());
-    change.exchange = Since(Some(Exchange { take, keys }));
-    change.options.0.get_or_insert_default().keep_price = true;
+    change.exchange = Some(Exchange { take, keys });
+    change.keep_price = true;
     Command::ChangeOrder(Box::new(change))
 }
 

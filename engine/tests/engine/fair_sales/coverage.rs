@@ -41,11 +41,11 @@ impl Coverage {
                 self.note_if(!has_sold, "settled_nothing");
                 self.note_if(has_sold && rest.is_some_and(|it| it.quantity > 0), "settled_in_part");
                 self.note_if(rest.is_some_and(|it| it.quantity == 0), "settled_for_less");
-                for (_, reason) in settled.unsold_reasons.0.iter().flatten() {
+                for (_, reason) in settled.unsold_reasons.iter().flatten() {
                     self.note_if(true, reason.as_str());
                 }
             }
-            (Command::ChangeOrder(change), Ok(_)) if change.options().keep_price => {
+            (Command::ChangeOrder(change), Ok(_)) if change.keep_price => {
                 self.note_if(!change.items.is_empty(), "swapped_at_paid_price");
             }
             (Command::Grab(grab), Err(rejection)) => {
@@ -59,7 +59,7 @@ impl Coverage {
                     self.note_if(is_claimed && model.is_strict(id.unwrap()), "units_kept");
                 }
             }
-            (Command::ChangeOrder(change), Err(rejection)) if change.exchange.0.is_some() => {
+            (Command::ChangeOrder(change), Err(rejection)) if change.exchange.is_some() => {
                 self.note_refusal("exchange_", rejection);
             }
             (_, Err(rejection)) => self.note_refusal("", rejection),

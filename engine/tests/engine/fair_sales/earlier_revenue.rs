@@ -3,7 +3,6 @@
 //! Each test starts from a stored log of protocol 14, and its comment says what that log holds.
 //! After every later entry, a follower starts again from a snapshot, and must equal the leader.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{CommandResult, Exchange, OrderChange};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::limits::REVENUE_SCAN_BUDGET;
@@ -103,7 +102,7 @@ fn grab(order: &str, items: &[(&str, u32)]) -> Command {
 }
 
 fn confirm(order: &str) -> Command {
-    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: None }
 }
 
 fn cancel(order: &str) -> Command {
@@ -113,7 +112,7 @@ fn cancel(order: &str) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -128,8 +127,9 @@ fn take(order: &str, name: &str, quantity: u32) -> Command {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(Some(Exchange { take: [item].into(), ..Exchange::default() })),
-        options: Since(None),
+        exchange: Some(Exchange { take: [item].into(), ..Exchange::default() }),
+        keep_price: false,
+        to_front: false,
     }))
 }
 

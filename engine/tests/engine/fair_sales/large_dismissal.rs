@@ -1,8 +1,7 @@
 //! Closing a waiting list that is too long to return in one log entry. If the list is reopened
 //! meanwhile, the remaining orders must still be returned.
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CommandResult, ExtraTermsChange, GrabOptions, PromotionChange};
+use qiang_engine::command::{CommandResult, PromotionChange};
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::waiting_list::WaitingList;
@@ -38,8 +37,7 @@ fn with_full_list() -> Driver {
     batch_at(&mut leader, BEGINS_AT, &[create("A", 0), member]);
     let join = |number: u32| {
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("D", 1)]);
-        let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
+        grab.wait = true;
         Command::Grab(grab)
     };
     for joins in (0..WAITING).map(join).collect::<Vec<_>>().chunks(500) {
@@ -59,10 +57,7 @@ fn change(name: &str, change: PromotionChange) -> Command {
 }
 
 fn set_list(list: Option<WaitingList>) -> Command {
-    let extras =
-        Since(Some(ExtraTermsChange { waiting_list: Some(list), ..ExtraTermsChange::default() }));
-    let nothing = PromotionChange::default();
-    change("D", PromotionChange { extras, ..nothing })
+    change("D", PromotionChange { waiting_list: Some(list), ..PromotionChange::default() })
 }
 
 fn end_and_reopen(name: &str) -> [Command; 2] {

@@ -1,8 +1,7 @@
 //! A release that takes several log entries. Random scenarios are too small for that.
 
 use qiang_engine::change::{ChangeEvent, OrderEventKind, events_in};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, CommandResult, GrabOptions, PromotionChange};
+use qiang_engine::command::{Code, CommandResult, PromotionChange};
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::waiting_list::WaitingList;
@@ -46,8 +45,7 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
     let join = |number: u32| {
         let list = if number.is_multiple_of(10) { "E" } else { "D" };
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[(list, 1)]);
-        let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
+        grab.wait = true;
         Command::Grab(grab)
     };
     let joins: Vec<Command> = (0..WAITING).map(join).collect();

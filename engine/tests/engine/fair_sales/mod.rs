@@ -227,7 +227,7 @@ impl Scenario<'_> {
             let (view, published) =
                 (self.model.view(&promotion_id, context), &leader.published[&promotion_id]);
             assert_eq!(published.promotion(), view.promotion, "the read view");
-            assert_eq!(published.waiting(), view.waiting.0, "the read view");
+            assert_eq!(published.waiting(), view.waiting, "the read view");
             availability::check([leader, &restarted], &promotion_id, context, self.coverage);
             reads.push(Command::GetPromotion { promotion_id });
         }

@@ -45,8 +45,8 @@ fn comparable(mut outcome: Outcome) -> Outcome {
         Ok(Answer::Settled(settled)) => without_layout(&mut settled.order),
         // `availability` compares the kept units with the decisions on grabs.
         Ok(Answer::Promotion { view, .. }) => {
-            view.kept.0 = None;
-            for pool in view.pools.0.iter_mut().flatten().flatten() {
+            view.kept = None;
+            for pool in view.pools.iter_mut().flatten().flatten() {
                 pool.free_units = pool.remaining;
             }
         }
@@ -58,7 +58,7 @@ fn comparable(mut outcome: Outcome) -> Outcome {
             orders.sort_by(|a, b| a.order_id.cmp(&b.order_id));
         }
         Ok(Answer::Granted(granted)) => {
-            if let Some(current) = &mut granted.current.0 {
+            if let Some(current) = &mut granted.current {
                 without_layout(&mut current.order);
                 // The items of a replaced order follow its lines. The order has their prices.
                 if !current.is_changed {

@@ -6,10 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::{collection, option};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{
-    ExtraTermsChange, Grab, GrabOptions, ItemSku, OrderStage, PromotionChange,
-};
+use qiang_engine::command::{Grab, ItemSku, OrderStage, PromotionChange};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Rate, Terms};
@@ -234,21 +231,18 @@ fn promotion_change() -> impl Strategy<Value = PromotionChange> {
             change
         }
     }
-    fn extras(change: &mut PromotionChange) -> &mut ExtraTermsChange {
-        change.extras.0.get_or_insert_default()
-    }
     let only_app = Just([Channel::App].into_iter().collect());
     prop_oneof![
         12 => (-2..=6i64).prop_map(of(|change, units| change.add_quantity = Some(units))),
         3 => limits().prop_map(of(|change, limits| change.limits = Some(limits))),
         3 => price().prop_map(of(|change, price| change.price = Some(price))),
-        2 => sku_ids().prop_map(of(|change, ids| change.revision.0.get_or_insert_default().sku_ids = Some(ids))),
+        2 => sku_ids().prop_map(of(|change, ids| change.sku_ids = Some(ids))),
         2 => option::of(soon()).prop_map(of(|change, at| change.ends_at = Some(at))),
         1 => only_app.prop_map(of(|change, channels| change.channels = Some(channels))),
-        2 => option::of(waiting_list()).prop_map(of(|change, list| extras(change).waiting_list = Some(list))),
-        2 => soon().prop_map(of(|change, at| extras(change).draw_at = Some(at))),
-        2 => pools().prop_map(of(|change, pools| extras(change).pools = Some(pools))),
-        1 => option::of(caller_rate()).prop_map(of(|change, rate| extras(change).caller_rate = Some(rate))),
+        2 => option::of(waiting_list()).prop_map(of(|change, list| change.waiting_list = Some(list))),
+        2 => soon().prop_map(of(|change, at| change.draw_at = Some(at))),
+        2 => pools().prop_map(of(|change, pools| change.pools = Some(pools))),
+        1 => option::of(caller_rate()).prop_map(of(|change, rate| change.caller_rate = Some(rate))),
     ]
     .boxed()
 }
@@ -285,13 +279,11 @@ prop_compose! {
         keys in keys(),
         sku in option::weighted(0.2, select(&SKUS[..])),
     ) -> Step {
-        let skus = sku.map(|sku| {
+        let skus = sku.map_or_default(|sku| {
             let of_item = |(id, _): &(&str, u32)| ItemSku { promotion_id: promotion_id(id), sku_id: sku.parse().unwrap() };
             items.iter().map(of_item).collect()
         });
-        let options = GrabOptions { wait, keys, replace: Since(None), skus: Since(skus) };
-        let options = Since(Some(Box::new(options)));
-        Step::Grab(Grab { channel, options, ..grab("new", pin, ip, &items) })
+        Step::Grab(Grab { channel, wait, keys, skus, ..grab("new", pin, ip, &items) })
     }
 }
 
@@ -398,7 +390,7 @@ prop_compose! {
             cart.grab.items = sale::items(bought, cart.grab.items.first().map_or(1, |item| item.quantity));
             steps.push(Step::Replace(None, cart.clone()));
             steps.push(change(bought, PromotionChange { price: Some(price), ..PromotionChange::default() }));
-            cart.grab.options.0.get_or_insert_default().keys = keys;
+            cart.grab.keys = keys;
             steps.extend([Step::Replace(Some(Pick::Same), cart), settle]);
         }
         let last = steps.pop().into_iter().chain(served).collect();

@@ -1,6 +1,5 @@
 //! Single cases of the limits by key, by period and on unpaid orders.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Basis, Code, Exchange, Grab, OrderChange};
 use qiang_engine::limits::ORDERS_INDEXED_MAX;
 use qiang_engine::order::ReturnReason;
@@ -43,7 +42,7 @@ fn change(sale: &mut Sale, change: OrderChange) -> Option<Code> {
 
 fn taking(order: &str, quantity: u32) -> OrderChange {
     let (take, keys) = (sale::items("A", quantity), card("visa"));
-    OrderChange { exchange: Since(Some(Exchange { take, keys })), ..sale::change_of(order) }
+    OrderChange { exchange: Some(Exchange { take, keys }), ..sale::change_of(order) }
 }
 
 fn one_per_card() -> Limits {

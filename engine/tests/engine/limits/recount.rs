@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Basis, CallerLimits, Code, Exchange, Grab};
 use qiang_engine::order::{OrderState, ReturnReason};
 use qiang_engine::promotion::{Limits, Terms};
@@ -151,7 +150,7 @@ impl Run {
             11 | 12 => change.items = items,
             _ => {
                 let (take, keys) = (items, card(self.pick(&CARDS)));
-                change.exchange = Since(Some(Exchange { take, keys }));
+                change.exchange = Some(Exchange { take, keys });
             }
         }
         Command::ChangeOrder(Box::new(change))
@@ -201,10 +200,10 @@ impl Run {
                     lines: BTreeMap::new(),
                 };
                 self.orders.insert(grab.order_id.to_string(), order);
-                (&grab.order_id, &grab.items, grab.keys(), true)
+                (&grab.order_id, &grab.items, &grab.keys[..], true)
             }
             Command::ChangeOrder(change) => {
-                let exchange = change.exchange.0.as_ref();
+                let exchange = change.exchange.as_ref();
                 let targets = exchange.map_or(&change.items, |exchange| &exchange.take);
                 let keys = exchange.map_or(&[][..], |exchange| &exchange.keys);
                 let order = self.orders.get_mut(change.order_id.as_str()).unwrap();
@@ -311,7 +310,7 @@ impl Run {
         let per_pin = [limits.per_pin, grab.caller_limits.per_pin];
         let per_ip = [limits.per_ip, grab.caller_limits.per_ip];
         let per_key = [limits.per_key.first().map(|limit| limit.units), None];
-        let card = Some(&grab.keys()[0].value);
+        let card = Some(&grab.keys[0].value);
         over(Code::PinLimit, per_pin, &|order, _| order.pin == grab.pin.as_str())
             .or(unpaid.map(|_| (Code::UnpaidLimit, BTreeSet::new())))
             .or(over(Code::IpLimit, per_ip, &|order, _| network(order.ip) == network(grab.ip)))

@@ -1,7 +1,6 @@
 //! A leader and a follower of all shards, and the commands that the tests of limits send.
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, Grab, GrabOptions, OrderChange, PromotionChange};
+use qiang_engine::command::{Code, Grab, OrderChange, PromotionChange};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::promotion::{KeyLimit, Limits, Terms};
@@ -42,8 +41,7 @@ pub fn card(value: &str) -> Vec<RequestKey> {
 }
 
 pub fn with_options(grab: Grab, wait: bool, keys: Vec<RequestKey>) -> Grab {
-    let options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
-    Grab { options, ..grab }
+    Grab { wait, keys, ..grab }
 }
 
 pub fn items(promotion: &str, quantity: u32) -> Items {
@@ -52,7 +50,7 @@ pub fn items(promotion: &str, quantity: u32) -> Items {
 }
 
 pub fn confirm(order: &str) -> Command {
-    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: None }
 }
 
 /// A cancel that also refunds.
@@ -63,7 +61,7 @@ pub fn cancel(order: &str, reason: ReturnReason) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 
@@ -78,8 +76,9 @@ pub fn change_of(order: &str) -> OrderChange {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(None),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     }
 }
 

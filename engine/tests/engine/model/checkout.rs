@@ -1,7 +1,6 @@
 //! The model of a grab with `replace`, and of a confirm with items. Each tries its change on the
 //! model itself, and is undone if a later check fails.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
     Basis, CallerLimits, Code, CurrentOrder, Exchange, Grab, Granted, Payment, Replace,
 };
@@ -87,7 +86,7 @@ impl Model {
             pay_by: at,
             items: Vec::new().into(),
             prices: Prices::new(),
-            current: Since(None),
+            current: None,
         };
 
         let Some(order) = self.orders.get(id).cloned() else {
@@ -140,7 +139,7 @@ impl Model {
         for item in &mut granted.items {
             item.remaining = self.remaining(&item.promotion_id);
         }
-        granted.current.0 =
+        granted.current =
             Some(Box::new(CurrentOrder { order: self.shown(order), is_changed: false }));
         Ok(Answer::Granted(granted))
     }
@@ -160,8 +159,8 @@ impl Model {
             })?;
             let stored = self.orders.get_mut(&order.order_id).unwrap();
             stored.buyer.as_mut().unwrap().channel = grab.channel;
-            let (take, keys) = (grab.items.clone(), grab.keys().to_vec());
-            self.exchange_all(order, Exchange { take, keys }, grab.keys(), context.now)
+            let (take, keys) = (grab.items.clone(), grab.keys.clone());
+            self.exchange_all(order, Exchange { take, keys }, &grab.keys, context.now)
         };
         let exchanged = exchange();
 
@@ -204,7 +203,7 @@ impl Model {
         let updates = self.updates.len();
         let dropped = held(order).into_keys().filter(|id| !taken.contains_key(id));
         change.items = dropped.map(|promotion_id| Item { promotion_id, quantity: 0 }).collect();
-        change.exchange.0 = Some(exchange);
+        change.exchange = Some(exchange);
         self.change_order(&change, now)?;
         if !changed.is_empty() && self.updates.len() == updates {
             self.store(self.orders[&order.order_id].clone());
@@ -249,7 +248,7 @@ impl Model {
     pub(super) fn keys_for(&self, grab: &Grab, id: &PromotionId) -> Vec<RequestKey> {
         let known = self.notes.get(&grab.order_id).into_iter();
         let known = known.flat_map(|notes| &notes.keys).filter(|(of, _)| of == id);
-        let keys = grab.keys().iter().chain(known.map(|(_, key)| key));
+        let keys = grab.keys.iter().chain(known.map(|(_, key)| key));
         keys.cloned().collect()
     }
 
@@ -260,7 +259,7 @@ impl Model {
         kept.retain(|(of, key)| {
             all.contains_key(of)
                 && self.key_limit(of, key).is_some()
-                && grab.keys().iter().all(|stated| stated.name != key.name)
+                && grab.keys.iter().all(|stated| stated.name != key.name)
                 && !(notes.key_owners).contains_key(&(of.clone(), key.name.clone()))
         });
         let notes = self.notes.get_mut(id).unwrap();

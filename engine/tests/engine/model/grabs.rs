@@ -1,6 +1,5 @@
 //! The model of a grab: the order id, each requested item, and then each pool.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Basis, CallerLimits, Code, CurrentOrder, Grab, Granted, Waiting};
 use qiang_engine::order::{Buyer, GrantedItem, Item, OrderState, Prices, SubOrder, UnitPrice};
 use qiang_engine::promotion::{Channel, PromotionState};
@@ -12,12 +11,12 @@ use super::{Model, Outcome, refuse, requested, waits};
 
 impl Model {
     pub(super) fn grab(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
-        match (grab.replace(), self.orders.get(&grab.order_id)) {
+        match (grab.replace.as_deref(), self.orders.get(&grab.order_id)) {
             (Some(replace), _) => {
                 self.state_items(&grab.order_id, |model| model.replace(grab, replace, context))
             }
             (None, Some(order)) => self.retry(order, grab),
-            (None, None) if grab.skus().is_some() => self.state_items(&grab.order_id, |model| {
+            (None, None) if !grab.skus.is_empty() => self.state_items(&grab.order_id, |model| {
                 let answer = model.new_grab(grab, context)?;
                 model.check_skus(grab).map(|()| answer)
             }),
@@ -41,12 +40,12 @@ impl Model {
     }
 
     fn place(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
-        let (now, options) = (context.now, grab.options.0.clone().unwrap_or_default());
+        let now = context.now;
         let order = new_order(grab, now);
         let buyer = order.buyer.as_ref().unwrap();
         let first = &grab.items[0].promotion_id;
         let has_list = self.sale(first)?.terms.waiting_list.is_some();
-        let may_wait = options.wait && grab.items.len() == 1 && has_list;
+        let may_wait = grab.wait && grab.items.len() == 1 && has_list;
         let mut must_wait = false;
 
         let (items, all) = (requested(&order), self.with_pools(&requested(&order)));
@@ -103,7 +102,7 @@ impl Model {
     pub(super) fn check_skus(&self, grab: &Grab) -> Result<(), Rejection> {
         for Item { promotion_id: id, .. } in &grab.items {
             let offered = &self.sales[id].terms.sku_ids;
-            let mut stated = grab.skus().into_iter().flatten().filter(|it| it.promotion_id == *id);
+            let mut stated = grab.skus.iter().filter(|it| it.promotion_id == *id);
             if let Some(missing) = stated.find(|it| !offered.contains(&it.sku_id.to_string())) {
                 let basis = Basis::Sku(missing.sku_id.clone());
                 return Err(Rejection {
@@ -217,7 +216,7 @@ impl Model {
             && is_changed
         {
             let order = self.shown(order);
-            granted.current.0 = Some(Box::new(CurrentOrder { order, is_changed }));
+            granted.current = Some(Box::new(CurrentOrder { order, is_changed }));
         }
         Ok(answer)
     }
@@ -241,7 +240,7 @@ impl Model {
             pay_by: order.pay_by,
             items: order.items.clone(),
             prices,
-            current: Since(None),
+            current: None,
         })
     }
 }

@@ -19,7 +19,6 @@ mod waiting_lists;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Basis, CancelScope, Code, OrderFilter};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::Total;
@@ -152,7 +151,7 @@ impl Model {
 
         match command {
             Command::Grab(grab) => self.grab(grab, context),
-            Command::Confirm { order_id, payment: Since(Some(payment)), .. } => {
+            Command::Confirm { order_id, payment: Some(payment), .. } => {
                 self.state_items(order_id, |model| model.pay(order_id, payment, &[], now))
             }
             Command::Settle(settle) => self.settle(settle, now),
@@ -172,7 +171,7 @@ impl Model {
                 order_id,
                 reason,
                 refund,
-                scope: Since(Some(CancelScope::Missing(missing))),
+                scope: Some(CancelScope::Missing(missing)),
                 ..
             } => self.cancel_missing(order_id, *reason, *refund, missing, now),
             Command::Cancel { order_id, reason, refund, promotion_ids, .. } => {

@@ -22,7 +22,7 @@ impl Model {
         if waits(&order) {
             return self.change_waiting(order, change, now);
         }
-        if !change.options().keep_price {
+        if !change.keep_price {
             return self.change_units(order, change, now);
         }
         let (before, prices) = (self.clone(), self.unit_prices(&order));
@@ -55,9 +55,9 @@ impl Model {
     }
 
     fn change_waiting(&mut self, waiting: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
-        let to_front = change.options().to_front;
+        let to_front = change.to_front;
         if change.items.is_empty() && !to_front
-            || change.exchange.0.is_some()
+            || change.exchange.is_some()
             || change.pay_by.is_some()
             || change.pin.is_some()
         {
@@ -102,7 +102,7 @@ impl Model {
     ) -> Result<(), Rejection> {
         let channel = order.buyer.as_ref().unwrap().channel;
         match self.check_open(id, channel, now) {
-            Err(refused) if refused.code == Code::Ended && change.options().keep_price => {
+            Err(refused) if refused.code == Code::Ended && change.keep_price => {
                 let sale = &self.sales[id];
                 let ended_at = sale.closed.map_or(now, |(_, at)| at);
                 if sale.terms.ends_at.is_none_or(|end| end > ended_at) {
@@ -118,7 +118,7 @@ impl Model {
     }
 
     fn change_units(&mut self, order: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
-        let exchange = change.exchange.0.clone().unwrap_or_default();
+        let exchange = change.exchange.clone().unwrap_or_default();
         if !live(&order) {
             if !self.is_retry(&order, change, &exchange) {
                 return refuse(Code::OrderReturned, None);
@@ -134,7 +134,7 @@ impl Model {
         if !open(&order) && by_item.values().any(|units| *units < 0) && !change.refund {
             refusals.push(Rejection::new(Code::OrderConfirmed, None));
         }
-        let swapped = (change.options().keep_price).then(|| self.swapped_prices(&order, &by_item));
+        let swapped = (change.keep_price).then(|| self.swapped_prices(&order, &by_item));
         let swapped = swapped.transpose().map_err(|refused| refusals.push(refused));
         let swapped = swapped.unwrap_or_default().unwrap_or_default();
 
@@ -275,7 +275,7 @@ impl Model {
     ) -> Result<Vec<RequestKey>, Rejection> {
         let buyer = changed.buyer.as_ref().unwrap();
         self.check_may_take(changed, change, id, now)?;
-        let given = change.exchange.0.iter().flat_map(|exchange| &exchange.keys);
+        let given = change.exchange.iter().flat_map(|exchange| &exchange.keys);
         let known = self.notes[&changed.order_id].keys.iter();
         let known = known.filter(|(of, _)| of == id).map(|(_, key)| key);
         let keys = self.limited_keys(id, &known.chain(given).cloned().collect::<Vec<_>>())?;
@@ -361,8 +361,7 @@ impl Model {
         };
         let names_all = !named.is_empty() && requested(order).keys().all(is_named);
         named.iter().all(|item| item.quantity == 0 && has_none(&item.promotion_id))
-            && (names_all
-                || change.pay_by.is_none() && change.pin.is_none() && !change.options().to_front)
+            && (names_all || change.pay_by.is_none() && change.pin.is_none() && !change.to_front)
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, ExtraTermsChange, PromotionChange};
+use qiang_engine::command::{Code, PromotionChange};
 use qiang_engine::money::{Coverage, Revenue};
 use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::promotion::{
@@ -112,8 +111,7 @@ impl Model {
             payment_timeout_ms,
             channels,
             price,
-            extras,
-            revision,
+            ..
         } = change.clone();
 
         let version = sale.version;
@@ -147,23 +145,22 @@ impl Model {
         terms.channels = channels.unwrap_or(terms.channels);
         terms.price = price.unwrap_or(terms.price);
 
-        let revision = revision.0.unwrap_or_default();
         let imported_before = terms.imported_quantity.unwrap_or(sale.original);
-        let imported = revision.quantity.unwrap_or(imported_before);
-        terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
-        terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
-        terms.kind = revision.kind.unwrap_or(terms.kind);
+        let imported = change.imported_quantity.unwrap_or(imported_before);
+        terms.imported_quantity = change.imported_quantity.or(terms.imported_quantity);
+        terms.sku_ids = change.sku_ids.clone().unwrap_or(terms.sku_ids);
+        terms.kind = change.kind.unwrap_or(terms.kind);
 
         if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
             && end <= start
         {
             return refuse(Code::EndBeforeStart, Some(promotion_id));
         }
-        let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
+        let terms = self.with_extras(promotion_id, terms, change)?;
 
         let sale = self.sale(promotion_id)?;
         let terms = with_prefix(&sale.terms, terms);
-        let correction = if revision.caps_remaining.0.is_some() && imported < imported_before {
+        let correction = if change.caps_remaining && imported < imported_before {
             i128::from(remaining.min(imported)) - i128::from(remaining)
         } else {
             i128::from(imported) - i128::from(imported_before)
@@ -189,12 +186,12 @@ impl Model {
         &self,
         promotion_id: &PromotionId,
         mut terms: Terms,
-        extras: ExtraTermsChange,
+        change: &PromotionChange,
     ) -> Result<Terms, Rejection> {
-        terms.waiting_list = extras.waiting_list.unwrap_or(terms.waiting_list);
-        terms.caller_rate = extras.caller_rate.unwrap_or(terms.caller_rate);
+        terms.waiting_list = change.waiting_list.unwrap_or(terms.waiting_list);
+        terms.caller_rate = change.caller_rate.unwrap_or(terms.caller_rate);
 
-        if let Some(at) = extras.draw_at {
+        if let Some(at) = change.draw_at {
             match &mut terms.draw {
                 Some(draw) if !draw.drawn || draw.at == at => draw.at = at,
                 _ => return refuse(Code::InvalidDraw, Some(promotion_id)),
@@ -212,7 +209,7 @@ impl Model {
             return refuse(Code::InvalidDraw, Some(promotion_id));
         }
 
-        if let Some(pools) = extras.pools.filter(|pools| *pools != terms.pools) {
+        if let Some(pools) = change.pools.clone().filter(|pools| *pools != terms.pools) {
             if self.has_had_an_order(promotion_id) {
                 return refuse(Code::PoolsFixed, Some(promotion_id));
             }
@@ -320,16 +317,16 @@ impl Model {
                 called_off_at: sale.called_off_at,
             },
             attempts: self.attempts(promotion_id, context),
-            waiting: Since(sale.terms.waiting_list.map(|_| waiting_orders)),
-            pool_remaining: Since(None),
-            kept: Since(None),
-            pools: Since(None),
+            waiting: sale.terms.waiting_list.map(|_| waiting_orders),
+            pool_remaining: None,
+            kept: None,
+            pools: None,
         };
 
         let pool = |id| self.sales.contains_key(id).then(|| self.view(id, context));
         view.set_pools(&sale.terms.pools.iter().map(pool).collect::<Vec<_>>());
         view.limit_to_protocol(context.protocol_version);
-        PromotionView { pool_remaining: Since(self.pool_remaining(promotion_id)), ..view }
+        PromotionView { pool_remaining: self.pool_remaining(promotion_id), ..view }
     }
 
     pub(super) fn view_answer(
@@ -359,8 +356,6 @@ fn keeps(terms: &Terms, change: &PromotionChange) -> bool {
     fn is_kept<T: PartialEq>(stated: Option<&T>, current: &T) -> bool {
         stated.is_none_or(|stated| stated == current)
     }
-    let extras = change.extras.0.clone().unwrap_or_default();
-    let revision = change.revision.0.clone().unwrap_or_default();
     let pending_draw_at = terms.pending_draw().map(|draw| draw.at);
 
     is_kept(change.title.as_ref(), &terms.title)
@@ -371,13 +366,13 @@ fn keeps(terms: &Terms, change: &PromotionChange) -> bool {
         && is_kept(change.payment_timeout_ms.as_ref(), &terms.payment_timeout_ms)
         && is_kept(change.channels.as_ref(), &terms.channels)
         && is_kept(change.price.as_ref(), &terms.price)
-        && is_kept(extras.waiting_list.as_ref(), &terms.waiting_list)
-        && pending_draw_at.is_none_or(|at| is_kept(extras.draw_at.as_ref(), &at))
-        && is_kept(extras.pools.as_ref(), &terms.pools)
-        && is_kept(extras.caller_rate.as_ref(), &terms.caller_rate)
-        && is_kept(revision.quantity.map(Some).as_ref(), &terms.imported_quantity)
-        && is_kept(revision.sku_ids.as_ref(), &terms.sku_ids)
-        && is_kept(revision.kind.as_ref(), &terms.kind)
+        && is_kept(change.waiting_list.as_ref(), &terms.waiting_list)
+        && pending_draw_at.is_none_or(|at| is_kept(change.draw_at.as_ref(), &at))
+        && is_kept(change.pools.as_ref(), &terms.pools)
+        && is_kept(change.caller_rate.as_ref(), &terms.caller_rate)
+        && is_kept(change.imported_quantity.map(Some).as_ref(), &terms.imported_quantity)
+        && is_kept(change.sku_ids.as_ref(), &terms.sku_ids)
+        && is_kept(change.kind.as_ref(), &terms.kind)
 }
 
 /// A new limit per IP address counts /64 networks, unless the terms have a prefix.

@@ -96,15 +96,20 @@ pub enum RpcError {
     Malformed(String),
 }
 
-/// Encodes a response: a value or an error message.
+/// Encodes a response to a member: a value or an error message.
 pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
-    let encoded = codec::encode(answer);
+    let encoded = codec::encode_message(answer);
     if fits(&encoded) {
         return encoded.into();
     }
 
     let refusal: Result<T, String> = Err("the response exceeds the maximum frame size".to_owned());
-    codec::encode(&refusal).into()
+    codec::encode_message(&refusal).into()
+}
+
+/// Encodes a short response to a node that may not be a member, and may run any release.
+pub fn encode_public_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
+    codec::encode(answer).into()
 }
 
 pub fn decode_response<T: DeserializeOwned>(
@@ -124,7 +129,7 @@ impl Peers {
         request: &impl Serialize,
         timeout: Duration,
     ) -> Result<T, RpcError> {
-        let payload = codec::encode(request);
+        let payload = codec::encode_message(request);
         let call = self.call(node, TrafficClass::Control, kind as u8, &payload);
         decode_response(call.with_timeout(timeout).await)
     }

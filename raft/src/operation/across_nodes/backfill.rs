@@ -314,7 +314,7 @@ async fn call_bulk<T: DeserializeOwned>(
     request: &ShardRequest,
     timeout: Duration,
 ) -> Result<T, rpc::RpcError> {
-    let payload = codec::encode(request);
+    let payload = codec::encode_message(request);
     let call = groups.peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
     rpc::decode_response(call.with_timeout(timeout).await)
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use qiang_engine::codec::Since;
+use qiang_engine::codec::SentSince;
 use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::waiting_list::Kept;
 use qiang_engine::{PromotionId, protocol};
@@ -32,11 +32,14 @@ pub struct StaleRead {
     /// contact, or if it is the leader.
     pub leader_heard_ms: Option<u64>,
     /// As in [`qiang_engine::promotion::PromotionView`].
-    pub waiting: Since<{ protocol::FAIR_SALES }, u32>,
+    #[serde(with = "SentSince::<{ protocol::FAIR_SALES }>")]
+    pub waiting: Option<u32>,
     /// As in [`qiang_engine::promotion::PromotionView`].
-    pub pool_remaining: Since<{ protocol::FAIR_SALES }, u64>,
+    #[serde(with = "SentSince::<{ protocol::FAIR_SALES }>")]
+    pub pool_remaining: Option<u64>,
     /// The units that are kept for waiting entries, if any are.
-    pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
+    #[serde(with = "SentSince::<{ protocol::STOCK_DETAILS }>")]
+    pub kept: Option<Kept>,
 }
 
 impl StaleRead {
@@ -45,10 +48,10 @@ impl StaleRead {
         Some(PromotionView {
             promotion: self.promotion.clone()?,
             attempts: 0,
-            waiting: self.waiting.clone(),
-            pool_remaining: self.pool_remaining.clone(),
+            waiting: self.waiting,
+            pool_remaining: self.pool_remaining,
             kept: self.kept.clone(),
-            pools: Since(None),
+            pools: None,
         })
     }
 }
@@ -120,9 +123,9 @@ impl ReplicaReads {
 
         let view = self.read_view.view(promotion_id);
         Some(StaleRead {
-            waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
-            pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
-            kept: Since(view.as_ref().and_then(|view| view.kept.0.clone())),
+            waiting: view.as_ref().and_then(|view| view.waiting),
+            pool_remaining: view.as_ref().and_then(|view| view.pool_remaining),
+            kept: view.as_ref().and_then(|view| view.kept.clone()),
             promotion: view.map(|view| view.promotion),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),

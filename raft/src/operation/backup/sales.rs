@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
-use qiang_engine::codec::Since;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::order::{Order, SubOrder};
 use qiang_engine::promotion::PromotionView;
@@ -111,7 +110,7 @@ impl<'a> Promotions<'a> {
             let mut view: PromotionView = self.views.get(*offset)?;
             let pool_remaining =
                 view.promotion.terms.pools.iter().map(|pool| self.pools[pool]).min();
-            view.pool_remaining = Since(pool_remaining);
+            view.pool_remaining = pool_remaining;
             view.attempts = 0;
             visit(&view)?;
         }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, codec};
 use tokio::time::Instant;
 
@@ -47,7 +46,7 @@ impl Heartbeats {
             }
 
             let groups = &self.groups;
-            let heartbeat = codec::encode(&self.own_heartbeat());
+            let heartbeat = codec::encode_message(&self.own_heartbeat());
             campaign_if_leaderless(groups, &mut leaderless);
             pause_heartbeats_without_quorum(groups, &mut quorum_times);
             groups.check_for_full_nodes();
@@ -79,18 +78,18 @@ impl Heartbeats {
 
         NodeHeartbeat {
             lease_ms: self.groups.timing.election_ms_min,
-            is_memory_full: Since(is_memory_full.then_some(true)),
-            source_member: Since(None),
-            uptime: Since(self.uptime.record()),
-            is_disk_full: Since(is_disk_full.then_some(true)),
-            health: Since(reports_health.then_some(health)),
+            is_memory_full: is_memory_full.then_some(true),
+            unused: None,
+            uptime: self.uptime.record(),
+            is_disk_full: is_disk_full.then_some(true),
+            health: reports_health.then_some(health),
         }
     }
 
     /// Records a heartbeat that shows that node `from` was alive at `at` or later.
     pub(crate) fn record_heartbeat(&self, from: u64, heartbeat: &NodeHeartbeat, at: Instant) {
         self.groups.liveness.record(from, heartbeat, at);
-        if let Some(record) = heartbeat.uptime.0 {
+        if let Some(record) = heartbeat.uptime {
             self.uptime.merge(record, self.clock.now());
         }
     }

@@ -141,7 +141,7 @@ impl Upgrade {
         let report = self.status.report();
         let serves = |group: &GroupStatus| group.has_quorum && (group.deciding || !group.leads);
         let is_ready = report.can_commit()
-            && report.catching_up.0.is_none()
+            && report.catching_up.is_none()
             && !report.draining
             && self.status.readiness_statuses().iter().all(serves);
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::messages::{DiscoveryRequest, Greeting};
 use crate::base::cluster::desired_state::NODES_MAX;
 use crate::base::options::NodeOptions;
-use crate::base::peer::rpc::{MessageKind, decode_response, encode_response};
+use crate::base::peer::rpc::{MessageKind, decode_response, encode_public_response};
 use crate::base::peer::{Credentials, Dial, PeerIdentity, ProbeConnection, TrafficClass, within};
 use crate::base::runtime::random_u64;
 use crate::operation::lineage::card::Card;
@@ -166,7 +166,7 @@ impl DiscoveryTransport {
             Ok(self.sign(RESPONSE, signed.nonce, handle(request).await))
         };
 
-        encode_response(&response.await)
+        encode_public_response(&response.await)
     }
 
     fn sign(&self, direction: u8, nonce: u64, body: Vec<u8>) -> SignedMessage {

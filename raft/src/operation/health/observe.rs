@@ -100,11 +100,11 @@ impl Reporter {
 impl NodeReport {
     /// The health of the node's disk.
     pub(crate) fn disk_health(&self) -> DiskHealth {
-        self.health.0.as_ref().map_or_default(|health| health.disk)
+        self.health.as_ref().map_or_default(|health| health.disk)
     }
 
     fn stop(&self) -> Option<&NotSelling> {
-        self.health.0.as_ref()?.not_selling.as_ref()
+        self.health.as_ref()?.not_selling.as_ref()
     }
 
     /// Whether a disaster recovery has stopped the node's groups.
@@ -114,8 +114,8 @@ impl NodeReport {
 
     /// What is wrong with the node, other than that it is catching up.
     pub fn restart_obstacles(&self) -> RestartObstacles {
-        let health = self.health.0.as_ref();
-        let sites = self.sites.0.as_ref();
+        let health = self.health.as_ref();
+        let sites = self.sites.as_ref();
         let reported_stop = self.stop();
 
         let observations = Observations {

@@ -86,7 +86,7 @@ impl Reporter {
 /// A node that has stopped or is catching up is not ready anyway. Its digests may be those of a
 /// state that a recovery or a snapshot is replacing.
 fn is_current(report: &NodeReport) -> bool {
-    report.can_commit() && !report.is_in_recovery() && report.catching_up.0.is_none()
+    report.can_commit() && !report.is_in_recovery() && report.catching_up.is_none()
 }
 
 /// The state of a node's shards, if they all report the same log index.
@@ -155,7 +155,7 @@ mod tests {
     fn report(template: &NodeReport, node: u64, index: u64, digest: u64) -> NodeReport {
         let mut report = template.clone();
         report.node_id = node;
-        report.catching_up.0 = None;
+        report.catching_up = None;
         for (shard, status) in (1..=SHARDS).zip(&mut report.groups) {
             status.hosted = true;
             status.digest = Some((index, if shard == SHARDS { digest } else { 0 }));
@@ -220,13 +220,13 @@ mod tests {
         let changes: [fn(&mut NodeReport); 6] = [
             |report| report.fenced = Some("abandoned".to_owned()),
             |report| report.incarnation += 1,
-            |report| report.catching_up.0 = Some("behind".to_owned()),
+            |report| report.catching_up = Some("behind".to_owned()),
             |report| report.groups[0].stopped = Some("damaged".to_owned()),
             |report| report.groups[15].digest = Some((8, 50)),
             |report| {
                 let stop = NotSelling { cause: Cause::OutOfCluster, detail: IN_RECOVERY.into() };
                 let health = NodeHealth { not_selling: Some(stop), ..NodeHealth::default() };
-                report.health.0 = Some(health);
+                report.health = Some(health);
             },
         ];
         for (number, change) in changes.into_iter().enumerate() {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
@@ -89,20 +88,18 @@ impl Reporter {
         let snapshot_progress = self.groups.snapshot_progress.bytes(&self.groups.store);
 
         NodeReport {
-            snapshot_progress: Since(if catching_up.is_some() { snapshot_progress } else { None }),
-            catching_up: Since(catching_up),
-            certificate: Since(
-                self.certificates().into_iter().min_by_key(|certificate| certificate.at),
-            ),
-            sinks: Since(self.sinks.progress()),
-            archivers: Since(self.archivers.progress()),
-            memory: Since(self.groups.shards.memory.status()),
-            disk: Since(self.groups.shards.disk.status()),
-            sites: Since(self.site_status()),
-            sink_lags_ms: Since(self.sinks.lags_ms()),
-            self_check: Since(Some(self.self_check())),
-            health: Since(Some(self.health())),
-            settings: Since(self.settings.get().cloned()),
+            snapshot_progress: if catching_up.is_some() { snapshot_progress } else { None },
+            catching_up,
+            certificate: self.certificates().into_iter().min_by_key(|certificate| certificate.at),
+            sinks: self.sinks.progress(),
+            archivers: self.archivers.progress(),
+            memory: self.groups.shards.memory.status(),
+            disk: self.groups.shards.disk.status(),
+            sites: self.site_status(),
+            sink_lags_ms: self.sinks.lags_ms(),
+            self_check: Some(self.self_check()),
+            health: Some(self.health()),
+            settings: self.settings.get().cloned(),
             ..self.base_report()
         }
     }
@@ -123,18 +120,18 @@ impl Reporter {
             fault: store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
             groups: self.group_statuses(),
-            snapshot_progress: Since(None),
-            catching_up: Since(None),
-            certificate: Since(None),
-            sinks: Since(None),
-            archivers: Since(None),
-            memory: Since(None),
-            disk: Since(None),
-            sites: Since(None),
-            sink_lags_ms: Since(None),
-            self_check: Since(None),
-            health: Since(None),
-            settings: Since(None),
+            snapshot_progress: None,
+            catching_up: None,
+            certificate: None,
+            sinks: None,
+            archivers: None,
+            memory: None,
+            disk: None,
+            sites: None,
+            sink_lags_ms: None,
+            self_check: None,
+            health: None,
+            settings: None,
         }
     }
 

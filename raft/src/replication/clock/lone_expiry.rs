@@ -121,8 +121,7 @@ impl LoneExpiry {
 
 #[cfg(test)]
 mod tests {
-    use qiang_engine::codec::Since;
-    use qiang_engine::command::{CallerLimits, Grab};
+    use qiang_engine::command::Grab;
     use qiang_engine::order::{Item, Items};
     use qiang_engine::promotion::Channel;
     use qiang_engine::{OrderId, Pin, PromotionId};
@@ -165,7 +164,7 @@ mod tests {
         [Command::Confirm {
             order_id: OrderId::new("other").unwrap(),
             promotion_hint: None,
-            payment: Since(None),
+            payment: None,
         }]
     }
 
@@ -183,16 +182,13 @@ mod tests {
     fn a_grab_that_empties_its_order_is_no_contact() {
         let item = Item { promotion_id: PromotionId::new("A").unwrap(), quantity: 1 };
         for (items, is_contact) in [(Items::new(), false), (Items::from_iter([item]), true)] {
-            let grab = [Command::Grab(Grab {
-                order_id: OrderId::new("other").unwrap(),
-                pin: Pin::new("alice").unwrap(),
-                ip: [203, 0, 113, 9].into(),
-                channel: Channel::App,
+            let grab = [Command::Grab(Grab::new(
+                OrderId::new("other").unwrap(),
+                Pin::new("alice").unwrap(),
+                [203, 0, 113, 9].into(),
+                Channel::App,
                 items,
-                caller_limits: CallerLimits::default(),
-                options: Since(None),
-                flags: Since(None),
-            })];
+            ))];
             let mut leader = Leader::alone();
             assert!(!leader.expires_at(1, &grab));
             assert_eq!(leader.expires_at(2 * HOLD_MS, &[]), is_contact);

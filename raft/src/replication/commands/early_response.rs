@@ -174,7 +174,7 @@ impl EarlyResponder {
         // consistent only if no entry was published between those steps.
         let has_parts = view
             .as_ref()
-            .is_some_and(|view| view.waiting.0.is_some() || view.pool_remaining.0.is_some());
+            .is_some_and(|view| view.waiting.is_some() || view.pool_remaining.is_some());
         if has_parts && revealed_index() != revealed_before {
             return None;
         }

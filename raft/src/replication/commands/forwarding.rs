@@ -73,7 +73,7 @@ impl Router {
             return AttemptResult::NotLeader { leader: None };
         }
 
-        let payload = codec::encode(&Forwarded { shard: kind.encode() | flag, commands });
+        let payload = codec::encode_message(&Forwarded { shard: kind.encode() | flag, commands });
         let call = self.groups.peers.call(
             node,
             TrafficClass::Forward,

@@ -70,7 +70,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
     let others = cluster.nodes.keys().copied().filter(|id| *id != groups.node_id);
 
     let empty_request: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
-    let payload = codec::encode(&empty_request);
+    let payload = codec::encode_message(&empty_request);
 
     let mut probes: FuturesUnordered<_> = others
         .map(|id| {

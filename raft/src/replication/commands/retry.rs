@@ -204,8 +204,7 @@ impl<'a> RetryState<'a> {
 mod tests {
     use smallvec::SmallVec;
 
-    use qiang_engine::codec::Since;
-    use qiang_engine::command::{CallerLimits, Code, Grab};
+    use qiang_engine::command::{Code, Grab};
     use qiang_engine::order::{Items, OrderLine, OrderState, ReturnReason};
     use qiang_engine::promotion::Channel;
     use qiang_engine::{OrderId, Pin, Rejection, UnixMs};
@@ -292,16 +291,13 @@ mod tests {
 
     #[test]
     fn a_write_is_not_retried_after_a_later_command_unless_both_are_grabs() {
-        let grab = Command::Grab(Grab {
-            order_id: OrderId::new("o-1").expect("an id"),
-            pin: Pin::new("alice").expect("an id"),
-            ip: [203, 0, 113, 9].into(),
-            channel: Channel::App,
-            items: Items::new(),
-            caller_limits: CallerLimits::default(),
-            options: Since(None),
-            flags: Since(None),
-        });
+        let grab = Command::Grab(Grab::new(
+            OrderId::new("o-1").expect("an id"),
+            Pin::new("alice").expect("an id"),
+            [203, 0, 113, 9].into(),
+            Channel::App,
+            Items::new(),
+        ));
         let (done, shed) = (Ok(Answer::Done), Err(Refusal::Overloaded));
         let (missed, rejected) = (Err(Refusal::Unavailable), Err(not_found()));
         for (first, second, second_result, expected) in [
@@ -334,7 +330,7 @@ mod tests {
             refund: false,
             promotion_ids: vec![promotion()],
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         };
         let order = |state, quantity| -> CommandResult {
             let line = OrderLine {

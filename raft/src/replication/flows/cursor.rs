@@ -8,7 +8,6 @@
 
 use std::ops::RangeInclusive;
 
-use qiang_engine::codec::Since;
 use qiang_engine::limits::{BATCH_RECORDS_MAX, CHUNK_COMMANDS_MAX, ENTRY_RECORDS_MAX};
 use qiang_engine::money::Booking;
 use qiang_engine::record::with_bookings;
@@ -68,12 +67,6 @@ pub fn flows_of(
     let last = records.len().saturating_sub(1) as u64;
     records.into_iter().zip(0..).map(move |((record, booking), position)| {
         let position = if position == last { LAST } else { position };
-        Flow {
-            cursor: index << POSITION_BITS | position,
-            shard,
-            index,
-            record,
-            booking: Since(booking),
-        }
+        Flow { cursor: index << POSITION_BITS | position, shard, index, record, booking }
     })
 }

@@ -8,7 +8,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
-use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError, Since};
+use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError, SentSince};
 use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ impl Append {
             first_index: request.entries.first().map_or(0, |entry| entry.log_id.index),
             entry_count: request.entries.len() as u64,
         };
-        let mut out = codec::encode(&GroupMessage { group, what: head });
+        let mut out = codec::encode_message(&GroupMessage { group, what: head });
 
         let entries: Vec<_> = request.entries.iter().map(entry_parts).collect();
         let sizes =
@@ -122,7 +122,8 @@ pub struct RequestVote {
     /// it is part of the message.
     is_transfer: bool,
     /// That leader's vote. A voter disregards the lease of only this leader.
-    transfer_source: Since<{ protocol::TRANSFER_SOURCE }, VoteOf<TypeConfig>>,
+    #[serde(with = "SentSince::<{ protocol::TRANSFER_SOURCE }>")]
+    transfer_source: Option<VoteOf<TypeConfig>>,
 }
 
 impl RequestVote {
@@ -132,7 +133,7 @@ impl RequestVote {
             vote: request.vote,
             last_log_id: request.last_log_id,
             is_transfer: source.is_some(),
-            transfer_source: Since(source),
+            transfer_source: source,
         }
     }
 
@@ -140,7 +141,7 @@ impl RequestVote {
         VoteRequest {
             vote: self.vote,
             last_log_id: self.last_log_id,
-            leadership_transfer_from: self.transfer_source.0,
+            leadership_transfer_from: self.transfer_source,
         }
     }
 }

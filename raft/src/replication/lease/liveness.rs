@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
+use qiang_engine::codec::SentSince;
 use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::base::health_state::PeerHealth;
 use crate::base::options::Timing;
-use crate::base::peer::PeerIdentity;
 use crate::replication::clock::uptime::UptimeRecord;
 
 /// A heartbeat may report a reason to stop sales. The report stays in effect for this long after
@@ -30,23 +29,20 @@ pub struct NodeHeartbeat {
     /// longer than this before it votes for a new leader.
     pub lease_ms: u64,
     /// Whether the sender has no memory for more orders.
-    pub is_memory_full: Since<{ protocol::MEMORY_FULL }, bool>,
-    /// Only binaries whose newest protocol is 15 set this field. It is decoded and ignored.
-    pub source_member: Since<{ protocol::RESTORE_SOURCES }, SourceMember>,
+    #[serde(with = "SentSince::<{ protocol::MEMORY_FULL }>")]
+    pub is_memory_full: Option<bool>,
+    /// No node sets it. It keeps the later fields at their positions.
+    #[serde(with = "SentSince::<{ protocol::RESTORE_SOURCES }>")]
+    pub unused: Option<()>,
     /// When the cluster last served, as far as the sender knows.
-    pub uptime: Since<{ protocol::EXPIRY_HOLD }, UptimeRecord>,
+    #[serde(with = "SentSince::<{ protocol::EXPIRY_HOLD }>")]
+    pub uptime: Option<UptimeRecord>,
     /// Whether the sender has no disk space for more orders.
-    pub is_disk_full: Since<{ protocol::DISK_FULL }, bool>,
+    #[serde(with = "SentSince::<{ protocol::DISK_FULL }>")]
+    pub is_disk_full: Option<bool>,
     /// What is wrong with the sender, if anything.
-    pub health: Since<{ protocol::NODE_HEALTH }, PeerHealth>,
-}
-
-/// A node of the cluster from which the sender's was restored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceMember {
-    pub identity: PeerIdentity,
-    /// Its peer address. Empty if the node is known only from its incoming connections.
-    pub address: String,
+    #[serde(with = "SentSince::<{ protocol::NODE_HEALTH }>")]
+    pub health: Option<PeerHealth>,
 }
 
 /// The lease duration. It is the shortest setting among this node and all nodes that have sent a
@@ -156,7 +152,7 @@ impl Liveness {
         last_seen
             .get(&node)
             .filter(|(_, at)| at.elapsed() < age_max)
-            .and_then(|(last, _)| last.health.0)
+            .and_then(|(last, _)| last.health)
             .unwrap_or_default()
     }
 
@@ -173,12 +169,12 @@ impl Liveness {
 
     /// For each other node with a recent heartbeat, whether it reported a full memory.
     pub fn memory_reports(&self) -> BTreeMap<u64, bool> {
-        self.recent_reports(|last| last.is_memory_full.0 == Some(true))
+        self.recent_reports(|last| last.is_memory_full == Some(true))
     }
 
     /// For each other node with a recent heartbeat, whether it reported a full disk.
     pub fn disk_reports(&self) -> BTreeMap<u64, bool> {
-        self.recent_reports(|last| last.is_disk_full.0 == Some(true))
+        self.recent_reports(|last| last.is_disk_full == Some(true))
     }
 
     fn recent_reports(&self, read: impl Fn(&NodeHeartbeat) -> bool) -> BTreeMap<u64, bool> {
@@ -231,11 +227,11 @@ mod tests {
         let hear = |lease_ms| {
             let heartbeat = NodeHeartbeat {
                 lease_ms,
-                is_memory_full: Since(None),
-                source_member: Since(None),
-                uptime: Since(None),
-                is_disk_full: Since(None),
-                health: Since(None),
+                is_memory_full: None,
+                unused: None,
+                uptime: None,
+                is_disk_full: None,
+                health: None,
             };
             liveness.record(2, &heartbeat, Instant::now());
             lease.get().as_millis()
@@ -249,11 +245,11 @@ mod tests {
         let hear = |node, is_full| {
             let heartbeat = NodeHeartbeat {
                 lease_ms: 200,
-                is_memory_full: Since(is_full),
-                source_member: Since(None),
-                uptime: Since(None),
-                is_disk_full: Since(None),
-                health: Since(None),
+                is_memory_full: is_full,
+                unused: None,
+                uptime: None,
+                is_disk_full: None,
+                health: None,
             };
             liveness.record(node, &heartbeat, Instant::now());
             liveness.nodes_with_full_memory()

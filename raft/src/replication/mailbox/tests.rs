@@ -6,8 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, GrabOptions, sum_items};
+use qiang_engine::command::{Grab, sum_items};
 use qiang_engine::limits::CHUNK_COMMANDS_MAX;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::Channel;
@@ -178,7 +177,7 @@ fn confirm(id: &str) -> Command {
     Command::Confirm {
         order_id: OrderId::new(id).expect("an id"),
         promotion_hint: None,
-        payment: Since(None),
+        payment: None,
     }
 }
 
@@ -215,16 +214,13 @@ fn no_command_gets_between_the_chunks_of_a_list() {
 }
 
 fn grab(id: &str) -> Command {
-    Command::Grab(Grab {
-        order_id: OrderId::new(id).expect("an id"),
-        pin: Pin::new("alice").expect("an id"),
-        ip: [192, 0, 2, 1].into(),
-        channel: Channel::App,
-        items: sum_items([(PromotionId::new("A").expect("an id"), 1)]).expect("one unit"),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    })
+    Command::Grab(Grab::new(
+        OrderId::new(id).expect("an id"),
+        Pin::new("alice").expect("an id"),
+        [192, 0, 2, 1].into(),
+        Channel::App,
+        sum_items([(PromotionId::new("A").expect("an id"), 1)]).expect("one unit"),
+    ))
 }
 
 /// How many of these commands a refusal of the order `o-1` overtakes. The rule must be the same
@@ -255,8 +251,7 @@ fn a_refusal_does_not_overtake_an_earlier_attempt_of_its_grab() {
 #[test]
 fn a_refusal_does_not_overtake_a_grab_that_may_join_a_waiting_list() {
     let Command::Grab(mut joins) = grab("o-2") else { unreachable!("a grab") };
-    let (wait, keys) = (true, Vec::new());
-    joins.options = Since(Some(Box::new(GrabOptions { wait, keys, ..GrabOptions::default() })));
+    joins.wait = true;
     assert_eq!(overtaken(&[Command::Grab(joins)]), None);
 }
 
@@ -268,7 +263,7 @@ fn a_refusal_does_not_overtake_a_cancel() {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     };
     assert_eq!(overtaken(&[cancel, grab("o-3")]), None);
 }

@@ -6,10 +6,9 @@ use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, CommandChunk, CommandResult, Grab, OrderChange, OrderFilter, OrderSearch,
-    PromotionChange, sum_items,
+    CommandChunk, CommandResult, Grab, OrderChange, OrderFilter, OrderSearch, PromotionChange,
+    sum_items,
 };
 use qiang_engine::executor::{Job, SingleThread, Step};
 use qiang_engine::key_filter::KnownKeys;
@@ -182,16 +181,13 @@ fn order_id(number: usize) -> OrderId {
 /// A grab of one unit of each of `items` promotions, starting at promotion `first`.
 fn grab(order: usize, first: usize, items: usize) -> Command {
     let items = (first..first + items).map(|number| (promotion_id(number), 1));
-    Command::Grab(Grab {
-        order_id: order_id(order),
-        pin: Pin::new(&format!("pin-{}", order % 101)).unwrap(),
-        ip: Ipv4Addr::from_bits(order as u32 % 53).into(),
-        channel: Channel::App,
-        items: sum_items(items).unwrap(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    })
+    Command::Grab(Grab::new(
+        order_id(order),
+        Pin::new(&format!("pin-{}", order % 101)).unwrap(),
+        Ipv4Addr::from_bits(order as u32 % 53).into(),
+        Channel::App,
+        sum_items(items).unwrap(),
+    ))
 }
 
 fn to_promotion(
@@ -221,7 +217,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
     let promotion_hint = random.random_bool(0.5).then(|| promotion_id(first + items - 1));
     match random.random_range(0..12) {
         0..6 => grab(order, first, items),
-        6 | 7 => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
+        6 | 7 => Command::Confirm { order_id, promotion_hint, payment: None },
         8 => Command::GetOrder { order_id, promotion_hint },
         9 | 10 => Command::Cancel {
             order_id,
@@ -231,7 +227,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
                 .map(promotion_id)
                 .collect(),
             promotion_hint,
-            scope: Since(None),
+            scope: None,
         },
         _ => Command::ChangeOrder(Box::new(OrderChange {
             order_id,
@@ -242,8 +238,9 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
             restock: random.random(),
             pay_by: None,
             pin: random.random_bool(0.3).then(|| Pin::new("heir").unwrap()),
-            exchange: Since(None),
-            options: Since(None),
+            exchange: None,
+            keep_price: false,
+            to_front: false,
         })),
     }
 }
@@ -311,7 +308,7 @@ fn cancel_in_advance(batch: usize) -> Command {
         refund: false,
         promotion_ids: vec![promotion_id(batch)],
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     }
 }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use qiang_engine::codec;
 use tokio::time::sleep;
 
-use crate::base::peer::rpc::{GroupMessage, MessageKind, encode_response};
+use crate::base::peer::rpc::{GroupMessage, MessageKind, encode_public_response};
 use crate::base::peer::{Responder, TrafficClass};
 
 /// Maximum requests in a queue. A leader has 64 appends in flight, and sends them again if a slow
@@ -120,7 +120,7 @@ impl Arrival<'_> {
             }),
             None => to.respond_with(async {
                 sleep(REFUSAL_DELAY).await;
-                encode_response::<()>(&Err("too many requests wait on this node".to_owned()))
+                encode_public_response::<()>(&Err("too many requests wait on this node".to_owned()))
             }),
         }
     }

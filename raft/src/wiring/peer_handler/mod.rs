@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::backlog::Backlog;
 use self::consensus::{append, transfer_leader, vote};
 use self::snapshots::{Installations, Transfers, install, receive_chunk};
-use crate::base::peer::rpc::{MessageKind, encode_response};
+use crate::base::peer::rpc::{MessageKind, encode_public_response, encode_response};
 use crate::base::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};
 use crate::operation::across_nodes::backfill::{local_entries, log_ranges};
 use crate::operation::control::log_comparison::last_committed;
@@ -88,10 +88,14 @@ impl Handler for PeerHandler {
                 to.respond(&reply(&Ok(node.status().report())));
             }
             MessageKind::Introduce => {
-                to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
+                to.respond(&encode_public_response::<Introduction>(&Ok(node
+                    .status()
+                    .introduction())));
             }
             MessageKind::Number => {
-                arrival.respond_with(to, async move { reply(&number(&node, &payload).await) });
+                arrival.respond_with(to, async move {
+                    encode_public_response(&number(&node, &payload).await)
+                });
             }
             MessageKind::Discover => {
                 arrival.respond_with(to, async move { discover(&node, &payload).await });
@@ -283,7 +287,7 @@ async fn recover(node: &Node, payload: &[u8]) -> Bytes {
     match request {
         RecoverRequest::State => reply(&survivor.state().await),
         RecoverRequest::Fence { incarnation, attempt, history, lost_orders_in } => {
-            reply(&survivor.fence(incarnation, attempt, history, lost_orders_in.0).await)
+            reply(&survivor.fence(incarnation, attempt, history, lost_orders_in).await)
         }
         RecoverRequest::Resume { attempt, groups } => {
             reply(&survivor.resume(attempt, groups).await)

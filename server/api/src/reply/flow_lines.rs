@@ -188,7 +188,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         at: Time(flow.record.at()),
         kind: FlowKind::of(&flow.record),
         body,
-        money: FlowMoneyJson::of(&flow.record, flow.booking.0.as_deref()),
+        money: FlowMoneyJson::of(&flow.record, flow.booking.as_deref()),
     };
 
     serde_json::to_writer(&mut *out, &line)

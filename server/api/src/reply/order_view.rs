@@ -244,7 +244,7 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
             several => several.iter().enumerate().map(item).collect(),
         };
 
-        let current = granted.current.0.as_deref();
+        let current = granted.current.as_deref();
         GrantedJson {
             order_id: granted.order_id.as_str().into(),
             outcome: "granted".into(),
@@ -359,7 +359,7 @@ mod tests {
             pay_by: UnixMs(1_781_742_000_000),
             items: vec![item("A", 1, 99)].into(),
             prices: Prices::new(),
-            current: qiang_engine::codec::Since(None),
+            current: None,
         };
         let price =
             Price { original_cents: 499_900, promotion_cents: 449_900, currency: "CNY".to_owned() };

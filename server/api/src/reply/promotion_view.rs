@@ -336,8 +336,8 @@ impl<'a> PromotionJson<'a> {
             added: counters.added,
             remaining: counters.remaining,
             available: view.available(),
-            waiting: view.waiting.0,
-            kept: view.kept.0.as_ref().map(Cow::Borrowed),
+            waiting: view.waiting,
+            kept: view.kept.as_ref().map(Cow::Borrowed),
             held: counters.held,
             attempts: view.attempts,
             granted: counters.granted,
@@ -375,7 +375,6 @@ pub(super) fn current_price(terms: &Terms, is_on_sale: bool) -> (&'static str, O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::codec::Since;
     use qiang_engine::money::Revenue;
     use qiang_engine::promotion::{Channel, Counters, Promotion, Rate};
     use serde_json::{Value, json};
@@ -406,10 +405,10 @@ mod tests {
         PromotionView {
             promotion,
             attempts: 7,
-            waiting: Since(None),
-            pool_remaining: Since(None),
-            kept: Since(None),
-            pools: Since(None),
+            waiting: None,
+            pool_remaining: None,
+            kept: None,
+            pools: None,
         }
     }
 

@@ -33,7 +33,7 @@ impl<'a> From<&'a Settlement> for SettlementJson<'a> {
         SettlementJson {
             sold: &settlement.sold,
             unsold: &settlement.unsold,
-            unsold_reasons: settlement.unsold_reasons.0.as_deref().unwrap_or_default(),
+            unsold_reasons: settlement.unsold_reasons.as_deref().unwrap_or_default(),
             order: OrderJson::from(&*settlement.order),
         }
     }

@@ -6,7 +6,6 @@
 use std::io::{self, Write};
 use std::net::IpAddr;
 
-use qiang_engine::codec::Since;
 use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{Order, OrderState, Reuse};
 use qiang_engine::promotion::{CloseReason, PromotionView};
@@ -114,7 +113,7 @@ pub fn promotion_views<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Prom
     });
     views.map(move |view| PromotionView {
         attempts: 0,
-        pool_remaining: Since(view.promotion.terms.pools.iter().map(remaining).min()),
+        pool_remaining: view.promotion.terms.pools.iter().map(remaining).min(),
         ..view
     })
 }

@@ -11,8 +11,7 @@ mod plain;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, GrabFlags, GrabOptions, Replace};
+use qiang_engine::command::{CallerLimits, Grab, Replace};
 use qiang_engine::{OrderId, Pin};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -59,11 +58,9 @@ pub fn parse_grab(body: &[u8], declared: &dyn DeclaredChannels) -> Result<Grab, 
 
 fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
     // The channel may have been declared when the grab was first sent.
-    let flags = match check_channel("channel", &body.channel.0, declared) {
-        Ok(()) => None,
-        Err(_) if declared.recognises_retries() => {
-            Some(GrabFlags { has_unknown_channel: true, ..GrabFlags::default() })
-        }
+    let has_unknown_channel = match check_channel("channel", &body.channel.0, declared) {
+        Ok(()) => false,
+        Err(_) if declared.recognises_retries() => true,
         Err(problem) => return Err(problem),
     };
 
@@ -96,24 +93,20 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         return Err(Problem::invalid("wait", what));
     }
 
-    let has_skus = !skus.is_empty();
-    let options = (body.wait || body.replace || has_skus || !body.keys.is_empty()).then(|| {
-        let keys = body.keys.into_keys();
-        let replace = Since(revision.map(|revision| Replace { revision, totals }));
-        let skus = Since(has_skus.then_some(skus));
-        Box::new(GrabOptions { wait: body.wait, keys, replace, skus })
-    });
-
     Ok(Grab {
         order_id: body.order_id,
         pin: body.pin,
         // An IPv4-mapped IPv6 address counts as the IPv4 address.
         ip: body.ip.to_canonical(),
+        keys: body.keys.into_keys(),
         channel: body.channel.0,
+        has_unknown_channel,
         items,
+        skus,
         caller_limits: CallerLimits::default(),
-        options: Since(options),
-        flags: Since(flags),
+        replace: revision.map(|revision| Box::new(Replace { revision, totals })),
+        wait: body.wait,
+        is_cart_item: false,
     })
 }
 

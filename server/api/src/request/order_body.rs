@@ -3,7 +3,6 @@
 //! The routes for a single order take `order_id` from the path and `promotion_id` from the query.
 //! In a batch, both are JSON fields of each element.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::Payment;
 use qiang_engine::limits::ITEMS_MAX;
 use qiang_engine::{Command, OrderId, PromotionId};
@@ -72,11 +71,11 @@ impl ConfirmBody {
         order_id: OrderId,
         promotion_hint: Option<PromotionId>,
     ) -> Result<Command, Problem> {
-        let mut payment = Since(None);
+        let mut payment = None;
         if let Some(items_body) = self.items {
             items_body.check_not_empty()?;
             let ItemsBody { items, totals, skus: _ } = items_body.summed()?;
-            payment.0 = Some(Box::new(Payment { items, totals }));
+            payment = Some(Box::new(Payment { items, totals }));
         }
         Ok(Command::Confirm { order_id, promotion_hint, payment })
     }

@@ -2,8 +2,7 @@
 //!
 //! Invariant: each promotion is named once, in `items` or in `take`.
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{ChangeOptions, Exchange, OrderChange};
+use qiang_engine::command::{Exchange, OrderChange};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -86,7 +85,6 @@ pub fn parse_order_change(
         return Err(Problem::invalid("position", what));
     }
 
-    let options = ChangeOptions { keep_price: body.keep_price, to_front: body.position.is_some() };
     let items = distinct_items("items", items_in(body.items), &[])?;
     let take = distinct_items("take", items_in(body.take), &items)?;
     let keys = body.keys.into_keys();
@@ -101,8 +99,9 @@ pub fn parse_order_change(
         restock: body.restock.unwrap_or(true),
         pay_by: body.pay_by.map(|time| time.0),
         pin: body.pin,
-        exchange: Since((!take.is_empty()).then_some(Exchange { take, keys })),
-        options: Since((options != ChangeOptions::default()).then_some(options)),
+        exchange: (!take.is_empty()).then_some(Exchange { take, keys }),
+        keep_price: body.keep_price,
+        to_front: body.position.is_some(),
     })
 }
 

@@ -3,8 +3,7 @@
 //! Invariant: a promotion that reaches the engine is within the engine's limits and ends after it
 //! starts. In a change, null gives a field its default.
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{ExtraTermsChange, PromotionChange, Revision};
+use qiang_engine::command::PromotionChange;
 use qiang_engine::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX,
     TITLE_BYTES_MAX, WAITING_ORDERS_MAX, WINDOW_MS_MAX,
@@ -292,12 +291,6 @@ pub fn parse_change(
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
 
     let (rate, caller_rate) = body.rate.map(|rate| rates_of(rate.0)).transpose()?.unzip();
-    let extras = ExtraTermsChange {
-        waiting_list: body.waiting_list.map(|list| list.0.map(WaitingList::from)),
-        draw_at: body.draw.map(|Object(draw)| draw.at.0),
-        pools: body.pools.map(|pools| pools.0.unwrap_or_default().0),
-        caller_rate,
-    };
 
     Ok(PromotionChange {
         expected_version: body.expected_version.map(|version| version.0),
@@ -312,11 +305,12 @@ pub fn parse_change(
             .map(|ms| ms.0.map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0)),
         channels: body.channels.map(|list| channels_of(list.0, declared)).transpose()?,
         price: body.price.map(|price| price.0.map(Price::from)),
-        extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
-        revision: Since(
-            body.sku_ids
-                .map(|list| Revision { sku_ids: Some(sku_ids(list.0)), ..Revision::default() }),
-        ),
+        caller_rate,
+        waiting_list: body.waiting_list.map(|list| list.0.map(WaitingList::from)),
+        draw_at: body.draw.map(|Object(draw)| draw.at.0),
+        pools: body.pools.map(|pools| pools.0.unwrap_or_default().0),
+        sku_ids: body.sku_ids.map(|list| sku_ids(list.0)),
+        ..PromotionChange::default()
     })
 }
 

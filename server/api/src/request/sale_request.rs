@@ -1,7 +1,6 @@
 //! The requests of a sale, in the protocol-independent form that the node executes.
 
 use hyper::Method;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{CancelScope, Grab};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::{Command, OrderId, PromotionId};
@@ -88,7 +87,7 @@ impl CancelOrder {
             refund: self.refund,
             promotion_ids: self.promotion_ids,
             promotion_hint: self.promotion_id,
-            scope: Since(self.missing.map(CancelScope::Missing)),
+            scope: self.missing.map(CancelScope::Missing),
         }
     }
 }

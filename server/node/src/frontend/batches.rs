@@ -68,7 +68,6 @@ fn write_result(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::codec::Since;
     use qiang_engine::command::Granted;
     use qiang_engine::order::{GrantedItem, Prices};
     use qiang_engine::{OrderId, PromotionId, UnixMs};
@@ -84,7 +83,7 @@ mod tests {
             pay_by: UnixMs(0),
             items: vec![item].into(),
             prices: Prices::new(),
-            current: Since(None),
+            current: None,
         };
         let mut out = Vec::new();
         write_result(Ok(Answer::Granted(granted)), Conditions::default, &mut out);

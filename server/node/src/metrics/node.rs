@@ -129,9 +129,9 @@ impl NodeCollector {
         let differing = self.service.node().status().differing_replicas();
         page.gauge("replicas_differ", help, differing.is_some())?;
         let help = "1 until this node has caught up with the leader, and votes if it should";
-        page.gauge("catching_up", help, status.catching_up.0.is_some())?;
+        page.gauge("catching_up", help, status.catching_up.is_some())?;
 
-        let health = status.health.0.unwrap_or_default();
+        let health = status.health.unwrap_or_default();
         let help = "1 for the cause for which this node grants no new grabs";
         let is_awaited = self.service.node().take_over() == TakeOver::Awaited;
         let current_cause = health

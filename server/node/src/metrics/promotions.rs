@@ -40,7 +40,7 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
 
     let waiting = labels()
         .zip(&promotions)
-        .filter_map(|(labels, view)| Some((labels, u64::from(view.waiting.0?))));
+        .filter_map(|(labels, view)| Some((labels, u64::from(view.waiting?))));
     page.gauges("promotion_waiting", "Orders on the waiting list", waiting)?;
 
     let kept: Vec<_> = service.read_view().kept_units().take(KEEPING_MAX).collect();

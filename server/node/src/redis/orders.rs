@@ -5,7 +5,6 @@ use qiang_api::request::cancel_reason::CancelReason;
 use qiang_api::request::grab_body::parse_id_arg;
 use qiang_api::request::order_change_body::distinct_items;
 use qiang_api::request::sale_request::CancelOrder;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{Exchange, OrderChange};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items, ReturnReason};
@@ -22,7 +21,7 @@ pub(super) fn parse_read(args: &[&[u8]]) -> Result<Command, Problem> {
 /// `GRAB.CONFIRM order [promotion]`
 pub(super) fn parse_confirm(args: &[&[u8]]) -> Result<Command, Problem> {
     let (order_id, promotion_hint) = named(args)?;
-    Ok(Command::Confirm { order_id, promotion_hint, payment: Since(None) })
+    Ok(Command::Confirm { order_id, promotion_hint, payment: None })
 }
 
 fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
@@ -122,8 +121,9 @@ pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(Some(exchange)),
-        options: Since(None),
+        exchange: Some(exchange),
+        keep_price: false,
+        to_front: false,
     })
 }
 

@@ -10,7 +10,6 @@
 
 use qiang_api::Problem;
 use qiang_api::request::grab_body::parse_id_arg;
-use qiang_engine::codec::Since;
 use qiang_engine::command::{CancelScope, Code, CommandResult};
 use qiang_engine::limits::TIME_MS_MAX;
 use qiang_engine::order::{Order, OrderLine, OrderState, ReturnReason};
@@ -166,7 +165,7 @@ fn cancel_command(
         refund: false,
         promotion_ids: vec![promotion_id.clone()],
         promotion_hint: None,
-        scope: Since(scope),
+        scope,
     }
 }
 

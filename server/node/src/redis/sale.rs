@@ -168,7 +168,7 @@ pub(super) fn parse_as(
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args, declared).map(|mut grab| {
-                grab.flags.0.get_or_insert_default().is_cart_item = true;
+                grab.is_cart_item = true;
                 Command::Grab(grab)
             });
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))

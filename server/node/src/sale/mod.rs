@@ -278,7 +278,7 @@ impl Sale {
         }
 
         if let Ok(Answer::Settled(settlement)) = &outcome
-            && let Some(reasons) = &settlement.unsold_reasons.0
+            && let Some(reasons) = &settlement.unsold_reasons
         {
             self.metrics.on_unsold(reasons);
         }
@@ -348,8 +348,9 @@ fn authorize(identity: &ClientIdentity, command: &Command) -> Result<(), Denied>
 }
 
 fn only_exchanges(change: &OrderChange) -> bool {
-    change.exchange.0.is_some()
-        && change.options.0.is_none()
+    change.exchange.is_some()
+        && !change.keep_price
+        && !change.to_front
         && change.restock
         && change.pay_by.is_none()
         && change.pin.is_none()

@@ -3,7 +3,6 @@
 //! Invariant: every step is idempotent. After a crash or a timeout, the client continues by
 //! repeating the request.
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
@@ -71,7 +70,7 @@ impl Service {
             let (view, _) = self.promotion(promotion_id, get).await?;
             let counters = &view.promotion.counters;
             // The engine itself empties the waiting list of an ended promotion.
-            let is_idle = counters.held == 0 && view.waiting.0.unwrap_or(0) == 0;
+            let is_idle = counters.held == 0 && view.waiting.unwrap_or(0) == 0;
             let is_done = is_idle && (!refund || counters.confirmed == 0 || found_none);
 
             if is_done || found_none || Instant::now() >= until {
@@ -179,7 +178,8 @@ fn remove_items_command<'a>(
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(None),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     }))
 }

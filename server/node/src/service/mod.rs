@@ -23,7 +23,6 @@ use futures::future::join_all;
 use qiang_api::Problem;
 use qiang_api::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 use qiang_api::request::channels::DeclaredChannels;
-use qiang_engine::codec::Since;
 use qiang_engine::command::PromotionSearch;
 use qiang_engine::promotion::{Channel, PromotionState, PromotionView};
 use qiang_engine::routing::{SHARDS, shard_of};
@@ -218,7 +217,7 @@ impl Service {
                 state,
                 after: after.clone(),
                 limit: per_shard,
-                search: Since(search.cloned().map(Box::new)),
+                search: search.cloned().map(Box::new),
             };
             self.execute(shard, command, deadline)
         };

@@ -62,7 +62,7 @@ impl Timeline {
         let recording = Recorder::start(timeline, service.node.clone())?;
         service.node.timelines().serve(|timeline_query| {
             let part = timeline.part(&codec::decode(timeline_query).ok()?);
-            Some(codec::encode(&part).into())
+            Some(codec::encode_message(&part).into())
         });
         Ok((timeline, recording))
     }
@@ -89,7 +89,7 @@ impl Timeline {
         let mut parts = vec![local_part.ok().flatten().ok_or(Refusal::Unavailable)?];
 
         let mut missing_nodes = Vec::new();
-        let request = codec::encode(timeline_query).into();
+        let request = codec::encode_message(timeline_query).into();
         for (node, response) in service.node.timelines().query(request).await {
             match response.and_then(|response| codec::decode(&response).ok()) {
                 Some(part) => parts.push(part),

@@ -16,7 +16,7 @@ use crate::trace::Trace;
 fn is_ready(host: &Host) -> bool {
     host.process().is_some_and(|process| {
         let report = process.node.status().report();
-        report.catching_up.0.is_none() && report.groups.iter().all(|it| it.has_quorum)
+        report.catching_up.is_none() && report.groups.iter().all(|it| it.has_quorum)
     })
 }
 

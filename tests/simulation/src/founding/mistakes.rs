@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::command::{Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{Command, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
@@ -173,16 +172,13 @@ pub(super) fn grab(
     order: &str,
     sender: Sender,
 ) -> impl Future<Output = bool> + use<> {
-    let grab = Grab {
-        order_id: order_id(order),
-        pin: Pin::new(order).expect("an id"),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::App,
-        items: sum_items([(promotion.clone(), 1)]).expect("one unit"),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    };
+    let grab = Grab::new(
+        order_id(order),
+        Pin::new(order).expect("an id"),
+        [203, 0, 113, 9].into(),
+        Channel::App,
+        sum_items([(promotion.clone(), 1)]).expect("one unit"),
+    );
     let command = match sender {
         Sender::Buyer => Command::Grab(grab),
         Sender::Operator => Command::Grab(grab).as_recovery(None),

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use qiang_engine::codec::Since;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::{Command, PromotionId};
 use qiang_node::sale::{Pipeline, Sale, Submission};
@@ -71,11 +70,8 @@ fn play(remaining: u64, requests: impl FnOnce(&PromotionId) -> [Command; 2]) {
 #[test]
 fn a_pipelined_confirm_finds_the_order_of_a_delayed_grab() {
     play(1, |promotion| {
-        let confirm = Command::Confirm {
-            order_id: order_id("last"),
-            promotion_hint: None,
-            payment: Since(None),
-        };
+        let confirm =
+            Command::Confirm { order_id: order_id("last"), promotion_hint: None, payment: None };
         [Command::Grab(grab_of(promotion, "last")), confirm]
     });
 }
@@ -89,7 +85,7 @@ fn a_pipelined_grab_gets_the_unit_of_a_delayed_cancel() {
             refund: false,
             promotion_ids: Vec::new(),
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         };
         [cancel, Command::Grab(grab_of(promotion, "last"))]
     });

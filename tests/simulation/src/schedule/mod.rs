@@ -35,8 +35,7 @@ pub mod wrong_clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, Granted};
+use qiang_engine::command::{Grab, Granted};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::Channel;
 use qiang_engine::routing::shard_of;
@@ -176,16 +175,13 @@ fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
 /// A grab of one unit.
 fn grab_of(promotion: &PromotionId, order: &str) -> Grab {
     let item = Item { promotion_id: promotion.clone(), quantity: 1 };
-    Grab {
-        order_id: order_id(order),
-        pin: Pin::new("buyer").expect("an id"),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::App,
-        items: [item].into_iter().collect(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    }
+    Grab::new(
+        order_id(order),
+        Pin::new("buyer").expect("an id"),
+        [203, 0, 113, 9].into(),
+        Channel::App,
+        [item].into_iter().collect(),
+    )
 }
 
 pub async fn grab(

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
 use qiang_engine::order::{OrderState, ReturnReason};
 use qiang_engine::{Answer, Command, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
@@ -105,11 +104,8 @@ impl Shop {
 
     /// Confirms a payment, and returns the order's id.
     pub async fn confirm(self: Arc<Self>, order: String) -> Result<String, String> {
-        let confirm = Command::Confirm {
-            order_id: order_id(&order),
-            promotion_hint: None,
-            payment: Since(None),
-        };
+        let confirm =
+            Command::Confirm { order_id: order_id(&order), promotion_hint: None, payment: None };
         let confirmed = self.send(confirm).await;
         confirmed.map_err(|why| format!("{order} was paid, but cannot be confirmed: {why}"))?;
         self.sim.trace.note(format_args!("{order} confirmed"));
@@ -134,7 +130,7 @@ impl Shop {
                 refund: false,
                 promotion_ids: vec![self.promotion.clone()],
                 promotion_hint: None,
-                scope: Since(None),
+                scope: None,
             };
             let _ = self.send(cancel).await;
             let _ = self.state(&order).await;

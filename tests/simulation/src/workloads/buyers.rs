@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_api::request::sale_request::CancelOrder;
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Code, Grab, Granted, OrderChange};
+use qiang_engine::command::{Code, Grab, Granted, OrderChange};
 use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, Rejection};
@@ -385,16 +384,13 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
         .limited_buyer
         .map_or("buyer".to_owned(), |limited_buyer| format!("patron-{limited_buyer}"));
     let ip = 9 + observed.limited_buyer.map_or(0, |limited_buyer| limited_buyer + 1);
-    let request = Grab {
-        order_id: order_id(order),
-        pin: Pin::new(&pin).expect("an id"),
-        ip: [203, 0, 113, ip].into(),
-        channel: Channel::App,
-        items: observed.items.iter().map(item).collect::<Items>(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    };
+    let request = Grab::new(
+        order_id(order),
+        Pin::new(&pin).expect("an id"),
+        [203, 0, 113, ip].into(),
+        Channel::App,
+        observed.items.iter().map(item).collect::<Items>(),
+    );
     let alone = alone(sim, &observed);
     let call = alone.map(|(offer, units)| sim.stock().begin(order, &offer.id, units));
     (PendingGrab { order, observed, call }, request)
@@ -518,8 +514,9 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(None),
-        options: Since(None),
+        exchange: None,
+        keep_price: false,
+        to_front: false,
     };
     let response = call_any_process(sim, |process| process.change_order(change)).await;
     let trace = &sim.trace;
@@ -552,7 +549,7 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
     let confirm = Command::Confirm {
         order_id: order_id(order),
         promotion_hint: promotion_hint(&observed),
-        payment: Since(None),
+        payment: None,
     };
     let response = call_any_process(sim, |process| process.order(confirm)).await;
     sim.trace.note(format_args!("confirm {order} -> {}", short(response.as_ref())));

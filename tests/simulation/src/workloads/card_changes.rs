@@ -12,10 +12,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, Code, Grab, GrabOptions, Payment, PromotionChange, Replace, Settle, SettledLine,
-    Settlement, StatedTotals,
+    Code, Grab, Payment, PromotionChange, Replace, Settle, SettledLine, Settlement, StatedTotals,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Currency, LineTotal};
@@ -139,7 +137,7 @@ impl Shop {
             refund: false,
             promotion_ids: vec![item.promotion_id.clone()],
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         };
         let settle = Command::Settle(Arc::new(Settle {
             order_id: order.clone(),
@@ -247,21 +245,17 @@ fn grab(order: &OrderId, item: Item, card: usize, revision: Option<u64>) -> Comm
     let replace = revision
         .and_then(NonZeroU64::new)
         .map(|revision| Replace { revision, totals: StatedTotals::new() });
-    let options = GrabOptions {
+    Command::Grab(Grab {
         wait: replace.is_none(),
         keys: keys(card),
-        replace: Since(replace),
-        skus: Since(None),
-    };
-    Command::Grab(Grab {
-        order_id: order.clone(),
-        pin: Pin::new(order.as_str()).expect("an id"),
-        ip: [192, 0, 2, 18].into(),
-        channel: Channel::Web,
-        items: Items::inline([item]),
-        caller_limits: CallerLimits::default(),
-        options: Since(Some(Box::new(options))),
-        flags: Since(None),
+        replace: replace.map(Box::new),
+        ..Grab::new(
+            order.clone(),
+            Pin::new(order.as_str()).expect("an id"),
+            [192, 0, 2, 18].into(),
+            Channel::Web,
+            Items::inline([item]),
+        )
     })
 }
 

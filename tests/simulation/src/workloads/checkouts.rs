@@ -9,10 +9,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{
-    Basis, CallerLimits, Code, CommandResult, Grab, GrabOptions, Payment, Replace, StatedTotals,
-};
+use qiang_engine::command::{Basis, Code, CommandResult, Grab, Payment, Replace, StatedTotals};
 use qiang_engine::order::{Item, Items, Order, OrderLine, ReturnReason};
 use qiang_engine::promotion::{Channel, Price, PromotionView, Terms};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal};
@@ -120,7 +117,7 @@ impl Shop {
             let confirm = Command::Confirm {
                 order_id: order_id.clone(),
                 promotion_hint: None,
-                payment: Since(Some(Box::new(payment))),
+                payment: Some(Box::new(payment)),
             };
             if self.decide(confirm).await?.is_ok() {
                 return Some(items);
@@ -132,7 +129,7 @@ impl Shop {
             refund: false,
             promotion_ids: self.ids.to_vec(),
             promotion_hint: None,
-            scope: Since(None),
+            scope: None,
         };
         // A delayed copy of the confirm may have succeeded meanwhile.
         let is_paid = self.decide(cancel).await? == Err(Code::OrderConfirmed);
@@ -190,22 +187,21 @@ fn replace(order_id: &OrderId, revision: usize, items: &Items) -> Command {
         revision: NonZeroU64::new(revision as u64).expect("revisions start at 1"),
         totals: StatedTotals::new(),
     };
-    let options = GrabOptions { replace: Since(Some(replace)), ..GrabOptions::default() };
     Command::Grab(Grab {
-        order_id: order_id.clone(),
-        pin: Pin::new(order_id.as_str()).expect("an id"),
-        ip: [192, 0, 2, 17].into(),
-        channel: Channel::Web,
-        items: items.clone(),
-        caller_limits: CallerLimits::default(),
-        options: Since(Some(Box::new(options))),
-        flags: Since(None),
+        replace: Some(Box::new(replace)),
+        ..Grab::new(
+            order_id.clone(),
+            Pin::new(order_id.as_str()).expect("an id"),
+            [192, 0, 2, 17].into(),
+            Channel::Web,
+            items.clone(),
+        )
     })
 }
 
 fn order_in(result: &CommandResult) -> Option<&Order> {
     match result {
-        Ok(Answer::Granted(granted)) => Some(&granted.current.0.as_ref()?.order),
+        Ok(Answer::Granted(granted)) => Some(&granted.current.as_ref()?.order),
         Err(Refusal::Rejected(rejection)) => match &rejection.basis {
             Basis::WithOrder(_, order) => Some(order),
             _ => None,

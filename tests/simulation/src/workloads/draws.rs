@@ -13,10 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{
-    CallerLimits, CommandResult, ExtraTermsChange, Grab, GrabOptions, PromotionChange,
-};
+use qiang_engine::command::{CommandResult, Grab, PromotionChange};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
@@ -162,7 +159,7 @@ impl DrawSale {
         let confirm = |number: &usize| Command::Confirm {
             order_id: entry_id(&self.id, *number),
             promotion_hint: Some(self.id.clone()),
-            payment: Since(None),
+            payment: None,
         };
         let confirms = numbers.iter().map(confirm).collect();
         let results = self.send("is paid", confirms).await;
@@ -195,16 +192,15 @@ impl DrawSale {
 
     fn grab(&self, number: usize) -> Command {
         let item = Item { promotion_id: self.id.clone(), quantity: 1 };
-        let options = GrabOptions { wait: true, ..GrabOptions::default() };
         Command::Grab(Grab {
-            order_id: entry_id(&self.id, number),
-            pin: Pin::new("entrant").expect("an id"),
-            ip: [192, 0, 2, 200].into(),
-            channel: Channel::App,
-            items: [item].into_iter().collect(),
-            caller_limits: CallerLimits::default(),
-            options: Since(Some(Box::new(options))),
-            flags: Since(None),
+            wait: true,
+            ..Grab::new(
+                entry_id(&self.id, number),
+                Pin::new("entrant").expect("an id"),
+                [192, 0, 2, 200].into(),
+                Channel::App,
+                [item].into_iter().collect(),
+            )
         })
     }
 
@@ -237,13 +233,9 @@ impl DrawSale {
 
 /// The command that moves a pending draw to the time `at`.
 pub fn move_command(id: &PromotionId, at: UnixMs) -> Command {
-    let extras = ExtraTermsChange { draw_at: Some(at), ..ExtraTermsChange::default() };
     Command::ChangePromotion {
         promotion_id: id.clone(),
-        change: Box::new(PromotionChange {
-            extras: Since(Some(extras)),
-            ..PromotionChange::default()
-        }),
+        change: Box::new(PromotionChange { draw_at: Some(at), ..PromotionChange::default() }),
     }
 }
 

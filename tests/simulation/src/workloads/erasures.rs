@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Code, Grab, sum_items};
+use qiang_engine::command::{Code, Grab, sum_items};
 use qiang_engine::erasure::ERASED_IP;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::routing::shard_of;
@@ -78,27 +77,21 @@ async fn play(sim: Arc<Sim>) -> Option<()> {
 
 /// Returns `None` once the workloads stop or a check has failed.
 async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
-    let grab = Grab {
-        order_id: order.clone(),
-        pin: pin_of(order),
-        ip: IP.into(),
-        channel: Channel::App,
-        items: sum_items(promotions().map(|id| (id, 1))).expect("few units"),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    };
+    let grab = Grab::new(
+        order.clone(),
+        pin_of(order),
+        IP.into(),
+        Channel::App,
+        sum_items(promotions().map(|id| (id, 1))).expect("few units"),
+    );
 
     let grab = |process: Process| {
         let grab = grab.clone();
         async move { process.grab(grab).await.map(drop) }
     };
     let confirm = |process: Process| {
-        let confirm = Command::Confirm {
-            order_id: order.clone(),
-            promotion_hint: None,
-            payment: Since(None),
-        };
+        let confirm =
+            Command::Confirm { order_id: order.clone(), promotion_hint: None, payment: None };
         async move { process.order(confirm).await.map(drop) }
     };
     let erase = |process| erase_and_read(process, order.clone());

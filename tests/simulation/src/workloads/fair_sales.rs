@@ -10,10 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{
-    CallerLimits, Code, CommandResult, Exchange, Grab, GrabOptions, OrderChange, PromotionChange,
-};
+use qiang_engine::command::{Code, CommandResult, Exchange, Grab, OrderChange, PromotionChange};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Terms};
@@ -247,11 +244,11 @@ impl FairSale {
         let SentGrab { grab, progress } = &sent[position];
         let (order_id, promotion_hint) = (grab.order_id.clone(), None);
         let command = match (Random.random_range(0..6), *progress == Progress::Granted) {
-            (0, true) => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
+            (0, true) => Command::Confirm { order_id, promotion_hint, payment: None },
             (1 | 2, true) => {
                 let mut change = exchange(&order_id, Some(&grab.items[0]), item(member));
                 if self.has_options && Random.random_bool(0.3) {
-                    change.options.0.get_or_insert_default().keep_price = true;
+                    change.keep_price = true;
                 }
                 Command::ChangeOrder(change)
             }
@@ -262,7 +259,7 @@ impl FairSale {
                 refund: true,
                 promotion_ids: Vec::new(),
                 promotion_hint,
-                scope: Since(None),
+                scope: None,
             },
             (1 | 2, false) => Command::GetOrder { order_id, promotion_hint },
             (_, false) => Command::Grab(grab.clone()),
@@ -297,17 +294,16 @@ fn item(promotion: &PromotionId) -> Item {
 
 fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
     let card = RequestKey { name: "card".to_owned(), value: format!("card-{buyer}") };
-    let options =
-        GrabOptions { wait: Random.random_bool(0.8), keys: vec![card], ..GrabOptions::default() };
     Grab {
-        order_id,
-        pin: Pin::new(&format!("fan-{buyer}")).expect("an id"),
-        ip: [192, 0, 2, 100 + buyer].into(),
-        channel: Channel::App,
-        items: [item(promotion)].into_iter().collect(),
-        caller_limits: CallerLimits::default(),
-        options: Since(Some(Box::new(options))),
-        flags: Since(None),
+        wait: Random.random_bool(0.8),
+        keys: vec![card],
+        ..Grab::new(
+            order_id,
+            Pin::new(&format!("fan-{buyer}")).expect("an id"),
+            [192, 0, 2, 100 + buyer].into(),
+            Channel::App,
+            [item(promotion)].into_iter().collect(),
+        )
     }
 }
 
@@ -324,8 +320,9 @@ fn exchange(order_id: &OrderId, old: Option<&Item>, new: Item) -> Box<OrderChang
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(Some(Exchange { take: [new].into_iter().collect(), keys: Vec::new() })),
-        options: Since(None),
+        exchange: Some(Exchange { take: [new].into_iter().collect(), keys: Vec::new() }),
+        keep_price: false,
+        to_front: false,
     })
 }
 
@@ -334,9 +331,9 @@ fn change_entry(grab: &Grab) -> Command {
     let mut kept = grab.items.clone();
     kept[0].quantity = kept[0].quantity.min(Random.random_range(1..=3));
     let mut change = exchange(&grab.order_id, None, kept[0].clone());
-    (change.items, change.exchange) = (kept, Since(None));
+    (change.items, change.exchange) = (kept, None);
     if Random.random_bool(0.5) {
-        change.options.0.get_or_insert_default().to_front = true;
+        change.to_front = true;
     }
     Command::ChangeOrder(change)
 }

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_api::request::sale_request::CancelOrder;
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, CommandResult, Grab, sum_items};
+use qiang_engine::command::{CommandResult, Grab, sum_items};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal};
@@ -194,20 +193,17 @@ impl Client {
     /// The request as an element of a batch, or `None` for a read.
     fn write(&self, request: Request) -> Option<Command> {
         Some(match request {
-            Request::Grab(order) => Command::Grab(Grab {
-                order_id: self.order_id(order),
-                pin: Pin::new("shopper").expect("an id"),
-                ip: [192, 0, 2, 77].into(),
-                channel: Channel::App,
-                items: sum_items([(self.promotion.clone(), 1)]).expect("one unit"),
-                caller_limits: CallerLimits::default(),
-                options: Since(None),
-                flags: Since(None),
-            }),
+            Request::Grab(order) => Command::Grab(Grab::new(
+                self.order_id(order),
+                Pin::new("shopper").expect("an id"),
+                [192, 0, 2, 77].into(),
+                Channel::App,
+                sum_items([(self.promotion.clone(), 1)]).expect("one unit"),
+            )),
             Request::Confirm(order) => Command::Confirm {
                 order_id: self.order_id(order),
                 promotion_hint: None,
-                payment: Since(None),
+                payment: None,
             },
             Request::Cancel(order) => {
                 // An open order's grab may still be in flight, so it is cancelled in advance.

@@ -14,10 +14,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{
-    CallerLimits, Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange,
-};
+use qiang_engine::command::{Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange};
 use qiang_engine::order::{Item, Order, Prices, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, Limits, PromotionView, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
@@ -181,8 +178,9 @@ impl TicketSale {
                 restock: true,
                 pay_by: None,
                 pin: None,
-                exchange: Since(None),
-                options: Since(None),
+                exchange: None,
+                keep_price: false,
+                to_front: false,
             };
 
             match action {
@@ -208,7 +206,7 @@ impl TicketSale {
                 let confirm = Command::Confirm {
                     order_id: change.order_id.clone(),
                     promotion_hint: None,
-                    payment: Since(None),
+                    payment: None,
                 };
                 match action {
                     OrderAction::Pay => process.order(confirm).await,
@@ -320,16 +318,13 @@ impl TicketSale {
         host: u8,
         items: &[Item],
     ) -> Option<Result<Granted, Code>> {
-        let grab = Grab {
-            order_id: order.clone(),
+        let grab = Grab::new(
+            order.clone(),
             pin,
-            ip: [198, 51, 100, host].into(),
-            channel: Channel::App,
-            items: items.iter().cloned().collect(),
-            caller_limits: CallerLimits::default(),
-            options: Since(None),
-            flags: Since(None),
-        };
+            [198, 51, 100, host].into(),
+            Channel::App,
+            items.iter().cloned().collect(),
+        );
         self.retry(grab, Process::grab).await
     }
 

@@ -3,16 +3,12 @@
 use std::sync::Arc;
 
 use super::Sequencer;
-use crate::codec::Since;
 use crate::execution::executor::SingleThread;
 use crate::execution::replica::Replica;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::LISTS_SCAN_BUDGET;
 use crate::log::record::{FlowRecord, PromotionChanged};
-use crate::model::command::{
-    CallerLimits, ChangeOptions, Command, CommandChunk, ExtraTermsChange, Grab, GrabOptions,
-    OrderChange, PromotionChange, sum_items,
-};
+use crate::model::command::{Command, CommandChunk, Grab, OrderChange, PromotionChange, sum_items};
 use crate::model::order::ReturnReason;
 use crate::model::promotion::{Channel, Terms};
 use crate::model::waiting_list::{Draw, WaitingList};
@@ -60,17 +56,16 @@ fn grab(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, wait: bool) -> u64
 }
 
 fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, wait: bool) -> u64 {
-    let options = GrabOptions { wait, ..GrabOptions::default() };
     reads_of(sequencer, id.parse().unwrap(), |id| {
         Command::Grab(Grab {
-            order_id: buyer.parse().unwrap(),
-            pin: buyer.parse().unwrap(),
-            ip: [10, 0, 0, 1].into(),
-            channel: Channel::App,
-            items: sum_items([(id, units)]).unwrap(),
-            caller_limits: CallerLimits::default(),
-            options: Since(wait.then(|| Box::new(options))),
-            flags: Since(None),
+            wait,
+            ..Grab::new(
+                buyer.parse().unwrap(),
+                buyer.parse().unwrap(),
+                [10, 0, 0, 1].into(),
+                Channel::App,
+                sum_items([(id, units)]).unwrap(),
+            )
         })
     })
 }
@@ -261,13 +256,12 @@ fn an_order_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
         grab(sequencer, "drawn", buyer, true);
     }
     grab(sequencer, "seat", "eve", true);
-    let extras =
-        Since(Some(ExtraTermsChange { draw_at: Some(UnixMs(0)), ..ExtraTermsChange::default() }));
-    change_promotion(sequencer, "drawn", PromotionChange { extras, ..PromotionChange::default() });
+    let draw_at = Some(UnixMs(0));
+    change_promotion(sequencer, "drawn", PromotionChange { draw_at, ..PromotionChange::default() });
     reads_of(sequencer, "seat".parse().unwrap(), |id| {
         Command::ChangeOrder(Box::new(OrderChange {
             promotion_hint: Some(id),
-            options: Since(Some(ChangeOptions { to_front: true, ..ChangeOptions::default() })),
+            to_front: true,
             ..OrderChange::of(&"eve".parse().unwrap())
         }))
     });
@@ -282,7 +276,7 @@ fn cancel(sequencer: &mut Sequencer<()>, id: &str, order: &str) -> u64 {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: Some(id),
-        scope: Since(None),
+        scope: None,
     })
 }
 

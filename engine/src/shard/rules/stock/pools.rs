@@ -24,9 +24,7 @@ const MEMBERS_ROUTED_MAX: usize = 8;
 pub(crate) fn new_pools(command: &Command) -> Option<(&PromotionId, &[PromotionId])> {
     let (promotion_id, pools) = match command {
         Command::CreatePromotion { promotion_id, terms, .. } => (promotion_id, &terms.pools),
-        Command::ChangePromotion { promotion_id, change } => {
-            (promotion_id, change.extras.0.as_ref()?.pools.as_ref()?)
-        }
+        Command::ChangePromotion { promotion_id, change } => (promotion_id, change.pools.as_ref()?),
         Command::Plan(plan) => return new_pools(plan.command()?),
         _ => return None,
     };

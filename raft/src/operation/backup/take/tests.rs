@@ -2,8 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::command::{Grab, sum_items};
 use qiang_engine::order::{Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Price, PromotionView, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
@@ -70,25 +69,22 @@ async fn create_promotions(node: &Node) {
 async fn sell(node: &Node, number: u64) {
     let order_id = OrderId::new(&format!("order-{number}")).unwrap();
     let items = (0..=number % 3).map(|item| (promotion_id(number + 7 * item), 1));
-    let grab = Command::Grab(Grab {
-        order_id: order_id.clone(),
-        pin: Pin::new(&format!("buyer-{number}")).unwrap(),
-        ip: [192, 0, 2, 1].into(),
-        channel: Channel::App,
-        items: sum_items(items).unwrap(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    });
+    let grab = Command::Grab(Grab::new(
+        order_id.clone(),
+        Pin::new(&format!("buyer-{number}")).unwrap(),
+        [192, 0, 2, 1].into(),
+        Channel::App,
+        sum_items(items).unwrap(),
+    ));
     let confirm =
-        Command::Confirm { order_id: order_id.clone(), promotion_hint: None, payment: Since(None) };
+        Command::Confirm { order_id: order_id.clone(), promotion_hint: None, payment: None };
     let refund = Command::Cancel {
         order_id,
         reason: ReturnReason::User,
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
-        scope: Since(None),
+        scope: None,
     };
     let mut commands = vec![grab];
     if number.is_multiple_of(2) {
@@ -185,6 +181,6 @@ async fn the_sales_at_a_cut_have_whole_orders_and_the_stock_of_pools() {
     let remaining = pool.unwrap().counters.remaining;
     for view in views {
         let has_pool = !view.promotion.terms.pools.is_empty();
-        assert_eq!(view.pool_remaining.0, has_pool.then_some(remaining));
+        assert_eq!(view.pool_remaining, has_pool.then_some(remaining));
     }
 }

@@ -102,7 +102,7 @@ impl Coordinator<'_> {
 
         let successor = survivors
             .values()
-            .map(|state| state.successor.0.clone())
+            .map(|state| state.successor.clone())
             .find_map(|successor| successor.or_else(|| successor_of(self.lineage)));
         match successor {
             Some(successor) if !force => refused(format!(

@@ -50,7 +50,7 @@ impl Discovery {
     /// The latest incarnation in which one of these nodes may have lost orders. An interrupted
     /// attempt may have stored it on only some of them.
     pub(super) fn lost_orders_in(&self, nodes: &BTreeSet<u64>) -> Option<u64> {
-        nodes.iter().filter_map(|id| self.answers[id].as_ref().ok()?.lost_orders_in.0).max()
+        nodes.iter().filter_map(|id| self.answers[id].as_ref().ok()?.lost_orders_in).max()
     }
 
     /// Whether no active node responds outside data centre `dc`.

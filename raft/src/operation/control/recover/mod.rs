@@ -37,7 +37,7 @@ pub mod survivor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use qiang_engine::codec::{self, Since};
+use qiang_engine::codec;
 use qiang_engine::protocol;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupId, node_number};
@@ -132,7 +132,7 @@ impl Coordinator<'_> {
             incarnation,
             attempt,
             history: begins_history.then(|| new_history_id(self.groups)),
-            lost_orders_in: Since(lost_orders_in),
+            lost_orders_in,
         };
 
         let mut ends = BTreeMap::new();
@@ -243,7 +243,7 @@ impl Coordinator<'_> {
         request: &RecoverRequest,
         timeout: Duration,
     ) -> Result<T, rpc::RpcError> {
-        let payload = codec::encode(request);
+        let payload = codec::encode_message(request);
         let call = self.groups.peers.call(
             node,
             TrafficClass::Recovery,

@@ -11,7 +11,6 @@ use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
 use qiang_engine::codec;
-use qiang_engine::codec::Since;
 use qiang_storage::GroupId;
 use tokio::sync::oneshot;
 
@@ -72,8 +71,8 @@ impl Survivor {
             alive_peers: self.groups.liveness.alive(),
             is_fenced: recovery_fence.is_some(),
             exclusion: outlived.max(self.groups.peers.credentials().exclusion()),
-            successor: Since(successor_of(&self.lineage)),
-            lost_orders_in: Since(identity.lost_orders_in),
+            successor: successor_of(&self.lineage),
+            lost_orders_in: identity.lost_orders_in,
         })
     }
 
@@ -325,7 +324,7 @@ mod tests {
 
         survivor.fence(2, 7, None, Some(2)).await.expect("the incarnation is new");
         assert_eq!(node.take_over(), TakeOver::Awaited);
-        assert_eq!(survivor.state().await.expect("its state").lost_orders_in.0, Some(2));
+        assert_eq!(survivor.state().await.expect("its state").lost_orders_in, Some(2));
 
         let unaware = survivor.fence(3, 8, None, None).await;
         assert!(unaware.is_err(), "the other survivors of attempt 8 would not wait");

@@ -3,8 +3,7 @@
 use std::io::Write;
 
 use openraft::entry::RaftEntry;
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::command::{Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{ChangeSet, Command, PromotionId, protocol};
@@ -144,16 +143,13 @@ async fn sizes_after_grabs(protocol: u16) -> SizesAfterGrabs {
     assert!(created[0].is_ok(), "{created:?}");
 
     let grab = |number: u32| {
-        Command::Grab(Grab {
-            order_id: number.to_string().parse().unwrap(),
-            pin: number.to_string().parse().unwrap(),
-            ip: [192, 0, 2, 1].into(),
-            channel: Channel::App,
-            items: sum_items([(promotion_id.clone(), 1)]).unwrap(),
-            caller_limits: CallerLimits::default(),
-            options: Since(None),
-            flags: Since(None),
-        })
+        Command::Grab(Grab::new(
+            number.to_string().parse().unwrap(),
+            number.to_string().parse().unwrap(),
+            [192, 0, 2, 1].into(),
+            Channel::App,
+            sum_items([(promotion_id.clone(), 1)]).unwrap(),
+        ))
     };
     let grabs: Vec<_> = (0..1_000).map(grab).collect();
     assert!(node.execute(ListKind::Batch, grabs, deadline).await.iter().all(Result::is_ok));

@@ -137,7 +137,7 @@ fn response<T: DeserializeOwned>(
 
 impl RaftConnection {
     fn call(&self, class: TrafficClass, kind: MessageKind, what: &impl Serialize) -> Call {
-        let payload = codec::encode(&GroupMessage { group: self.group.0, what });
+        let payload = codec::encode_message(&GroupMessage { group: self.group.0, what });
         self.peers.call(self.target, class, kind as u8, &payload)
     }
 

@@ -1,7 +1,6 @@
 //! The JSON format of each flow type.
 
 use super::*;
-use qiang_engine::codec::Since;
 use qiang_engine::money::Revenue;
 use qiang_engine::order::legacy::TwoPhaseCommit;
 use qiang_engine::order::{Buyer, CartRole, Prices, ReturnReason, SubOrderLink};
@@ -14,7 +13,7 @@ use std::sync::Arc;
 const AT: UnixMs = UnixMs(1000);
 
 fn line(record: FlowRecord) -> Value {
-    let flow = Flow { cursor: 3 << 16, shard: ShardId(5), index: 3, record, booking: Since(None) };
+    let flow = Flow { cursor: 3 << 16, shard: ShardId(5), index: 3, record, booking: None };
     let mut out = Vec::new();
     write_flow(&flow, &mut out);
     let text = String::from_utf8(out).unwrap();

@@ -347,7 +347,7 @@ fn both_parsers_agree_on_options() {
         assert!(fast.is_none() || fast == full, "{text}");
     }
     let unused = read(&with("/wait", json!(false))).unwrap();
-    assert_eq!(unused.options, Since(None));
+    assert_eq!(unused, read(&grab()).unwrap());
 }
 
 const CART: &str = r#"{"order_id":"o","pin":"p","ip":"::1","channel":"app","replace":true,"revision":9007199254740991,
@@ -370,7 +370,7 @@ fn both_parsers_agree_on_a_cart_whichever_byte_is_wrong() {
 #[test]
 fn the_totals_of_one_promotion_are_summed() {
     let grab = parse_grab(CART.as_bytes()).unwrap();
-    let totals = grab.replace().unwrap().totals.iter();
+    let totals = grab.replace.as_deref().unwrap().totals.iter();
     let cents: Vec<_> = totals.map(|total| total.map(|total| total.cents)).collect();
     assert_eq!((grab.items[1].quantity, cents), (3, vec![None, Some(35)]));
 }
@@ -406,10 +406,10 @@ fn both_parsers_keep_the_skus_of_all_items_of_a_promotion() {
     assert_eq!(plain::read_grab(text.as_bytes()).unwrap(), read_as_json(&text).unwrap());
 
     let parsed = read(&body).unwrap();
-    let skus = parsed.skus().unwrap().iter();
+    let skus = parsed.skus.iter();
     let skus: Vec<_> = skus.map(|sku| format!("{}:{}", sku.promotion_id, sku.sku_id)).collect();
     assert_eq!(skus, ["A:s", "A:m", "A:l"]);
-    assert_eq!(read(&grab()).unwrap().options.0, None);
+    assert_eq!(read(&grab()).unwrap().skus, []);
 }
 
 #[test]

@@ -185,9 +185,8 @@ fn a_change_distinguishes_absent_from_null() {
 fn a_change_replaces_the_skus() {
     for (given, expected) in [(json!(["1", "2"]), vec!["1", "2"]), (json!(null), vec![])] {
         let change = change(&json!({"sku_ids": given})).unwrap();
-        let revision = change.revision.0.unwrap();
-        assert_eq!((revision.quantity, revision.kind), (None, None));
-        assert_eq!(revision.sku_ids.unwrap(), expected);
+        assert_eq!((change.imported_quantity, change.kind), (None, None));
+        assert_eq!(change.sku_ids.unwrap(), expected);
     }
 }
 

@@ -6,8 +6,7 @@ use std::cell::RefCell;
 use std::future::ready;
 
 use futures::FutureExt;
-use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, GrabOptions, Replace};
+use qiang_engine::command::Replace;
 use qiang_engine::order::{Items, ReturnReason};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{Answer, Pin, Rejection};
@@ -20,24 +19,17 @@ const TEMPORARY: [Refusal; 3] =
     [Refusal::Overloaded, Refusal::Unavailable, Refusal::OutcomeUnknown];
 
 fn grab(id: &str) -> Command {
-    Command::Grab(Grab {
-        order_id: OrderId::new(id).unwrap(),
-        pin: Pin::new("alice").unwrap(),
-        ip: [203, 0, 113, 9].into(),
-        channel: Channel::App,
-        items: Items::new(),
-        caller_limits: CallerLimits::default(),
-        options: Since(None),
-        flags: Since(None),
-    })
+    Command::Grab(Grab::new(
+        OrderId::new(id).unwrap(),
+        Pin::new("alice").unwrap(),
+        [203, 0, 113, 9].into(),
+        Channel::App,
+        Items::new(),
+    ))
 }
 
 fn confirm(id: &str) -> Command {
-    Command::Confirm {
-        order_id: OrderId::new(id).unwrap(),
-        promotion_hint: None,
-        payment: Since(None),
-    }
+    Command::Confirm { order_id: OrderId::new(id).unwrap(), promotion_hint: None, payment: None }
 }
 
 fn cancel(id: &str) -> Command {
@@ -81,12 +73,8 @@ fn grabs_with_their_confirms_and_cancels_are_sent_as_one_list() {
 #[test]
 fn a_confirm_waits_for_a_grab_that_replaces_the_items_of_its_order() {
     let Command::Grab(mut replacing) = grab("a") else { unreachable!() };
-    replacing.options.0 = Some(Box::new(GrabOptions {
-        wait: false,
-        keys: Vec::new(),
-        replace: Since(Some(Replace { revision: 1.try_into().unwrap(), totals: [None].into() })),
-        skus: Since(None),
-    }));
+    replacing.replace =
+        Some(Box::new(Replace { revision: 1.try_into().unwrap(), totals: [None].into() }));
     let requests = [Command::Grab(replacing), confirm("a")];
     assert_eq!(run(&requests, &[(&[0], &[OK]), (&[1], &[OK])]), [OK; 2]);
 }

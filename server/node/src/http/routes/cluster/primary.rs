@@ -60,7 +60,7 @@ pub(super) fn view(
         let sales = report.groups.first();
         sales.map(|sales| (sales.committed_index, sales.leads))
     });
-    let status = newest.and_then(|report| report.sites.0.as_ref());
+    let status = newest.and_then(|report| report.sites.as_ref());
     let lone = status.and_then(|status| status.mode.lone_site());
 
     let state = match status {
@@ -70,7 +70,7 @@ pub(super) fn view(
         Some(_) => PrimaryState::Both,
     };
 
-    let seen_at = local_report.and_then(|report| report.sites.0.as_ref()?.other_dc_seen_at);
+    let seen_at = local_report.and_then(|report| report.sites.as_ref()?.other_dc_seen_at);
     Some(PrimaryView {
         dc: cluster.primary_dc().map(str::to_owned),
         timeout_ms: cluster.primary_timeout_ms(),

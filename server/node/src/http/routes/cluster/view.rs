@@ -171,10 +171,10 @@ impl ClusterReport {
             shards,
             meta,
             sinks: latest_progress(reports.iter().flat_map(|report| {
-                readers_of(report.sinks.0.as_ref(), report.sink_lags_ms.0.as_ref())
+                readers_of(report.sinks.as_ref(), report.sink_lags_ms.as_ref())
             })),
             archivers: latest_progress(
-                reports.iter().flat_map(|report| readers_of(report.archivers.0.as_ref(), None)),
+                reports.iter().flat_map(|report| readers_of(report.archivers.as_ref(), None)),
             ),
             disk_full: self.are_disks_full,
             expiry_hold: self.expiry_hold.map(expiry_hold_view),
@@ -192,7 +192,7 @@ impl ClusterReport {
     pub(super) fn self_checks(&self) -> Vec<(u64, Option<&SelfCheck>)> {
         self.nodes
             .iter()
-            .filter_map(|(id, (_, response))| Some((*id, response.report()?.self_check.0.as_ref())))
+            .filter_map(|(id, (_, response))| Some((*id, response.report()?.self_check.as_ref())))
             .collect()
     }
 
@@ -203,9 +203,9 @@ impl ClusterReport {
 
         // A follower that has no leader and no cause either sells through another node.
         let is_cut_off = |group: &GroupStatus| !group.leads && !group.has_quorum;
-        let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
+        let is_relayed = report.health.is_some() && report.groups.first().is_some_and(is_cut_off);
 
-        let stop = report.health.0.as_ref().and_then(|health| health.not_selling.as_ref());
+        let stop = report.health.as_ref().and_then(|health| health.not_selling.as_ref());
         let followers_stop = if is_relayed { self.stop_seen_by_followers() } else { None };
         let (cause, detail) = match stop.or(followers_stop) {
             Some(stop) => (stop.cause, stop.detail.as_str()),
@@ -223,7 +223,7 @@ impl ClusterReport {
             .values()
             .filter_map(|(_, response)| response.report())
             .filter(|report| report.groups.first().is_some_and(|group| group.has_quorum))
-            .filter_map(|report| report.health.0.as_ref()?.not_selling.as_ref())
+            .filter_map(|report| report.health.as_ref()?.not_selling.as_ref())
             .find(|stop| causes.contains(&stop.cause))
     }
 
@@ -231,7 +231,7 @@ impl ClusterReport {
     pub(super) fn settings(&self) -> Vec<(u64, Option<&BTreeMap<String, String>>)> {
         self.nodes
             .iter()
-            .filter_map(|(id, (_, response))| Some((*id, response.report()?.settings.0.as_ref())))
+            .filter_map(|(id, (_, response))| Some((*id, response.report()?.settings.as_ref())))
             .collect()
     }
 
@@ -264,8 +264,8 @@ impl ClusterReport {
             None => group.voters.contains(&id) || group.learners.contains(&id),
         };
 
-        let certificate = report.and_then(|report| report.certificate.0.as_ref());
-        let disk = report.and_then(|report| report.disk.0);
+        let certificate = report.and_then(|report| report.certificate.as_ref());
+        let disk = report.and_then(|report| report.disk);
         let obstacles = report.map_or_default(NodeReport::restart_obstacles);
 
         NodeView {
@@ -284,7 +284,7 @@ impl ClusterReport {
             commit_index: report
                 .map(|_| replicas.iter().map(|replica| replica.committed_index).sum()),
             lag: report.map(|_| replicas.iter().map(|replica| replica.lag).sum()),
-            snapshot_progress: report.and_then(|report| report.snapshot_progress.0),
+            snapshot_progress: report.and_then(|report| report.snapshot_progress),
             fault: report.and_then(|report| report.fault.clone()),
             fenced: report.and_then(|report| report.fenced.clone()),
             diverged: report.and_then(NodeReport::divergence).map(str::to_owned),
@@ -292,8 +292,8 @@ impl ClusterReport {
             memory_full: self.memory_full.get(&id).copied(),
             disk_free_bytes: disk.map(|disk| disk.free_bytes),
             disk_full: disk.map(|disk| disk.is_full),
-            memory_needed_bytes: report.and_then(|report| Some(report.memory.0?.needed_bytes)),
-            memory_budget_bytes: report.and_then(|report| Some(report.memory.0?.budget_bytes)),
+            memory_needed_bytes: report.and_then(|report| Some(report.memory?.needed_bytes)),
+            memory_budget_bytes: report.and_then(|report| Some(report.memory?.budget_bytes)),
             certificate: certificate.map(|certificate| CertificateView {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
@@ -346,7 +346,7 @@ impl ClusterReport {
             _ if !hosts(META) && !report.is_in_recovery() => "joining",
             _ if lacks_quorum || report.restart_obstacles().problem.is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
-            _ if report.catching_up.0.is_some() => "catching_up",
+            _ if report.catching_up.is_some() => "catching_up",
             _ => "ready",
         }
     }

@@ -71,18 +71,18 @@ fn report(id: u64) -> NodeReport {
         fault: None,
         fenced: None,
         groups,
-        catching_up: qiang_engine::codec::Since(None),
-        snapshot_progress: qiang_engine::codec::Since(None),
-        certificate: qiang_engine::codec::Since(None),
-        sinks: qiang_engine::codec::Since(None),
-        disk: qiang_engine::codec::Since(None),
-        archivers: qiang_engine::codec::Since(None),
-        memory: qiang_engine::codec::Since(None),
-        sites: qiang_engine::codec::Since(None),
-        sink_lags_ms: qiang_engine::codec::Since(None),
-        self_check: qiang_engine::codec::Since(None),
-        health: qiang_engine::codec::Since(None),
-        settings: qiang_engine::codec::Since(None),
+        catching_up: None,
+        snapshot_progress: None,
+        certificate: None,
+        sinks: None,
+        disk: None,
+        archivers: None,
+        memory: None,
+        sites: None,
+        sink_lags_ms: None,
+        self_check: None,
+        health: None,
+        settings: None,
     }
 }
 
@@ -199,7 +199,7 @@ fn a_node_that_a_recovery_has_stopped_is_not_shown_as_joining() {
     for group in &mut stopped.groups {
         group.hosted = false;
     }
-    stopped.health.0 = Some(qiang_raft::NodeHealth {
+    stopped.health = Some(qiang_raft::NodeHealth {
         disk: qiang_raft::DiskHealth::default(),
         silent_nodes: Vec::new(),
         not_selling: Some(qiang_raft::NotSelling {
@@ -219,7 +219,7 @@ fn a_node_that_has_diverged_or_is_catching_up_is_not_shown_as_ready() {
     (diverged.groups[0].leads, diverged.groups[0].term) = (true, 99);
     diverged.groups[0].stopped = Some("diverged: replace node 3".to_owned());
     let mut behind = report(4);
-    behind.catching_up.0 = Some("it lacks committed entries".to_owned());
+    behind.catching_up = Some("it lacks committed entries".to_owned());
     let shown = view(&document(), [report(1), report(2), diverged, behind]);
     assert_eq!(states(&shown), ["ready", "ready", "diverged", "catching_up"]);
     assert_eq!(shown["nodes"][2]["diverged"], "replace node 3");
@@ -285,8 +285,8 @@ fn a_local_view_marks_other_nodes_as_unknown() {
 fn a_sink_has_the_lag_of_its_latest_report() {
     let reports = [(1, 10, 900), (2, 30, 5), (3, 20, 700)].map(|(id, at, lag_ms)| {
         let mut report = report(id);
-        report.sinks.0 = Some([("sql".to_owned(), qiang_engine::UnixMs(at))].into());
-        report.sink_lags_ms.0 = Some([("sql".to_owned(), lag_ms)].into());
+        report.sinks = Some([("sql".to_owned(), qiang_engine::UnixMs(at))].into());
+        report.sink_lags_ms = Some([("sql".to_owned(), lag_ms)].into());
         report
     });
     let latest = json!({"name": "sql", "progress_at": "1970-01-01T00:00:00.030Z", "lag_ms": 5});

@@ -11,8 +11,7 @@ use qiang_api::reply::audit_view::FieldChange;
 use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::request::offer::Offer;
 use qiang_api::request::promotion_body::{parse_change, read_offer};
-use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, PromotionChange, Revision};
+use qiang_engine::command::{Code, PromotionChange};
 use qiang_engine::promotion::{Promotion, PromotionState, Terms};
 use qiang_engine::{Answer, Command, Refusal, Rejection};
 use serde_json::{Map, Value, json};
@@ -284,17 +283,13 @@ pub(super) fn update(
         changes = changes_to(known, &Offer { terms: Box::new(terms), ..wanted.clone() });
     }
 
-    // The revision takes its fields out of `fields`. The rest is parsed as a change request.
-    let is_cap = rules.current_stock && wanted.quantity < known.imported_quantity();
-    let revision = Revision {
-        caps_remaining: Since(is_cap.then_some(())),
-        quantity: fields.remove("quantity").map(|_| wanted.quantity),
+    // A change request lacks the first three fields, so they leave `fields` before it is parsed.
+    let change = PromotionChange {
+        imported_quantity: fields.remove("quantity").map(|_| wanted.quantity),
         kind: fields.remove("kind").map(|_| wanted.terms.kind),
         sku_ids: fields.remove("sku_ids").map(|_| wanted.terms.sku_ids),
-    };
-    let change = PromotionChange {
+        caps_remaining: rules.current_stock && wanted.quantity < known.imported_quantity(),
         expected_version: Some(known.version),
-        revision: Since((revision != Revision::default()).then_some(revision)),
         ..parse_change(json!(fields).to_string().as_bytes(), &context.service)?
     };
 
