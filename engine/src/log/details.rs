@@ -48,7 +48,7 @@ enum MoreDetails<Extras> {
     Nothing,
     Release(Release),
     WithExtras(Option<Release>, Extras),
-    /// A payment whose request has replaced the order just before. Since protocol 17.
+    /// A payment whose request has replaced the order just before.
     SecondStep(Option<Extras>),
 }
 

@@ -37,13 +37,13 @@ pub enum MetaRequest {
     },
     /// Change the desired state.
     Change(ClusterChange),
-    /// Assign a number to the node at this peer address. Since protocol 13.
+    /// Assign a number to the node at this peer address.
     Number(String),
-    /// Wraps another request, so that its change is recorded in the audit trail. Since protocol 14.
+    /// Wraps another request, so that its change is recorded in the audit trail.
     Audited(Requester, Box<MetaRequest>),
     /// Switch to the newest protocol now.
     FinalizeUpgrade,
-    /// Record a generation, its beginning, or verdicts. Since protocol 16.
+    /// Record a generation, its beginning, or verdicts.
     Lineage(LineageRecord),
 }
 
@@ -84,31 +84,30 @@ pub enum ShardRequest {
     /// The time of another node's last heartbeat. The response is a
     /// [`crate::replication::lease::liveness::LivenessReport`].
     Liveness { node: u64 },
-    /// This node's counts for the timeline of a sale. Since protocol 13.
+    /// This node's counts for the timeline of a sale.
     Timeline {
         /// The request, encoded by the server.
         request: bytes::Bytes,
     },
-    /// The address at which this node serves Redis clients, if any. Since protocol 14.
+    /// The address at which this node serves Redis clients, if any.
     RedisAddress,
     /// The last committed entry of a group up to an index. The response is a [`LastCommitted`].
-    /// Since protocol 14.
     LastCommitted {
         group: u16,
         /// The highest index to return.
         index_max: u64,
     },
     /// Like [`ShardRequest::Flows`], up to the scan limit. The response has the flows, and the
-    /// cursor from which to continue if that limit has ended them. Since protocol 15.
+    /// cursor from which to continue if that limit has ended them.
     PartialFlows { query: FlowQuery },
     /// One page of the promotion states in this replica's read view. The response has the states,
-    /// and the `after` of the next page, if there is one. Since protocol 15.
+    /// and the `after` of the next page, if there is one.
     StatesPage { after: Option<qiang_engine::PromotionId> },
     /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
-    /// leader provides. Since protocol 16.
+    /// leader provides.
     SkuLookup(SkuLookup),
     /// To the sales leader: an operator confirms that the primary may continue alone. The response
-    /// is whether the leader was waiting for that. Since protocol 16.
+    /// is whether the leader was waiting for that.
     ContinueAlone(Requester),
 }
 

@@ -42,7 +42,7 @@ pub enum AuditedChange {
         dc: String,
         is_alone: bool,
     },
-    /// A recovery has paid an order. Since protocol 21.
+    /// A recovery has paid an order.
     Booking(AuditedOrder),
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct AuditMark {
 pub(crate) enum MarkContent {
     Nothing,
     Change(AuditedChange),
-    /// The records repeat a lost change. Since protocol 21.
+    /// The records repeat a lost change.
     Recovered(Option<AuditedChange>),
 }
 

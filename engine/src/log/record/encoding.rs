@@ -22,7 +22,6 @@ const FIELD_COUNT: usize = 8;
 enum MoreGrant<L> {
     Nothing,
     Cart(L),
-    /// Since protocol 17.
     Revision(NonZeroU64, Option<L>),
 }
 
@@ -105,7 +104,6 @@ pub(super) struct EncodedCallOff {
 enum CallOffEffect {
     Nothing,
     Ends,
-    /// Since protocol 17.
     Cutoff(bool, Cutoff),
 }
 
@@ -160,7 +158,6 @@ pub(super) mod returned {
         Downstream,
         Expired,
         NotServed,
-        /// Since protocol 16.
         Missing(ReturnReason, Cow<'a, [PromotionId]>),
     }
 

@@ -37,6 +37,10 @@ use crate::model::waiting_list::{Listing, Ticket};
 ///
 /// The order of the variants and of their fields is the stored format (see [`crate::codec`]):
 /// append, never reorder. Four variants can hold a grant. Read it with [`FlowRecord::grant`].
+///
+/// A sale writes every record except the four that are marked **Legacy**: `Sealed`, `Undone`,
+/// `Told` and `RevenueCounted`. Those are read from old logs, and written only to finish the orders
+/// and the revenue that an old release has left.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FlowRecord {
     PromotionCreated {
@@ -57,7 +61,7 @@ pub enum FlowRecord {
     /// Units were granted on one shard. If its `cart` field is set, this is a tentative grant of
     /// the legacy two-phase commit.
     Granted(GrantRecord),
-    /// Legacy two-phase commit: a shard committed its tentative sub-order.
+    /// **Legacy** two-phase commit: a shard committed its tentative sub-order.
     Sealed {
         order_id: OrderId,
         /// Its items on this shard.
@@ -90,8 +94,8 @@ pub enum FlowRecord {
         from: ReturnedFrom,
         at: UnixMs,
     },
-    /// Legacy two-phase commit: an attempt was aborted. Its units were released and its order id
-    /// was freed. Its nonce was kept for a while.
+    /// **Legacy** two-phase commit: an attempt was aborted. Its units were released and its order
+    /// id was freed. Its nonce was kept for a while.
     Undone {
         /// The attempt.
         try_id: TryId,
@@ -99,7 +103,7 @@ pub enum FlowRecord {
         order: Option<Box<SubOrder>>,
         at: UnixMs,
     },
-    /// Legacy two-phase commit: all other shards have acknowledged the order's current state.
+    /// **Legacy** two-phase commit: all other shards have acknowledged the order's current state.
     Told {
         order_id: OrderId,
         /// The outcome that the other shards had acknowledged before.
@@ -151,7 +155,7 @@ pub enum FlowRecord {
     PromotionCalledOff(CallOff),
     /// The payments and refunds of the previous record. Consumers see them in that record's flow.
     Booked(Box<Booking>),
-    /// Sets the revenue of a promotion that was created before the cluster wrote bookings.
+    /// **Legacy:** sets the revenue of a promotion that is older than the cluster's bookings.
     RevenueCounted(Box<RevenueCounted>),
     /// A plan's statement changed. It follows the records of the command that ran with it, if any.
     PromotionPlanned(Box<StatementChanged>),

@@ -102,21 +102,21 @@ pub enum Answer {
     Waiting(Waiting),
     /// One step of an erasure was done.
     Erased(ErasureStep),
-    /// Like [`Answer::Promotions`], if the scan limit has ended the page. Since protocol 15.
+    /// Like [`Answer::Promotions`], if the scan limit has ended the page.
     PromotionsUpTo {
         views: Vec<PromotionView>,
         /// The id after which to continue.
         scanned_to: PromotionId,
     },
-    /// Promotions with their statements. Since protocol 17.
+    /// Promotions with their statements.
     Planned {
         found: Vec<PlannedPromotion>,
         /// The id after which a list continues, or `None` at its end.
         next: Option<PromotionId>,
     },
-    /// The response to a settle. Since protocol 18.
+    /// The response to a settle.
     Settled(Box<Settlement>),
-    /// What it takes to book a paid order. Since protocol 21.
+    /// What it takes to book a paid order.
     Bookable(Bookable),
 }
 
@@ -162,17 +162,17 @@ pub enum Basis {
     Holders(Vec<OrderId>),
     /// The kind of key that is missing or has reached its limit.
     Key(String),
-    /// A grab that reached a rate limit would also have found no units. Since protocol 16.
+    /// A grab that reached a rate limit would also have found no units.
     SoldOut,
-    /// The channel that is not declared. Since protocol 16.
+    /// The channel that is not declared.
     UnknownChannel(Channel),
-    /// What the item costs. Since protocol 17.
+    /// What the item costs.
     Total(LineTotal),
-    /// Another cause, and the order that a command has stated items for. Since protocol 17.
+    /// Another cause, and the order that a command has stated items for.
     WithOrder(Box<Basis>, Box<Order>),
-    /// The SKU that the promotion does not have. Since protocol 20.
+    /// The SKU that the promotion does not have.
     Sku(SkuId),
-    /// Up to ten of the promotions that name a purged pool. Since protocol 21.
+    /// Up to ten of the promotions that name a purged pool.
     Members(Vec<PromotionId>),
 }
 
@@ -261,23 +261,22 @@ pub enum Code {
     TooManyItems,
     /// The account cannot be erased, because it has orders that are not closed.
     OpenOrders,
-    /// Some node has no memory for more orders. Since protocol 14.
+    /// Some node has no memory for more orders.
     MemoryFull,
-    /// A change with `keep_price` is not a one-for-one swap of paid units. Since protocol 15.
+    /// A change with `keep_price` is not a one-for-one swap of paid units.
     UnevenSwap,
     /// The promotion cannot be discarded, because it has had an order or is a pool of another
     /// promotion. Or it cannot be created, because its id is that of a purged pool with members.
-    /// Since protocol 16.
     PromotionInUse,
-    /// Too few nodes have disk space for more orders. Since protocol 16.
+    /// Too few nodes have disk space for more orders.
     DiskFull,
-    /// An item does not cost its stated total. Since protocol 17.
+    /// An item does not cost its stated total.
     PriceChanged,
-    /// The order has this revision or a higher one, and does not hold the items. Since protocol 17.
+    /// The order has this revision or a higher one, and does not hold the items.
     StaleRevision,
-    /// A confirm names more units than the order holds, or last held. Since protocol 17.
+    /// A confirm names more units than the order holds, or last held.
     NotHeld,
-    /// An item names a SKU that its promotion does not have. Since protocol 20.
+    /// An item names a SKU that its promotion does not have.
     SkuMismatch,
 }
 

@@ -129,7 +129,7 @@ pub enum Command {
         /// Whether the previous step found no order. Only then may this step complete the erasure.
         may_complete: bool,
     },
-    /// Another command, whose change is recorded in the audit trail. Since protocol 14.
+    /// Another command, whose change is recorded in the audit trail.
     Audited(Box<AuditedCommand>),
     /// Like [`Command::EndPromotion`], but also records that the caller will release the
     /// promotion's orders.
@@ -144,9 +144,9 @@ pub enum Command {
     },
     /// Read or write what a plan has said about its promotions.
     Plan(Box<PlanCommand>),
-    /// Report a payment, and make the order final. Since protocol 18.
+    /// Report a payment, and make the order final.
     Settle(Arc<Settle>),
-    /// Recover a paid order after a loss of data. Since protocol 21.
+    /// Recover a paid order after a loss of data.
     Recover(Box<Recover>),
 }
 

@@ -94,13 +94,13 @@ pub enum Position {
         /// The next slot.
         slot: u32,
     },
-    /// In the waiting list of the filter's promotion. Since protocol 15.
+    /// In the waiting list of the filter's promotion.
     Waiting {
         /// Continue at the first waiting order with at least this sort key. All replicas use the
         /// same keys.
         rank: [u64; 2],
     },
-    /// In the search by the time of the grant, newest first. Since protocol 18.
+    /// In the search by the time of the grant, newest first.
     Newest(NewestPosition),
 }
 

@@ -132,14 +132,13 @@ pub(super) struct EncodedExtras<'a> {
 enum MoreExtras<'a> {
     Nothing,
     Position(u32),
-    /// Since protocol 16.
     All {
         position: Option<u32>,
         missing: Cow<'a, [PromotionId]>,
         /// The field `added_by` of each key.
         key_owners: Vec<Option<Box<Pin>>>,
     },
-    /// Since protocol 17. Such an order never waits, so it has no position.
+    /// Such an order never waits, so it has no position.
     WithCheckout {
         missing: Cow<'a, [PromotionId]>,
         key_owners: Vec<Option<Box<Pin>>>,

@@ -332,7 +332,6 @@ enum MoreState {
     Open,
     Closed((CloseReason, UnixMs)),
     WithRevenue(Option<(CloseReason, UnixMs)>, Revenue),
-    /// Since protocol 17.
     CalledOff(Option<(CloseReason, UnixMs)>, Revenue, UnixMs),
 }
 

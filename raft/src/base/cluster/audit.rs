@@ -59,14 +59,14 @@ pub enum MetaChange {
         /// The new state, without the nodes that did not change.
         after: Box<Cluster>,
     },
-    /// An operator decided that this generation sells. Since protocol 16.
+    /// An operator decided that this generation sells.
     TakeOver {
         /// The id of this generation.
         winner: String,
         /// The ids of the generations that must stop selling, as far as this one has met them.
         losers: Vec<String>,
     },
-    /// An operator finalized an upgrade. Since protocol 16.
+    /// An operator finalized an upgrade.
     Upgrade {
         /// The old protocol.
         before: u16,

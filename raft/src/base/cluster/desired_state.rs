@@ -90,15 +90,15 @@ pub enum ClusterChange {
     Rebalance,
     /// Records a recovery, after which only one data centre is left.
     Recovered { dc: String },
-    /// Starts a new history. Since protocol 14.
+    /// Starts a new history.
     NewHistory(HistoryChange),
-    /// Makes a data centre the primary. Since protocol 16.
+    /// Makes a data centre the primary.
     SetPrimary {
         dc: String,
         /// `None` keeps the current timeout.
         timeout_ms: Option<u64>,
     },
-    /// Returns to the layout without a primary. Since protocol 16.
+    /// Returns to the layout without a primary.
     ClearPrimary,
 }
 

@@ -57,9 +57,9 @@ pub enum MetaCommand {
     /// Activates a protocol that every node supports. From now on its messages may be sent and its
     /// formats written.
     SetProtocol { protocol: u16 },
-    /// Wraps another command, and records its change in the audit trail. Since protocol 14.
+    /// Wraps another command, and records its change in the audit trail.
     Audited(Box<AuditedMetaCommand>),
-    /// Records a generation, its beginning, verdicts or a take-over. Since protocol 16.
+    /// Records a generation, its beginning, verdicts or a take-over.
     Lineage(LineageRecord),
 }
 
@@ -100,9 +100,9 @@ pub struct MetaState {
     pub cluster: Arc<Cluster>,
     /// The newest protocol that all nodes are known to support. 0 until one is agreed on.
     pub protocol: u16,
-    /// The newest changes that clients requested. Empty before protocol 14.
+    /// The newest changes that clients requested.
     pub audit: EntryList<MetaChange>,
-    /// Empty before protocol 16, and in a cluster that was never restored or recovered.
+    /// Empty in a cluster that was never restored or recovered.
     pub lineage: LineageRecord,
 }
 

@@ -40,13 +40,13 @@ pub enum MessageKind {
     Recover = 12,
     /// `NodeHeartbeat`. The response is a heartbeat too.
     NodeHeartbeat = 13,
-    /// Requests the wall clock as a `UnixMs`. Since protocol 13.
+    /// Requests the wall clock as a `UnixMs`.
     Clock = 14,
     /// Requests a number for the node at a peer address. Non-members may send it.
     Number = 15,
-    /// A signed `DiscoveryRequest`. Non-members may send it. Members may send it since protocol 14.
+    /// A signed `DiscoveryRequest`. Non-members may send it.
     Discover = 16,
-    /// Requests an `UpgradeReadiness`. Sent only on a connection of protocol 15 or later.
+    /// Requests an `UpgradeReadiness`.
     Upgrade = 17,
 }
 

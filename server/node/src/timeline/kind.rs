@@ -30,7 +30,7 @@ pub(crate) enum CountKind {
     Refused(RefusalReason),
     /// Grabs that joined a waiting list.
     Waiting,
-    /// Paid units that were exchanged for others. Since protocol 16.
+    /// Paid units that were exchanged for others.
     Exchanged,
 }
 
@@ -89,13 +89,9 @@ pub(crate) enum RefusalReason {
     WaitingListFull,
     DrawPending,
     KeyLimit,
-    /// Since protocol 16.
     MemoryFull,
-    /// Since protocol 16.
     DiskFull,
-    /// Since protocol 17, like the requests that can get it.
     PriceChanged,
-    /// Since protocol 20, like the requests that can get it.
     SkuMismatch,
 }
 
