@@ -1,4 +1,7 @@
-//! Whether a promotion is on sale. Grabs, early refusals and all readers share this rule.
+//! Whether a promotion is on sale, in two forms. Grabs and early refusals need only the first
+//! cause, and get it from `check_on_sale`, which builds on [`Promotion::state`]. Readers need every
+//! cause, also from a summary of a pool, and get them from `Source::causes`. Change both together:
+//! the property test `fair_sales` compares them.
 //!
 //! Invariant: [`Sources::obstacles`] predicts the result of a grab of one unit. It ignores purchase
 //! limits and rate limits above 0, because they depend on the buyer or change quickly.
