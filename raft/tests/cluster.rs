@@ -236,7 +236,7 @@ impl Cluster {
         let create =
             Command::CreatePromotion { promotion_id, quantity, terms: Box::new(Terms::default()) };
         let answer = self.nodes[&by].execute_one(shard, create, deadline()).await;
-        assert!(matches!(answer, Ok(Answer::Promotion { .. })), "{answer:?}");
+        std::assert_matches!(answer, Ok(Answer::Promotion { .. }));
     }
 
     /// Creates promotions with one unit each. Returns their ids, sorted.

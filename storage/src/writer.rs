@@ -8,6 +8,7 @@
 
 // Delaying syncs to get larger batches lowered throughput by 4 to 33 %.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -70,7 +71,13 @@ impl WriterThread {
 
     /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
-        let _guard = PanicGuard(self.core.clone());
+        // After a panic in a callback, callers must not wait for ever.
+        let _guard = DropGuard::new(self.core.clone(), |core| {
+            if std::thread::panicking() {
+                core.set_fault("the writer thread panicked");
+            }
+        });
+
         while let Some(operation) = self.next() {
             self.run_batch(Some(operation));
         }
@@ -196,18 +203,5 @@ impl WriterThread {
 
         self.wal_guard.repair(database, &missing);
         missing.has_live_file
-    }
-}
-
-/// Faults the store if the writer thread panics in a callback, so that callers do not wait for
-/// ever.
-struct PanicGuard(Arc<StoreCore>);
-
-impl Drop for PanicGuard {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            return;
-        }
-        self.0.set_fault("the writer thread panicked");
     }
 }

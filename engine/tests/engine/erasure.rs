@@ -243,7 +243,7 @@ fn erased_units_count_towards_no_ipv6_network() {
         driven.at(1_000, &command).unwrap();
     }
     let granted = driven.at(1_000, &buy("o-2", "bob"));
-    assert!(matches!(granted, Ok(Answer::Granted(_))), "{granted:?}");
+    std::assert_matches!(granted, Ok(Answer::Granted(_)));
 }
 
 #[test]

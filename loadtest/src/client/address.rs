@@ -35,7 +35,7 @@ impl TargetAddress {
             ));
         }
 
-        let bare = bare.strip_suffix('/').unwrap_or(bare);
+        let bare = bare.trim_suffix('/');
         let authority: Authority =
             bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
         if bare.contains('@') {

@@ -1,7 +1,6 @@
 //! A bare hyper server that reads each request completely and sends a constant response. It shows
 //! the upper bound for a Rust HTTP/1.1 server on this machine.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -48,7 +47,7 @@ async fn run_connection(stream: TcpStream) {
     drop(connection.await);
 }
 
-async fn response(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn response(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
     drop(request.into_body().collect().await);
 
     let response = Response::builder()

@@ -144,7 +144,7 @@ fn read_command(pid: u32) -> io::Result<Command> {
 
 /// Splits a list in which each word ends with a zero byte. A word may be empty.
 fn words(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    list.strip_suffix(b"\0").unwrap_or(list).split(|byte| *byte == 0)
+    list.trim_suffix(b"\0").split(|byte| *byte == 0)
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub async fn create(node: &Node, id: &str, quantity: u64) {
     let create =
         Command::CreatePromotion { promotion_id, quantity, terms: Box::new(Terms::default()) };
     let answer = node.execute_one(shard, create, deadline()).await;
-    assert!(matches!(answer, Ok(Answer::Promotion { created: true, .. })), "{answer:?}");
+    std::assert_matches!(answer, Ok(Answer::Promotion { created: true, .. }));
 }
 
 pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {

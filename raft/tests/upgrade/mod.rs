@@ -26,7 +26,7 @@ async fn a_held_upgrade_can_be_rolled_back_until_it_is_finalized() {
     restart(&mut cluster, 1, NEWEST - 1).await;
     let refused = cluster.nodes[&2].admin().finalize_upgrade().await;
     let names_it = |why: &str| why.starts_with("node 1 is not known to support");
-    assert!(matches!(&refused, Err(MetaResponse::Refused(why)) if names_it(why)), "{refused:?}");
+    std::assert_matches!(&refused, Err(MetaResponse::Refused(why)) if names_it(why));
 
     restart(&mut cluster, 1, NEWEST).await;
     let admin = cluster.nodes[&2].admin().acting_for(Some("ops"));

@@ -4,7 +4,6 @@
 //! request fails simply expires.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use qiang_api::reply::promotion_view::PromotionJson;
@@ -55,7 +54,7 @@ pub(super) async fn create_promotion(client: &Client) -> Result<(), Failure> {
 }
 
 /// Runs the buyers until the future is dropped.
-pub(super) async fn run(client: Client) -> Infallible {
+pub(super) async fn run(client: Client) -> ! {
     let mut buyers = SimulatedBuyers::new(rand::make_rng());
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / TICKS_PER_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

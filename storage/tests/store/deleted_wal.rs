@@ -173,7 +173,7 @@ fn a_crash_before_the_repair_is_refused_at_the_next_start() {
     copy_dir(dir.path(), crashed.path());
 
     let error = Store::open(crashed.path(), &identity(), &warm()).err();
-    assert!(matches!(error, Some(OpenError::Corrupt { .. })), "{error:?}");
+    std::assert_matches!(error, Some(OpenError::Corrupt { .. }));
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn parse_steps(lines: &[(usize, &str)]) -> Vec<Step> {
     for (line, text) in lines {
         if is_continued {
             let step = steps.last_mut().expect("a command is being continued");
-            let more = text.strip_prefix("> ").unwrap_or(text).trim_start();
+            let more = text.trim_prefix("> ").trim_start();
             is_continued = more.ends_with('\\');
             step.command.push_str(more.trim_end_matches('\\'));
         } else if let Some(command) = text.strip_prefix("$ ") {

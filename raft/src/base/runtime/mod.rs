@@ -13,7 +13,6 @@ mod tick;
 pub mod watch;
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -64,17 +63,17 @@ pub(crate) fn is_simulated() -> bool {
 pub struct Random;
 
 impl TryRng for Random {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(draw(Rng::next_u32, Rng::next_u32))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(draw(Rng::next_u64, Rng::next_u64))
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         for chunk in bytes.chunks_mut(8) {
             let drawn = self.next_u64().to_le_bytes();
             chunk.copy_from_slice(&drawn[..chunk.len()]);

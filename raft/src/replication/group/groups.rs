@@ -5,7 +5,6 @@
 //! the sequencer before the sequencer is reset.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -88,7 +87,7 @@ struct Lifecycle {
     /// Whether groups may start.
     is_open: bool,
     /// For each state machine, a channel that closes when it is dropped.
-    ends: BTreeMap<GroupId, oneshot::Receiver<Infallible>>,
+    ends: BTreeMap<GroupId, oneshot::Receiver<!>>,
 }
 
 /// Signals that a state machine has ended. The state machine owns this guard, and dropping the
@@ -96,12 +95,12 @@ struct Lifecycle {
 /// machine is still delivering entries.
 #[derive(Debug)]
 pub struct AliveGuard {
-    _end: oneshot::Sender<Infallible>,
+    _end: oneshot::Sender<!>,
 }
 
 impl AliveGuard {
     /// Returns the guard and a channel that closes when the guard is dropped.
-    pub fn new() -> (Self, oneshot::Receiver<Infallible>) {
+    pub fn new() -> (Self, oneshot::Receiver<!>) {
         let (sender, receiver) = oneshot::channel();
         (AliveGuard { _end: sender }, receiver)
     }

@@ -18,7 +18,6 @@
 //! To allow for clock skew, a mark's time is one second before the node's or the archiver's clock,
 //! whichever is earlier. After a split brain, the marks in the loser's series are ignored.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -123,7 +122,7 @@ impl<'a> Archiver<'a> {
     }
 
     /// Archives until a failure that a retry cannot help.
-    pub(super) async fn run(self) -> Result<Infallible, Failure> {
+    pub(super) async fn run(self) -> Result<!, Failure> {
         loop {
             let Err(failure) = self.resume_and_archive().await;
             self.metrics.on_loss();
@@ -131,7 +130,7 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    async fn resume_and_archive(&self) -> Result<Infallible, Failure> {
+    async fn resume_and_archive(&self) -> Result<!, Failure> {
         let dir = self.dir.clone();
         let all_series =
             blocking(move || dir.clean_up().and_then(|()| list_series(dir.path()))).await?;

@@ -9,7 +9,6 @@
 //!   lead to another volume with other series.
 //! - The calling thread never touches the archive, so it keeps reporting while the volume hangs.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +66,7 @@ async fn archive(
     mut locked: Option<ArchiveDir>,
     context: &Arc<Context>,
     cancel: &watch::Sender<()>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     if locked.is_none() {
         context.metrics.on_loss();
     }
@@ -117,7 +116,7 @@ async fn run_archiver(
 }
 
 /// Reports the archive's lag to a node, so that the cluster can show a stalled backup.
-async fn report_periodically(context: &Context) -> Infallible {
+async fn report_periodically(context: &Context) -> ! {
     let dir = context.options.dir.to_string_lossy();
     let name: String = dir.chars().take(SINK_NAME_CHARS_MAX).collect();
 

@@ -18,8 +18,8 @@ impl FromStr for ServerAddress {
         // A list may have a space after each comma.
         let text = text.trim();
         let after_https = text.strip_prefix("https://");
-        let bare = after_https.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
-        let bare = bare.strip_suffix('/').unwrap_or(bare);
+        let bare = after_https.unwrap_or_else(|| text.trim_prefix("http://"));
+        let bare = bare.trim_suffix('/');
 
         let authority: hyper::http::uri::Authority =
             bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;

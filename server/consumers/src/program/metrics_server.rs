@@ -1,6 +1,5 @@
 //! The metrics endpoint of a sink or of the archiver.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +39,7 @@ pub(crate) async fn serve_metrics(
             let page = page.clone();
             let respond = move |request: Request<Incoming>| {
                 let response = respond(request.uri().path(), &*page);
-                async { Ok::<_, Infallible>(response) }
+                async { Ok::<_, !>(response) }
             };
             let connection = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service_fn(respond));

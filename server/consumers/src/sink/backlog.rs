@@ -4,7 +4,6 @@
 //! Invariant: the count begins where the sink's own reading ends, and never goes back. So it costs
 //! almost nothing while the sink keeps up, and reads a backlog only once.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +53,7 @@ impl BacklogCounter {
     }
 
     /// Counts until the future is dropped.
-    pub(super) async fn run(mut self) -> Infallible {
+    pub(super) async fn run(mut self) -> ! {
         loop {
             sleep(COUNT_INTERVAL).await;
             for (shard, cursor) in &mut self.cursors {

@@ -5,7 +5,6 @@
 //! Invariant: flows are checkpointed only after all in-sync replicas have them. After a restart,
 //! the program reads the topic to find the flows that were delivered but not checkpointed.
 
-use std::convert::Infallible;
 use std::env::current_exe;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::path::PathBuf;
@@ -93,7 +92,7 @@ async fn send_all(
     file: &mut StateFile,
     state: &mut SinkState,
     progress: &Arc<SinkProgress>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     // The producer advances the checkpoint to the end of the topic.
     let request = serde_json::to_string(state).map_err(std::io::Error::from)?;
     let (mut pipes, response) = pipes.exchange(request).await?;

@@ -1,7 +1,6 @@
 //! The fuzz target `http`: hyper must read each request that the fast path accepts in the same way.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
@@ -69,7 +68,7 @@ fn read_with_hyper(input: &[u8]) -> Vec<(Parts, Bytes)> {
         let (head, body) = request.into_parts();
         let body = body.collect().await.expect("the body is complete");
         requests.borrow_mut().push((head, body.to_bytes()));
-        Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
+        Ok::<_, !>(Response::new(Empty::<Bytes>::new()))
     };
     {
         let client = TokioIo::new(tokio::io::join(input, Vec::<u8>::new()));

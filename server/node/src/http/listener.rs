@@ -5,7 +5,6 @@
 //! Invariant: a request whose headers were read before shutdown gets a response, unless it takes
 //! longer than the drain timeout.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -226,7 +225,7 @@ async fn serve_requests(
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
-            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _in_flight: in_flight }))
+            Ok::<_, !>(response.map(|body| TrackedBody { body, _in_flight: in_flight }))
         }
     });
 

@@ -7,7 +7,6 @@
 //! Invariant: after a poll, the buffer is empty unless the stream is blocked. The buffer never
 //! exceeds [`WRITE_BUFFER_BYTES_MAX`].
 
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -125,7 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Makes the connection fail if the client disconnects while a request is waiting. Only a write
     /// can detect a disconnect. So this sends the first bytes of the response (`HTTP/1.`) early,
     /// one at a time. A client that is still connected receives a normal response.
-    pub(crate) async fn probe(&self) -> Infallible {
+    pub(crate) async fn probe(&self) -> ! {
         let mut probes = self.lock().tracker.probes();
         for _ in RESPONSE_PREFIX {
             probes.next().await;

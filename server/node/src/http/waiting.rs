@@ -5,7 +5,6 @@
 //! Invariant: only clients that may read `/v1/cluster` see why the node is waiting, because the
 //! reason contains peer addresses. Only `/readyz`, `/v1/cluster` and its checks return the reason.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ pub(crate) async fn serve_waiting(listener: TcpListener, auth: Arc<Auth>, node: 
 async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &WaitingView) {
     let respond = service_fn(|request: Request<Incoming>| {
         let reply = view.reply(&request);
-        std::future::ready(Ok::<_, Infallible>(reply.into_response()))
+        std::future::ready(Ok::<_, !>(reply.into_response()))
     });
 
     let mut builder = http1::Builder::new();

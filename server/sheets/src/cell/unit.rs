@@ -55,7 +55,7 @@ impl Unit {
     /// Updates the unit from a normalized phrase, in which a currency's code has its capitals.
     /// Returns false if any word is not understood.
     pub(crate) fn add_phrase(&mut self, measure: Measure, phrase: &str) -> bool {
-        let phrase = phrase.strip_prefix("w/ ").unwrap_or(phrase);
+        let phrase = phrase.trim_prefix("w/ ");
         let joined = phrase.replace(" +", "+").replace(" -", "-");
         let mut trial = self.clone();
         if trial.add_word(measure, &joined) {
@@ -238,7 +238,7 @@ pub(crate) fn with_letter_as_factor(phrase: &str) -> Option<String> {
     };
 
     let (multiplier, rest) = number::split_factor(phrase);
-    let unit = rest.strip_prefix('/').unwrap_or(rest);
+    let unit = rest.trim_prefix('/');
     let is_unit = is_piece(unit) || Sign::among_words(unit).is_some();
     (multiplier > 1 && is_unit).then(|| format!("{factor}{unit}"))
 }

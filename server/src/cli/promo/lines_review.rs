@@ -39,7 +39,7 @@ pub(super) async fn run(
     let mut asked = Sheet::default();
     for line in text.split(b'\n') {
         let line = line?;
-        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+        let line = line.trim_prefix(BYTE_ORDER_MARK);
         let Ok(promotion @ Value::Object(_)) = serde_json::from_slice(line) else {
             continue;
         };

@@ -182,7 +182,7 @@ pub(super) fn start_and_end(promotion: &Value, zone: &TimeZone) -> [String; 2] {
     let day = |at| zone.to_datetime(at).date();
     let clock = |at| {
         let clock = zone.to_datetime(at).time().to_string();
-        clock.strip_suffix(":00").unwrap_or(&clock).to_owned()
+        clock.trim_suffix(":00").to_owned()
     };
 
     let end = end.map(|end| match start {

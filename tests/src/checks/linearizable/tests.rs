@@ -257,5 +257,5 @@ fn a_wrong_read_is_found_among_thousands_of_calls_and_the_step_limit_is_a_failur
     });
     *late.expect("a read") += 500;
     let verdict = check_promotion(2500, &calls, STEPS_MAX);
-    assert!(matches!(verdict, Verdict::NotLinearizable { .. }), "{verdict:?}");
+    std::assert_matches!(verdict, Verdict::NotLinearizable { .. });
 }

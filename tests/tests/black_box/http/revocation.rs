@@ -77,7 +77,7 @@ fn long_polls_and_streams_end_when_their_token_loses_its_role() {
     changes.read(WITHIN).response().refused(401, "unauthorised");
     demoted.read(WITHIN).response().refused(403, "forbidden");
     let ended = streams[0].read(WITHIN);
-    assert!(matches!(ended, RawRead::Closed(_)), "{ended:?}");
+    std::assert_matches!(ended, RawRead::Closed(_));
 
     let admin = node.with_token(&token("unnamed-admin"));
     admin.grab("o-1", "alice").of("A", 100).granted();

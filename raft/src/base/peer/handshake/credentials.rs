@@ -491,10 +491,7 @@ mod tests {
         };
         for former in [2, 3, new_node_id(2, 2).unwrap()] {
             let answer = node.respond_to(&calls(former), protocol::NEWEST);
-            assert!(
-                matches!(answer, HandshakeResponse::Rejected { exclusion: None, .. }),
-                "{answer:?}"
-            );
+            std::assert_matches!(answer, HandshakeResponse::Rejected { exclusion: None, .. });
         }
         let answer = node.respond_to(&calls(node.identity().node_id), protocol::NEWEST);
         assert_eq!(answer, HandshakeResponse::Accepted(node.identity()));

@@ -340,10 +340,7 @@ mod tests {
         let fenced = survivor.fence(incarnation + 1, 7, None, None).await;
         fenced.expect("the incarnation is new");
         let response = node.admin().take_over().await;
-        assert!(
-            matches!(&response, Err(MetaResponse::Refused(why)) if why.contains("try again")),
-            "{response:?}"
-        );
+        std::assert_matches!(&response, Err(MetaResponse::Refused(why)) if why.contains("try again"));
         node.stop().await;
     }
 }

@@ -17,6 +17,7 @@ mod pacer;
 #[cfg(test)]
 mod tests;
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -130,7 +131,7 @@ enum StopReason {
 /// Runs the sequencer until `stop` is set.
 pub async fn run_sequencer_task(mut task: SequencerTask, stop: Arc<AtomicBool>) {
     // A simulation detects stalled shards by itself.
-    let _guard = (!is_simulated()).then_some(AbortOnPanic);
+    let _guard = (!is_simulated()).then(|| DropGuard::new((), abort_on_panic));
     let mailbox = task.group.mailbox.clone();
 
     while !stop.load(Ordering::Acquire) {
@@ -156,16 +157,12 @@ pub async fn run_ticker(group: Arc<ShardGroup>, stop: Arc<AtomicBool>) {
 
 /// Aborts the process if the sequencer panics. A panic is a bug after which the shards cannot be
 /// trusted. A restart recovers them from the log.
-struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            tracing::error!(
-                "the sequencer panicked, so the node stops; restart it to recover from the log"
-            );
-            std::process::abort();
-        }
+fn abort_on_panic((): ()) {
+    if std::thread::panicking() {
+        tracing::error!(
+            "the sequencer panicked, so the node stops; restart it to recover from the log"
+        );
+        std::process::abort();
     }
 }
 

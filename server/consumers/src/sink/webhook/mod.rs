@@ -17,7 +17,6 @@ mod signer;
 mod url;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -105,7 +104,7 @@ pub struct WebhookOptions {
 }
 
 /// The result of a delivery task, which ends only by a failure.
-type DeliveryResult = Result<Infallible, Failure>;
+type DeliveryResult = Result<!, Failure>;
 
 struct Webhook {
     receiver: Arc<Receiver>,

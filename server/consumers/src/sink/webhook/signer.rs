@@ -86,7 +86,7 @@ fn read_keys(file: Option<&Path>) -> Result<Vec<hmac::Key>, Failure> {
 
     let key = |secret: &str| {
         BASE64_STANDARD
-            .decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret))
+            .decode(secret.trim_prefix(SECRET_PREFIX))
             .ok()
             .filter(|bytes| bytes.len() >= 24)
             .map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, &bytes))

@@ -219,7 +219,7 @@ fn end_object(time: &[u8], body: &mut Vec<u8>) {
 /// Whether `If-None-Match` matches `tag`, by the weak comparison of RFC 9110, section 13.1.2.
 fn has_tag(known_tags: &[u8], tag: &[u8]) -> bool {
     fn opaque(tag: &[u8]) -> &[u8] {
-        tag.strip_prefix(b"W/").unwrap_or(tag)
+        tag.trim_prefix(b"W/")
     }
     known_tags
         .split(|byte| *byte == b',')

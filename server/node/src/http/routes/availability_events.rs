@@ -41,7 +41,7 @@ struct EventData<'a> {
 
 /// Appends the event for the JSON object `data`.
 fn write_event(data: &str, now: UnixMs, text: &mut String) {
-    let fields = data.strip_suffix('}').unwrap_or(data);
+    let fields = data.trim_suffix('}');
     let now = Time(now);
     write!(text, "event: availability\ndata: {fields},\"server_time\":\"{now}\"}}\n\n")
         .expect("writing to a string cannot fail");

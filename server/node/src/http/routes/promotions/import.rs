@@ -371,9 +371,7 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
 /// The non-blank lines, each with its index from 0.
 pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     // Concatenated files have a byte-order mark at the start of each part.
-    let lines = body
-        .split(|byte| *byte == b'\n')
-        .map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
+    let lines = body.split(|byte| *byte == b'\n').map(|line| line.trim_prefix(BYTE_ORDER_MARK));
     (0..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
