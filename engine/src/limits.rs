@@ -190,7 +190,7 @@ pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 pub const CHUNK_COMMANDS_MAX: usize = 16;
 
 /// The most records that one command can add. The worst case is a change of an order. It may write
-/// three records on each shard: the change, the return and the refund's booking. It may add one
+/// three records on each shard: the change, the return and the refund's posting. It may add one
 /// legacy two-phase commit record, and one record per item to take units off sale.
 pub const COMMAND_RECORDS_MAX: usize = 3 * SHARDS as usize + 1 + ITEMS_MAX;
 

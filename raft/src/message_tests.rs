@@ -13,7 +13,7 @@ use openraft::raft::VoteRequest;
 use qiang_engine::codec;
 use qiang_engine::command::*;
 use qiang_engine::keys::RequestKey;
-use qiang_engine::money::{Booking, Currency, LineTotal, Revenue};
+use qiang_engine::money::{Currency, LineTotal, Posting, Revenue};
 use qiang_engine::order::{Items, Order, OrderState, Prices, ReturnReason, SubOrder};
 use qiang_engine::promotion::{
     CallerRate, Channel, Channels, Counters, Limits, Promotion, PromotionView, Source, Terms,
@@ -366,15 +366,15 @@ fn the_reads_of_a_promotion_keep_their_encoding() {
 #[test]
 fn a_flow_keeps_its_encoding() {
     let record = FlowRecord::Checkpoint { digest: 7, at: AT };
-    let flow = Flow { cursor: 70_000, shard: ShardId(3), index: 1, record, booking: None };
+    let flow = Flow { cursor: 70_000, shard: ShardId(3), index: 1, record, posting: None };
 
     assert_sent_with(
         "flow",
         &flow,
         &[|flow| {
             let amounts = [].into_iter().collect();
-            flow.booking =
-                Some(Box::new(Booking { order_id: order_id(), amounts, refund: None, at: AT }));
+            flow.posting =
+                Some(Box::new(Posting { order_id: order_id(), amounts, refund: None, at: AT }));
         }],
     );
 }

@@ -2,7 +2,7 @@
 //! in the records of a purchase (`PurchaseRecord`) and in their order details. It also reports a
 //! run of equal grants or payments at once.
 //!
-//! Invariant: the scan reports the same values as [`ChangeSet::decode`], without the bookings.
+//! Invariant: the scan reports the same values as [`ChangeSet::decode`], without the postings.
 
 use crate::codec::{self, DecodeError};
 use crate::ids::UnixMs;
@@ -50,7 +50,7 @@ pub fn scan_change_set(
                 let (is_grant, quantity) = match record.step {
                     PurchaseStep::Grant { quantity, .. } => (true, quantity),
                     PurchaseStep::Payment { quantity } => (false, quantity),
-                    PurchaseStep::Booking(_) => continue,
+                    PurchaseStep::Posting(_) => continue,
                 };
                 needs_details |= !is_grant;
 
@@ -70,7 +70,7 @@ pub fn scan_change_set(
                 FlowRecord::OrderReplaced(replaced) => {
                     has_pools |= !replaced.after.extras().pools.is_empty();
                 }
-                FlowRecord::Booked(_) => continue,
+                FlowRecord::Posted(_) => continue,
                 _ => needs_details = true,
             }
             visit(ScannedRecord::Record(&record), 1);
@@ -181,7 +181,7 @@ mod tests {
     use crate::ids::{ShardIndex, TryId};
     use crate::log::change_set::ChangeSetId;
     use crate::log::record::GrantRecord;
-    use crate::model::money::{Amount, Booking, Cents, Currency, Total};
+    use crate::model::money::{Amount, Cents, Currency, Posting, Total};
     use crate::model::order::legacy::{Told, TwoPhaseCommit};
     use crate::model::order::{CartRole, Item, OrderState, SubOrderLink};
 
@@ -223,18 +223,18 @@ mod tests {
 
     /// An amount of more than 64 bits has a size marker that no other number has.
     #[test]
-    fn a_booking_of_any_size_is_followed_by_the_next_record() {
-        let booked = |paid| {
+    fn a_posting_of_any_size_is_followed_by_the_next_record() {
+        let posted = |paid| {
             let total =
                 Total { currency: Currency(*b"CNY"), paid: Cents(paid), refunded: Cents(0) };
             let amount = Amount { promotion_id: "a".parse().unwrap(), total, moved: 0 };
-            let booking = Booking {
+            let posting = Posting {
                 order_id: "1".parse().unwrap(),
                 amounts: [amount].into(),
                 refund: None,
                 at: UnixMs(1),
             };
-            (ShardIndex(0), FlowRecord::Booked(Box::new(booking)))
+            (ShardIndex(0), FlowRecord::Posted(Box::new(posting)))
         };
         let item = Item { promotion_id: "a".parse().unwrap(), quantity: 2 };
         let payment = FlowRecord::Confirmed {
@@ -243,7 +243,7 @@ mod tests {
             from: OrderState::Held,
             at: UnixMs(1),
         };
-        let paid = |cents| [(ShardIndex(0), payment.clone()), booked(cents)];
+        let paid = |cents| [(ShardIndex(0), payment.clone()), posted(cents)];
         let records = [250, u64::MAX.into(), 1 << 80, 251].map(paid).concat();
         let id = ChangeSetId::default();
         let (bytes, mut runs) = (ChangeSet::of(id, id, &records).encode(), Vec::new());

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::SentSince;
 use crate::ids::ShardId;
 use crate::log::record::FlowRecord;
-use crate::model::money::Booking;
+use crate::model::money::Posting;
 use crate::protocol;
 
 /// One committed change.
@@ -19,5 +19,5 @@ pub struct Flow {
     pub record: FlowRecord,
     /// The payments and refunds that this change caused.
     #[serde(with = "SentSince::<{ protocol::EXACT_MONEY }>")]
-    pub booking: Option<Box<Booking>>,
+    pub posting: Option<Box<Posting>>,
 }

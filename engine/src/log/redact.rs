@@ -42,7 +42,7 @@ impl ErasedPins {
             | FlowRecord::PromotionForgotten { .. }
             | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_)
-            | FlowRecord::Booked(_)
+            | FlowRecord::Posted(_)
             | FlowRecord::Sealed { .. }
             | FlowRecord::Confirmed { .. }
             | FlowRecord::Returned { .. }

@@ -146,7 +146,7 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
 }
 
 #[test]
-fn an_entry_without_bookings_gives_the_trail_of_its_stored_snapshot() {
+fn an_entry_without_postings_gives_the_trail_of_its_stored_snapshot() {
     let change_set = stored_entry("change_set_with_audit");
     let replica = replayed([stored("promotions"), vec![change_set; 2]].concat());
     assert_eq!(replica.audit.last_seq(), 3);

@@ -362,7 +362,7 @@ fn a_change_set_without_details_has_the_same_records_and_events_with_unknown_fie
 }
 
 #[test]
-fn a_swap_is_read_as_an_exchange_even_if_it_was_booked_as_a_refund() {
+fn a_swap_is_read_as_an_exchange_even_if_it_was_posted_as_a_refund() {
     let mut sale = SaleScript::new();
     sale.accepts("create L quantity=1 price=70; create M quantity=1 price=30");
     sale.accepts("grab o ann 10.0.0.1 M:1; confirm o");

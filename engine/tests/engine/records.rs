@@ -10,7 +10,7 @@ use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
 use qiang_engine::keys::OrderKey;
 use qiang_engine::money::{
-    Amount, Booking, Coverage, Currency, Refund, RefundedAmount, Revenue, RevenueCounted, Total,
+    Amount, Coverage, Currency, Posting, Refund, RefundedAmount, Revenue, RevenueCounted, Total,
 };
 use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
@@ -377,7 +377,7 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
         }]
         .into(),
     }));
-    let booking = Booking {
+    let posting = Posting {
         order_id: order_id("o-1"),
         amounts: [Amount { promotion_id: promotion_id("A"), total, moved: 0 }].into(),
         refund: refund.clone(),
@@ -400,7 +400,7 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
         at: AT,
     };
     vec![
-        ("booked", FlowRecord::Booked(Box::new(booking))),
+        ("booked", FlowRecord::Posted(Box::new(posting))),
         ("revenue_counted", FlowRecord::RevenueCounted(Box::new(counted))),
         ("promotion_forgotten_with_revenue", FlowRecord::PromotionForgotten { promotion, at: AT }),
         ("forgotten_refunded", refunded),
@@ -429,7 +429,7 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         },
         moved,
     };
-    let exchange = FlowRecord::Booked(Box::new(Booking {
+    let exchange = FlowRecord::Posted(Box::new(Posting {
         order_id: order_id("o-1"),
         amounts: vec![amount("A", 0, -3_000), amount("B", 4_000, 3_000)].into(),
         refund: None,

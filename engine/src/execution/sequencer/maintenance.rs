@@ -125,7 +125,7 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Counts the revenue of promotions that were created before the cluster wrote bookings.
+    /// Counts the revenue of promotions that were created before the cluster wrote postings.
     /// Returns false if the count is unfinished and the next batch must continue it.
     fn count_earlier_revenue(&mut self) -> Result<bool, Fatal> {
         let now = self.batch.context.now;

@@ -146,16 +146,16 @@ impl AuditedChange {
         order: AuditedOrder,
         records: impl Iterator<Item = &'a FlowRecord> + Clone,
     ) -> Self {
-        let bookings = records.filter_map(|record| match record {
-            FlowRecord::Booked(booking) => Some(booking),
+        let postings = records.filter_map(|record| match record {
+            FlowRecord::Posted(posting) => Some(posting),
             _ => None,
         });
-        if !bookings.clone().any(|booking| booking.moves_revenue()) {
+        if !postings.clone().any(|posting| posting.moves_revenue()) {
             return Self::Order(order);
         }
 
-        let is_refund = bookings
-            .flat_map(|booking| &booking.amounts)
+        let is_refund = postings
+            .flat_map(|posting| &posting.amounts)
             .any(|amount| !amount.total.refunded.is_zero());
         Self::Exchange { order, is_refund }
     }

@@ -74,9 +74,9 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
 
         if is_included {
             for stored in decision.iter().filter(is_kept) {
-                let booking = stored.booking.clone().map(FlowRecord::Booked);
-                let with_booking = std::iter::once(stored.record.clone()).chain(booking);
-                records.extend(with_booking.map(|record| (stored.shard, record)));
+                let posting = stored.posting.clone().map(FlowRecord::Posted);
+                let with_posting = std::iter::once(stored.record.clone()).chain(posting);
+                records.extend(with_posting.map(|record| (stored.shard, record)));
             }
         }
     })?;

@@ -22,20 +22,20 @@ use crate::log::change_set::{
     ChangeSet, bounded_sections_in, decode_records, details_of, marks_in,
 };
 use crate::log::details::OrderDetails;
-use crate::log::record::{FlowRecord, ReturnedFrom, with_bookings};
-use crate::model::money::Booking;
+use crate::log::record::{FlowRecord, ReturnedFrom, with_postings};
+use crate::model::money::Posting;
 
-/// A record of a change set, with its shard, its booking and its details.
+/// A record of a change set, with its shard, its posting and its details.
 #[derive(Debug)]
 pub(super) struct StoredRecord {
     pub(super) shard: ShardIndex,
     pub(super) record: FlowRecord,
-    pub(super) booking: Option<Box<Booking>>,
+    pub(super) posting: Option<Box<Posting>>,
     pub(super) details: Option<OrderDetails>,
     pub(super) attribution: Attribution,
     /// The position of its shard's section in the change set.
     section: usize,
-    /// The record's position in that section. Bookings also occupy positions.
+    /// The record's position in that section. Postings also occupy positions.
     position: usize,
 }
 
@@ -91,12 +91,12 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
         let (shard, bytes) = section?;
         let start = records.len();
         let mut position = 0;
-        for (record, booking) in with_bookings(decode_records(bytes)?) {
-            let next = position + 1 + usize::from(booking.is_some());
+        for (record, posting) in with_postings(decode_records(bytes)?) {
+            let next = position + 1 + usize::from(posting.is_some());
             records.push(StoredRecord {
                 shard,
                 record,
-                booking,
+                posting,
                 details: None,
                 attribution: Attribution::default(),
                 section: sections.len(),

@@ -142,13 +142,13 @@ impl ChangeEvent {
 }
 
 /// What a decision pays and refunds, on all its shards. Before
-/// [`MOVED_REVENUE`](crate::protocol::MOVED_REVENUE), an exchange is booked as a refund and a
+/// [`MOVED_REVENUE`](crate::protocol::MOVED_REVENUE), an exchange is posted as a refund and a
 /// payment. It is shown like any other exchange.
 fn amounts_of(decision: &[&StoredRecord]) -> Vec<Amount> {
     let mut amounts: Vec<Amount> = decision
         .iter()
-        .filter_map(|stored| stored.booking.as_ref())
-        .flat_map(|booking| &booking.amounts)
+        .filter_map(|stored| stored.posting.as_ref())
+        .flat_map(|posting| &posting.amounts)
         .cloned()
         .collect();
     offset_refunds(&mut amounts);

@@ -12,7 +12,7 @@ use crate::ids::Pin;
 use crate::log::change::events_in;
 use crate::log::change_set_scan::scan_change_set;
 use crate::log::record::GrantRecord;
-use crate::model::money::{Amount, Booking, Cents, Currency, Total};
+use crate::model::money::{Amount, Cents, Currency, Posting, Total};
 use crate::model::order::{Item, Items, OrderState};
 
 #[test]
@@ -85,7 +85,7 @@ fn records() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
                 let amount = Amount { promotion_id: item.promotion_id, total, moved };
                 let amounts = std::iter::repeat_n(amount, count).collect();
                 let refund = (oddity == 5).then(Box::default);
-                FlowRecord::Booked(Box::new(Booking { order_id, amounts, refund, at }))
+                FlowRecord::Posted(Box::new(Posting { order_id, amounts, refund, at }))
             }
 
             _ => FlowRecord::Checkpoint { digest: revision, at },
@@ -145,15 +145,15 @@ proptest! {
 
 #[test]
 fn a_short_record_cannot_repeat_a_field_that_no_record_has_stored() {
-    // One record: a booking that stores no field.
+    // One record: a posting that stores no field.
     assert!(decode_records(&[1, 0xc0]).is_err());
 }
 
-/// A change set with these numbers of equal bookings on its shards. Nearly all take one byte.
-fn repeated_bookings(counts: &[usize]) -> Bytes {
+/// A change set with these numbers of equal postings on its shards. Nearly all take one byte.
+fn repeated_postings(counts: &[usize]) -> Bytes {
     let total = Total { currency: Currency(*b"CNY"), paid: Cents(1), refunded: Cents(0) };
     let amount = Amount { promotion_id: "a".parse().unwrap(), total, moved: 0 };
-    let booking = FlowRecord::Booked(Box::new(Booking {
+    let posting = FlowRecord::Posted(Box::new(Posting {
         order_id: "1".parse().unwrap(),
         amounts: [amount].into(),
         refund: None,
@@ -162,7 +162,7 @@ fn repeated_bookings(counts: &[usize]) -> Bytes {
 
     let section = |(shard, count): (u8, &usize)| ShardRecords {
         shard_index: ShardIndex(shard),
-        records: vec![booking.clone(); *count],
+        records: vec![posting.clone(); *count],
     };
     let sections = (0..).zip(counts).map(section).collect();
 
@@ -173,10 +173,10 @@ fn repeated_bookings(counts: &[usize]) -> Bytes {
 #[test]
 fn no_reader_expands_more_records_than_a_log_entry_can_hold() {
     let half = DECODED_RECORDS_MAX / 2;
-    let largest = ChangeSet::decode(&repeated_bookings(&[half, half])).unwrap();
+    let largest = ChangeSet::decode(&repeated_postings(&[half, half])).unwrap();
     assert_eq!(largest.records().count(), DECODED_RECORDS_MAX);
 
-    let too_large = repeated_bookings(&[half, half + 1]);
+    let too_large = repeated_postings(&[half, half + 1]);
     let errors = [
         ChangeSet::decode(&too_large).err(),
         ChangeSet::records_of(ShardIndex(1), &too_large).err(),

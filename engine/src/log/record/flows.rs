@@ -7,20 +7,20 @@ use smallvec::SmallVec;
 
 use super::{FlowRecord, Grant, GrantKind, OrderReplaced};
 use crate::ids::TryId;
-use crate::model::money::Booking;
+use crate::model::money::Posting;
 use crate::model::order::legacy::TwoPhaseCommit;
 use crate::routing::murmur_hash_64a;
 
-/// Pairs each of a shard's records with the booking that follows it. A booking is not a separate
+/// Pairs each of a shard's records with the posting that follows it. A posting is not a separate
 /// flow or event.
-pub fn with_bookings(
+pub fn with_postings(
     records: Vec<FlowRecord>,
-) -> impl Iterator<Item = (FlowRecord, Option<Box<Booking>>)> {
+) -> impl Iterator<Item = (FlowRecord, Option<Box<Posting>>)> {
     let mut records = records.into_iter().peekable();
     std::iter::from_fn(move || {
         let record = records.next()?;
-        match records.next_if(|next| matches!(next, FlowRecord::Booked(_))) {
-            Some(FlowRecord::Booked(booking)) => Some((record, Some(booking))),
+        match records.next_if(|next| matches!(next, FlowRecord::Posted(_))) {
+            Some(FlowRecord::Posted(posting)) => Some((record, Some(posting))),
             _ => Some((record, None)),
         }
     })

@@ -87,7 +87,7 @@ impl FlowRecord {
             | FlowRecord::OrdersErased(_)
             | FlowRecord::PinErased(_)
             | FlowRecord::PromotionCalledOff(_)
-            | FlowRecord::Booked(_)
+            | FlowRecord::Posted(_)
             | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_) => None,
         }

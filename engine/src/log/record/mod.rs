@@ -16,14 +16,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::byte_reader::ByteReader;
-pub use self::flows::with_bookings;
+pub use self::flows::with_postings;
 pub use self::grant::{Grant, GrantKind};
 pub(crate) use self::purchase::{PurchaseRecord, PurchaseStep};
 pub(crate) use self::short::{LastValue, PurchaseReader, ShortWriter};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::log::erasure::{OrdersErased, PinErased};
 use crate::model::keys::OrderKey;
-use crate::model::money::{Booking, RevenueCounted};
+use crate::model::money::{Posting, RevenueCounted};
 use crate::model::order::legacy::Told;
 use crate::model::order::pool::PoolLink;
 use crate::model::order::{
@@ -154,8 +154,8 @@ pub enum FlowRecord {
     /// A promotion was called off. The releases of its orders follow in later log entries.
     PromotionCalledOff(CallOff),
     /// The payments and refunds of the previous record. Consumers see them in that record's flow.
-    Booked(Box<Booking>),
-    /// **Legacy:** sets the revenue of a promotion that is older than the cluster's bookings.
+    Posted(Box<Posting>),
+    /// **Legacy:** sets the revenue of a promotion that is older than the cluster's postings.
     RevenueCounted(Box<RevenueCounted>),
     /// A plan's statement changed. It follows the records of the command that ran with it, if any.
     PromotionPlanned(Box<StatementChanged>),

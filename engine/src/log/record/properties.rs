@@ -35,7 +35,7 @@ impl FlowRecord {
             | FlowRecord::OrderReplaced(_)
             | FlowRecord::OrdersErased(_)
             | FlowRecord::PinErased(_)
-            | FlowRecord::Booked(_)
+            | FlowRecord::Posted(_)
             | FlowRecord::RevenueCounted(_) => protocol::OLDEST,
         }
     }
@@ -53,7 +53,7 @@ impl FlowRecord {
             FlowRecord::PromotionCalledOff(call_off) => call_off.at,
             FlowRecord::OrdersErased(erased) => erased.at,
             FlowRecord::PinErased(erased) => erased.at,
-            FlowRecord::Booked(booking) => booking.at,
+            FlowRecord::Posted(posting) => posting.at,
             FlowRecord::RevenueCounted(counted) => counted.at,
             FlowRecord::PromotionPlanned(changed) => changed.at,
             FlowRecord::PromotionClosed { at, .. }
@@ -85,7 +85,7 @@ impl FlowRecord {
             FlowRecord::Returned { lines, missing, .. } => lines.len() + missing.len(),
             FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
             FlowRecord::OrdersErased(erased) => erased.item_count(),
-            FlowRecord::Booked(booking) => booking.item_count(),
+            FlowRecord::Posted(posting) => posting.item_count(),
             FlowRecord::Undone { order: Some(order), .. } => order.items.len(),
             FlowRecord::Placed(placed) => {
                 placed.grant.items.len() + placed.pools.len() + placed.keys.len().div_ceil(2)
@@ -151,14 +151,14 @@ impl FlowRecord {
             }
             FlowRecord::OrdersErased(_) => "orders_erased",
             FlowRecord::PinErased(_) => "pin_erased",
-            FlowRecord::Booked(_) => "booked",
+            FlowRecord::Posted(_) => "booked",
             FlowRecord::RevenueCounted(_) => "revenue_counted",
             FlowRecord::PromotionPlanned(_) => "promotion_planned",
         }
     }
 
-    /// Whether the record pays, returns or changes a sub-order. Only then may a booking follow it.
-    pub(crate) fn may_have_booking(&self) -> bool {
+    /// Whether the record pays, returns or changes a sub-order. Only then may a posting follow it.
+    pub(crate) fn may_have_posting(&self) -> bool {
         matches!(
             self,
             FlowRecord::Confirmed { .. }
@@ -179,8 +179,8 @@ impl FlowRecord {
             FlowRecord::PromotionCalledOff(call_off) => call_off.promotion_id == *id,
             FlowRecord::RevenueCounted(counted) => counted.promotion_id == *id,
             FlowRecord::PromotionPlanned(changed) => changed.promotion_id == *id,
-            FlowRecord::Booked(booking) => {
-                booking.amounts.iter().any(|amount| amount.promotion_id == *id)
+            FlowRecord::Posted(posting) => {
+                posting.amounts.iter().any(|amount| amount.promotion_id == *id)
             }
             FlowRecord::Granted(GrantRecord { items: lines, .. })
             | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
@@ -226,7 +226,7 @@ impl FlowRecord {
                 orders.iter().any(|order| order.order_id == *id)
             }
             FlowRecord::OrdersErased(erased) => erased.has_order(id),
-            FlowRecord::Booked(booking) => booking.order_id == *id,
+            FlowRecord::Posted(posting) => posting.order_id == *id,
             FlowRecord::PinErased(_)
             | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionPlanned(_)

@@ -1,5 +1,5 @@
 //! A fast decoder for the records of a purchase of one item: its grant, its payment and the
-//! payment's booking. They are nearly all records of a sale, and every replica reads them.
+//! payment's posting. They are nearly all records of a sale, and every replica reads them.
 //!
 //! Invariant: serde decodes the same record from the same long encoding. Anything else, valid or
 //! not, is left to serde, which also reports the errors. `short` has the other encoding.
@@ -10,14 +10,14 @@ use std::str::FromStr;
 
 use super::{ByteReader, FlowRecord, GrantRecord};
 use crate::ids::{PromotionId, UnixMs};
-use crate::model::money::{Amount, Booking, Currency, Total};
+use crate::model::money::{Amount, Currency, Posting, Total};
 use crate::model::order::{Item, OrderState};
 use crate::model::promotion::Channel;
 
 // The stored variant indexes of `FlowRecord`.
 const GRANTED: u8 = 3;
 const CONFIRMED: u8 = 5;
-const BOOKED: u8 = 20;
+const POSTED: u8 = 20;
 
 /// The variant index of [`Channel::Declared`]. The channel's name is stored after it.
 const DECLARED_CHANNEL: u8 = 4;
@@ -49,7 +49,7 @@ pub(crate) enum PurchaseStep<'a> {
     Payment {
         quantity: u32,
     },
-    Booking(Total),
+    Posting(Total),
 }
 
 #[expect(
@@ -97,13 +97,13 @@ impl<'a> PurchaseRecord<'a> {
                 PurchaseStep::Payment { quantity }
             }
 
-            BOOKED => {
+            POSTED => {
                 promotion_id = take_only_promotion(reader)?;
                 let total = take_total(reader)?;
-                // A booking with a refund or moved revenue is left to serde.
+                // A posting with a refund or moved revenue is left to serde.
                 reader.skip(0)?;
                 at = reader.take_u64()?;
-                PurchaseStep::Booking(total)
+                PurchaseStep::Posting(total)
             }
 
             _ => return None,
@@ -146,7 +146,7 @@ impl<'a> PurchaseRecord<'a> {
                 at,
             },
 
-            PurchaseStep::Booking(total) => FlowRecord::Booked(Box::new(Booking {
+            PurchaseStep::Posting(total) => FlowRecord::Posted(Box::new(Posting {
                 order_id,
                 amounts: [Amount { promotion_id, total, moved: 0 }].into(),
                 refund: None,
@@ -239,7 +239,7 @@ mod tests {
                     from: OrderState::Held,
                     at,
                 },
-                FlowRecord::Booked(Box::new(Booking {
+                FlowRecord::Posted(Box::new(Posting {
                     order_id: order_id(),
                     amounts: [amount].into(),
                     refund: None,

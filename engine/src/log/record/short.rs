@@ -5,7 +5,7 @@
 //! every record   tag, [order id], [promotion id], [time], and then:
 //! grant          pin, address, channel, quantity, revision or 0, [payment timeout]
 //! payment        quantity
-//! booking        [total]
+//! posting        [total]
 //! ```
 //! The tag holds the kind of record, and one bit for each field in brackets that is stored. Every
 //! field has the encoding of [`crate::codec`]. A long record starts with its variant index, which
@@ -23,13 +23,13 @@ use super::purchase::{take_channel, take_ip, take_total};
 use super::{ByteReader, FlowRecord, GrantRecord, PurchaseRecord, PurchaseStep};
 use crate::codec;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::model::money::{Amount, Booking, Total};
+use crate::model::money::{Amount, Posting, Total};
 use crate::model::order::{Item, OrderState};
 
 // The kinds of record, in the high bits of a tag.
 const GRANT: u8 = 0x80;
 const PAYMENT: u8 = 0xa0;
-const BOOKING: u8 = 0xc0;
+const POSTING: u8 = 0xc0;
 const KIND_BITS: u8 = 0xe0;
 
 // The low bits of a tag. Each is set if its field is stored.
@@ -70,8 +70,8 @@ impl ShortWriter {
                 self.put_payment(order_id, item, *at, out);
             }
 
-            FlowRecord::Booked(booking) if let Some(amount) = plain_amount_of(booking) => {
-                self.put_booking(booking, amount, out);
+            FlowRecord::Posted(posting) if let Some(amount) = plain_amount_of(posting) => {
+                self.put_posting(posting, amount, out);
             }
 
             _ => return false,
@@ -99,14 +99,14 @@ impl ShortWriter {
         self.omitted_bytes += 2;
     }
 
-    fn put_booking(&mut self, booking: &Booking, amount: &Amount, out: &mut Vec<u8>) {
-        let Booking { order_id, at, .. } = booking;
-        let tag_at = self.put_start(BOOKING, order_id, &amount.promotion_id, *at, out);
+    fn put_posting(&mut self, posting: &Posting, amount: &Amount, out: &mut Vec<u8>) {
+        let Posting { order_id, at, .. } = posting;
+        let tag_at = self.put_start(POSTING, order_id, &amount.promotion_id, *at, out);
         if self.total.put_if_new(&amount.total, out, &mut self.omitted_bytes) {
             out[tag_at] |= HAS_TOTAL;
         }
 
-        // A long booking counts its amounts, and has a marker for its refund.
+        // A long posting counts its amounts, and has a marker for its refund.
         self.omitted_bytes += 2;
     }
 
@@ -136,9 +136,9 @@ impl ShortWriter {
     }
 }
 
-/// The amount of a booking that has only one, fits 64 bits, and has no other fields.
-fn plain_amount_of(booking: &Booking) -> Option<&Amount> {
-    let ([amount], None) = (&booking.amounts[..], &booking.refund) else {
+/// The amount of a posting that has only one, fits 64 bits, and has no other fields.
+fn plain_amount_of(posting: &Posting) -> Option<&Amount> {
+    let ([amount], None) = (&posting.amounts[..], &posting.refund) else {
         return None;
     };
 
@@ -257,11 +257,11 @@ impl<'a> PurchaseReader<'a> {
 
             PAYMENT => PurchaseStep::Payment { quantity: reader.take_u32()? },
 
-            BOOKING => {
+            POSTING => {
                 if has(HAS_TOTAL) {
                     self.total = Some(take_total(reader)?);
                 }
-                PurchaseStep::Booking(self.total?)
+                PurchaseStep::Posting(self.total?)
             }
 
             _ => return None,

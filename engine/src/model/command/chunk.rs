@@ -135,7 +135,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::Recover(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
 
-        // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
+        // A record and a posting for each shard, plus a record for a legacy two-phase commit order.
         // The order's pools, additions and amounts count as further items. A confirm or a cancel
         // may also replace the sub-orders. Those records list each item once, while an entry has
         // room for three copies.

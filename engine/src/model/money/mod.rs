@@ -2,7 +2,7 @@
 //!
 //! A shard cannot derive these amounts from its own records. A pool's shard cannot tell direct
 //! purchases from the units that members took, and a snapshot may lack old prices. So the leader
-//! computes the amounts from the whole order. It stores them in a [`Booking`], right after the
+//! computes the amounts from the whole order. It stores them in a [`Posting`], right after the
 //! record that changed the order.
 //!
 //! A *refund* is only what the buyer gets back. In an exchange, the payment for the released units
@@ -13,15 +13,15 @@
 //!
 //! The order of the fields is the stored format (see [`crate::codec`]).
 
-mod booking;
 mod paid_lines;
+mod posting;
 mod revenue;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::booking::offset_refunds;
-pub use self::booking::{Amount, Booking, Refund, RefundedAmount};
 pub use self::paid_lines::{Mismatch, PaidLines, PaidUnits};
+pub(crate) use self::posting::offset_refunds;
+pub use self::posting::{Amount, Posting, Refund, RefundedAmount};
 pub use self::revenue::{Coverage, Revenue, RevenueCounted, Total};
 
 /// The largest amount that is shown, in minor units. Databases and clients store 64-bit integers.

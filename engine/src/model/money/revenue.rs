@@ -28,22 +28,22 @@ pub struct Total {
 /// Which payments a [`Revenue`] includes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Coverage {
-    /// The promotion is older than the cluster's first bookings. Its earlier orders have not been
+    /// The promotion is older than the cluster's first postings. Its earlier orders have not been
     /// counted yet.
     #[default]
     Uncounted,
     /// All of them.
     Complete,
-    /// Some payments from before the cluster wrote bookings may be missing.
+    /// Some payments from before the cluster wrote postings may be missing.
     Incomplete,
 }
 
 /// The record that sets a promotion's revenue. The leader writes it after counting the orders that
-/// were placed before the cluster wrote bookings.
+/// were placed before the cluster wrote postings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevenueCounted {
     pub promotion_id: PromotionId,
-    /// The sum of its bookings so far.
+    /// The sum of its postings so far.
     pub before: Revenue,
     /// Its revenue from now on.
     pub after: Revenue,
@@ -80,7 +80,7 @@ impl Revenue {
         }
     }
 
-    /// Whether the orders that are older than the first bookings have been counted.
+    /// Whether the orders that are older than the first postings have been counted.
     pub fn is_counted(&self) -> bool {
         self.coverage != Coverage::Uncounted
     }

@@ -2,32 +2,32 @@
 
 use super::direction::Direction::{self, Apply, Revert};
 use crate::ids::PromotionId;
-use crate::model::money::{Booking, Refund, Revenue, RevenueCounted};
+use crate::model::money::{Posting, Refund, Revenue, RevenueCounted};
 use crate::shard::read::digest;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Applies a booking, or reverts it.
-    pub(super) fn book(
+    /// Applies a posting, or reverts it.
+    pub(super) fn post(
         &mut self,
-        booking: &Booking,
+        posting: &Posting,
         direction: Direction,
     ) -> Result<(), ApplyError> {
-        for amount in &booking.amounts {
+        for amount in &posting.amounts {
             let add = |revenue: &mut Revenue| revenue.add(amount.revenue(), direction == Apply);
             self.change_revenue(&amount.promotion_id, add)?;
         }
 
         let refund = match direction {
-            Apply => booking.refund.as_deref().cloned(),
-            Revert => booking.refund_before(),
+            Apply => posting.refund.as_deref().cloned(),
+            Revert => posting.refund_before(),
         };
         if let Some(refund) = refund {
             let slot = self
                 .orders
-                .slot_of(&booking.order_id)
-                .ok_or_else(|| ApplyError::NoOrder(booking.order_id.clone()))?;
+                .slot_of(&posting.order_id)
+                .ok_or_else(|| ApplyError::NoOrder(posting.order_id.clone()))?;
             self.set_refund(slot, refund);
         }
         Ok(())

@@ -45,7 +45,7 @@ impl Shard {
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Apply),
             FlowRecord::OrdersErased(erased) => self.erase_orders(erased),
             FlowRecord::PinErased(erased) => self.erase_pin(erased, Apply),
-            FlowRecord::Booked(booking) => self.book(booking, Apply),
+            FlowRecord::Posted(posting) => self.post(posting, Apply),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Apply),
             FlowRecord::PromotionPlanned(planned) => self.replace_statement(
                 &planned.promotion_id,
@@ -92,7 +92,7 @@ impl Shard {
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Revert),
             FlowRecord::OrdersErased(erased) => self.unerase_orders(erased),
             FlowRecord::PinErased(erased) => self.erase_pin(erased, Revert),
-            FlowRecord::Booked(booking) => self.book(booking, Revert),
+            FlowRecord::Posted(posting) => self.post(posting, Revert),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Revert),
             FlowRecord::PromotionPlanned(planned) => self.replace_statement(
                 &planned.promotion_id,

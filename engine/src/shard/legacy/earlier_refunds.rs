@@ -1,4 +1,4 @@
-//! Tracks the refunds of promotions that were created before the cluster wrote bookings. The
+//! Tracks the refunds of promotions that were created before the cluster wrote postings. The
 //! revenue count needs these totals. Old orders do not show which of their returned units had been
 //! paid, so the refunds are taken from the records.
 //!

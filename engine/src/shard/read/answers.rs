@@ -45,7 +45,7 @@ impl Shard {
             | FlowRecord::Returned { .. }
             | FlowRecord::OrderChanged(_)
             | FlowRecord::Sealed { .. }
-            | FlowRecord::Booked(_)
+            | FlowRecord::Posted(_)
             | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_)
             | FlowRecord::Undone { .. }

@@ -84,7 +84,7 @@ pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
     murmur_hash_64a(order_id, u64::MAX)
 }
 
-/// What a promotion's revenue adds to the digest. This is 0 until there is a booking or the revenue
+/// What a promotion's revenue adds to the digest. This is 0 until there is a posting or the revenue
 /// is counted, so nodes of older versions compute the same digest. Grabs do not change the value.
 fn revenue_term(promotion: &Promotion) -> u64 {
     let revenue = &promotion.revenue;

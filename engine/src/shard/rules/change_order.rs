@@ -73,7 +73,7 @@ impl ShardSet<'_> {
             self.close_sub_orders(&self.sub_orders_of(first), returned, context.now)
         };
         if is_emptied && change.restock {
-            return Ok(self.with_bookings(first, returned(), context));
+            return Ok(self.with_postings(first, returned(), context));
         }
 
         let mut changed = OrderChanged {
@@ -113,7 +113,7 @@ impl ShardSet<'_> {
 
         let withdraw = |item: &Item| self.withdrawal_record(item, context.now);
         records.extend(withdrawn.iter().map(withdraw));
-        Ok(self.with_bookings(first, records, context))
+        Ok(self.with_postings(first, records, context))
     }
 
     /// Works out the lines of a held or paid order after the change. Rejects a release of paid

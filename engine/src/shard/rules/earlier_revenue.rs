@@ -1,4 +1,4 @@
-//! Counts the revenue of promotions that were created before the cluster wrote bookings. The count
+//! Counts the revenue of promotions that were created before the cluster wrote postings. The count
 //! runs once, and reads their orders.
 //!
 //! Those orders do not show whether returned units had been paid, and some orders may already be
@@ -218,7 +218,7 @@ impl OrderCount {
         }
     }
 
-    /// `all_refunds` is set if all refunds are known. Otherwise only the booked refunds are known.
+    /// `all_refunds` is set if all refunds are known. Otherwise only the posted refunds are known.
     fn into_revenue(mut self, promotion: &Promotion, all_refunds: Option<&Revenue>) -> Revenue {
         // Refunded units were paid too, but are no longer in a paid order.
         for total in all_refunds.unwrap_or(&promotion.revenue).totals() {

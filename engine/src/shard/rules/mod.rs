@@ -5,7 +5,6 @@
 //! tables share a type that borrows them, such as [`purchase_limits::LimitRules`]. Only the rules
 //! that follow an order across shards are methods of `ShardSet`.
 
-mod bookings;
 mod cart_items;
 pub(super) mod change_order;
 mod change_waiting;
@@ -19,6 +18,7 @@ pub(super) mod grab;
 mod payment;
 mod placement;
 pub(super) mod plans;
+mod postings;
 pub(super) mod promotions;
 pub(super) mod purchase_limits;
 pub(super) mod rate_limit;

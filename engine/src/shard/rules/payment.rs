@@ -92,7 +92,7 @@ impl ShardSet<'_> {
         let at = context.now;
         let mut records = self.close_sub_orders(&sub_orders, Closing::Confirmed, at);
         if self.may_move_money(first, &records[0].1) {
-            self.book(first, &before, &mut records, context);
+            self.post(first, &before, &mut records, context);
         }
 
         before.state = OrderState::Confirmed { at };
@@ -116,7 +116,7 @@ impl ShardSet<'_> {
         }
 
         let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
-        Ok(self.with_bookings(first, confirmed, context))
+        Ok(self.with_postings(first, confirmed, context))
     }
 
     /// Replaces the stored order with `order`, which is held, and pays it. Its earlier holds then
@@ -148,7 +148,7 @@ impl ShardSet<'_> {
             }
         }
 
-        self.book(first, &order, &mut records, context);
+        self.post(first, &order, &mut records, context);
         Ok(Decision::Records(records))
     }
 

@@ -78,7 +78,7 @@ impl ShardSet<'_> {
                     }
                 }
 
-                Ok(self.with_bookings(first, records, context))
+                Ok(self.with_postings(first, records, context))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! How an upgrade counts the revenue of promotions from before the cluster wrote bookings.
+//! How an upgrade counts the revenue of promotions from before the cluster wrote postings.
 //!
 //! Each test starts from a stored log of protocol 14, and its comment says what that log holds.
 //! After every later entry, a follower starts again from a snapshot, and must equal the leader.

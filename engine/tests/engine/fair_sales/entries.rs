@@ -34,7 +34,7 @@ pub fn check_events(entry: &[u8], expected: &[OrderUpdate]) {
 /// The timeline's scan must agree with the decoded records, and with the events about pools.
 pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
     let records = decoded.records().map(|(_, record)| record);
-    let mut records = records.filter(|record| !matches!(record, FlowRecord::Booked(_)));
+    let mut records = records.filter(|record| !matches!(record, FlowRecord::Posted(_)));
     let mut check_next = |scanned: ScannedRecord<'_>| {
         let record = records.next().unwrap();
         let expected = match record {

@@ -336,7 +336,7 @@ impl Model {
     fn store(&mut self, mut order: SubOrder) {
         let before = self.orders.remove(&order.order_id);
         if let Some(before) = &before {
-            self.book(&mut order, before.state);
+            self.post(&mut order, before.state);
         }
 
         let held = |order: Option<&SubOrder>| match order {

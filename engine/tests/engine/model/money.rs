@@ -13,8 +13,8 @@ use super::Model;
 pub(super) type PaidUnit = (PromotionId, UnitPrice);
 
 impl Model {
-    /// Books the difference between an order and its earlier state.
-    pub(super) fn book(&mut self, order: &mut SubOrder, before: OrderState) {
+    /// Posts the difference between an order and its earlier state.
+    pub(super) fn post(&mut self, order: &mut SubOrder, before: OrderState) {
         if let (OrderState::Confirmed { at }, false) = (before, order.state.live()) {
             order.refund.get_or_insert_default().confirmed_at = Some(at);
         }

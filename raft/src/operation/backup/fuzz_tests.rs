@@ -41,7 +41,7 @@ fn check_segment(segment: &Segment) -> bool {
 fn check_change_set(bytes: &[u8]) -> bool {
     let (events, decoded) = (attributed_events_in(bytes), ChangeSet::decode(bytes));
     let records = decoded.iter().flat_map(ChangeSet::records);
-    let mut records = records.filter(|(_, record)| !matches!(record, FlowRecord::Booked(_)));
+    let mut records = records.filter(|(_, record)| !matches!(record, FlowRecord::Posted(_)));
     let scan = scan_change_set(bytes, |scanned, times| {
         for _ in (0..times).filter(|_| decoded.is_ok()) {
             let (_, record) = records.next().expect("the decoder has this record");

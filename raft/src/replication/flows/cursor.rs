@@ -9,8 +9,8 @@
 use std::ops::RangeInclusive;
 
 use qiang_engine::limits::{BATCH_RECORDS_MAX, CHUNK_COMMANDS_MAX, ENTRY_RECORDS_MAX};
-use qiang_engine::money::Booking;
-use qiang_engine::record::with_bookings;
+use qiang_engine::money::Posting;
+use qiang_engine::record::with_postings;
 use qiang_engine::{Flow, FlowRecord, ShardId};
 
 /// Bits of a cursor that number a record within its entry.
@@ -59,14 +59,14 @@ pub fn flows_of(
     index: u64,
     records: Vec<FlowRecord>,
 ) -> impl Iterator<Item = Flow> {
-    let flows = |(record, mut booking): (FlowRecord, Option<Box<Booking>>)| {
-        record.into_flows().into_iter().map(move |record| (record, booking.take()))
+    let flows = |(record, mut posting): (FlowRecord, Option<Box<Posting>>)| {
+        record.into_flows().into_iter().map(move |record| (record, posting.take()))
     };
-    let records: Vec<_> = with_bookings(records).flat_map(flows).collect();
+    let records: Vec<_> = with_postings(records).flat_map(flows).collect();
 
     let last = records.len().saturating_sub(1) as u64;
-    records.into_iter().zip(0..).map(move |((record, booking), position)| {
+    records.into_iter().zip(0..).map(move |((record, posting), position)| {
         let position = if position == last { LAST } else { position };
-        Flow { cursor: index << POSITION_BITS | position, shard, index, record, booking }
+        Flow { cursor: index << POSITION_BITS | position, shard, index, record, posting }
     })
 }

@@ -27,7 +27,8 @@ pub enum FlowKind {
     Returned,
     OrderChanged,
     OrderExchanged,
-    Booked,
+    #[serde(rename = "booked")]
+    Posted,
     Undone,
     Told,
     Forgotten,
@@ -73,7 +74,7 @@ impl FlowKind {
             FlowRecord::Confirmed { .. } => Self::Confirmed,
             FlowRecord::Returned { .. } => Self::Returned,
             FlowRecord::OrderChanged(_) => Self::OrderChanged,
-            FlowRecord::Booked(_) => Self::Booked,
+            FlowRecord::Posted(_) => Self::Posted,
             FlowRecord::Undone { .. } => Self::Undone,
             FlowRecord::Told { .. } => Self::Told,
             FlowRecord::Forgotten { .. } => Self::Forgotten,

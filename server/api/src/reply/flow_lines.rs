@@ -188,7 +188,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         at: Time(flow.record.at()),
         kind: FlowKind::of(&flow.record),
         body,
-        money: FlowMoneyJson::of(&flow.record, flow.booking.as_deref()),
+        money: FlowMoneyJson::of(&flow.record, flow.posting.as_deref()),
     };
 
     serde_json::to_writer(&mut *out, &line)
@@ -250,7 +250,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
         FlowRecord::RevenueCounted(counted) => {
             FlowBody::Promotion { promotion_id: &counted.promotion_id }
         }
-        FlowRecord::Booked(booking) => FlowBody::Order { order_id: &booking.order_id },
+        FlowRecord::Posted(posting) => FlowBody::Order { order_id: &posting.order_id },
         FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint { digest: Hex(*digest) },
         FlowRecord::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
             order_id: &changed.order_id,

@@ -3,7 +3,7 @@
 //! Invariant: every amount is in minor units, names its currency, and fits a signed 64-bit integer.
 
 use qiang_engine::FlowRecord;
-use qiang_engine::money::{Amount, Booking, Cents, RefundedAmount, Revenue, Total};
+use qiang_engine::money::{Amount, Cents, Posting, RefundedAmount, Revenue, Total};
 use qiang_engine::promotion::Promotion;
 use serde::{Deserialize, Serialize};
 
@@ -121,19 +121,19 @@ impl<'a> RefundJson<'a> {
 }
 
 impl<'a> FlowMoneyJson<'a> {
-    pub(super) fn of(record: &'a FlowRecord, booking: Option<&'a Booking>) -> Self {
+    pub(super) fn of(record: &'a FlowRecord, posting: Option<&'a Posting>) -> Self {
         let (stored_refund, revenue) = match record {
             FlowRecord::OrderReplaced(replaced) => (replaced.after.refund.as_deref(), None),
             FlowRecord::PromotionCreated { promotion } => (None, Some(&promotion.revenue)),
             FlowRecord::RevenueCounted(counted) => (None, Some(&counted.after)),
             _ => (None, None),
         };
-        let booked_refund = booking.and_then(|booking| booking.refund.as_deref());
+        let posted_refund = posting.and_then(|posting| posting.refund.as_deref());
 
         FlowMoneyJson {
-            amounts: AmountJson::list(booking.map_or(&[], |booking| &booking.amounts)),
+            amounts: AmountJson::list(posting.map_or(&[], |posting| &posting.amounts)),
             refunds: RefundJson::list(
-                booked_refund.or(stored_refund).map_or(&[], |refund| &refund.amounts),
+                posted_refund.or(stored_refund).map_or(&[], |refund| &refund.amounts),
             ),
             revenue: revenue.and_then(RevenueJson::counted),
         }

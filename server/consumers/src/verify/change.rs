@@ -71,7 +71,7 @@ pub(crate) enum CounterChange {
     },
     /// Money was paid or refunded. A flow from the API may also move units; `with` holds that
     /// effect. The log stores the two in separate records, so `with` is `None` for a log record.
-    Booked {
+    Posted {
         amounts: Vec<AmountJson<'static>>,
         with: Option<Box<CounterChange>>,
     },
@@ -150,7 +150,7 @@ impl CounterChange {
         let amounts = flow.amounts.take();
         let change = Self::from_fields(flow)?;
         Ok(match amounts {
-            Some(amounts) => CounterChange::Booked { amounts, with: Some(Box::new(change)) },
+            Some(amounts) => CounterChange::Posted { amounts, with: Some(Box::new(change)) },
             None => change,
         })
     }
@@ -264,8 +264,8 @@ impl CounterChange {
                 CounterChange::PromotionForgotten { promotion: promotion.id.to_string() }
             }
 
-            FlowRecord::Booked(booking) => CounterChange::Booked {
-                amounts: booking.amounts.iter().map(shown_amount).collect(),
+            FlowRecord::Posted(posting) => CounterChange::Posted {
+                amounts: posting.amounts.iter().map(shown_amount).collect(),
                 with: None,
             },
             FlowRecord::RevenueCounted(counted) => CounterChange::RevenueCounted {

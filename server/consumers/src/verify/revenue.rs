@@ -42,7 +42,7 @@ impl TalliedRevenue {
     }
 
     /// Adds the amount of a flow. A payment that an exchange moves counts as paid.
-    pub fn book(&mut self, amount: &AmountJson<'_>) {
+    pub fn post(&mut self, amount: &AmountJson<'_>) {
         self.add(&amount.total);
         let name = format!("paid_cents {}", amount.total.currency);
         match self.get(&name).saturating_add(amount.moved_cents) {

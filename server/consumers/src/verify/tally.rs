@@ -131,13 +131,13 @@ impl FlowTally {
 
     /// Applies the next flow.
     pub fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
-        // Do not count a booking as a flow. It accompanies another change, which is counted.
-        self.flows += u64::from(!matches!(change, CounterChange::Booked { .. }));
+        // Do not count a posting as a flow. It accompanies another change, which is counted.
+        self.flows += u64::from(!matches!(change, CounterChange::Posted { .. }));
 
         match change {
-            CounterChange::Booked { amounts, with } => {
+            CounterChange::Posted { amounts, with } => {
                 with.map_or(Ok(()), |change| self.apply(*change))?;
-                amounts.iter().try_for_each(|amount| self.book(amount))
+                amounts.iter().try_for_each(|amount| self.post(amount))
             }
 
             CounterChange::RevenueCounted { promotion, revenue } => {
@@ -212,9 +212,9 @@ impl FlowTally {
         if self.is_partial { Ok(()) } else { Err(Contradiction::NoOrder(order)) }
     }
 
-    fn book(&mut self, amount: &AmountJson<'_>) -> Result<(), Contradiction> {
+    fn post(&mut self, amount: &AmountJson<'_>) -> Result<(), Contradiction> {
         if let Some(number) = self.number(&amount.promotion_id)? {
-            self.counters[number as usize].revenue.book(amount);
+            self.counters[number as usize].revenue.post(amount);
         }
         Ok(())
     }

@@ -211,7 +211,7 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
 
 /// Cancels an order even if it was paid. If nothing is refunded, prints why.
 async fn refund(args: &RefundArgs, client: &Client) -> Result<ClientResponse, Failure> {
-    // Before the cluster writes bookings, a returned order does not show that it was paid.
+    // Before the cluster writes postings, a returned order does not show that it was paid.
     let before = client.get(&args.order.path("")).await?;
     let before: Received<OrderJson<'_>> = before.read()?;
 

@@ -274,8 +274,8 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
             let Some(record) = as_decided(&flow.record, shard) else {
                 continue;
             };
-            let booking = flow.booking.clone().map(FlowRecord::Booked);
-            let mut records = std::iter::once(record).chain(booking);
+            let posting = flow.posting.clone().map(FlowRecord::Posted);
+            let mut records = std::iter::once(record).chain(posting);
             let applied = records.try_for_each(|record| shard.apply(&record));
             applied.map_err(|error| format!("the flow {flow:?} cannot be applied: {error}"))?;
             concurrent_edits::note_applied(sim, shard, &flow.record);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const AT: UnixMs = UnixMs(1000);
 
 fn line(record: FlowRecord) -> Value {
-    let flow = Flow { cursor: 3 << 16, shard: ShardId(5), index: 3, record, booking: None };
+    let flow = Flow { cursor: 3 << 16, shard: ShardId(5), index: 3, record, posting: None };
     let mut out = Vec::new();
     write_flow(&flow, &mut out);
     let text = String::from_utf8(out).unwrap();

@@ -151,7 +151,7 @@ impl Changes {
             | FlowKind::PromotionCalledOff
             | FlowKind::PromotionForgotten
             | FlowKind::RevenueCounted
-            | FlowKind::Booked
+            | FlowKind::Posted
             | FlowKind::Told
             | FlowKind::Forgotten
             | FlowKind::OrdersErased
@@ -256,7 +256,7 @@ impl Changes {
             | FlowKind::Returned
             | FlowKind::OrderChanged
             | FlowKind::OrderExchanged
-            | FlowKind::Booked
+            | FlowKind::Posted
             | FlowKind::Undone
             | FlowKind::Told
             | FlowKind::Forgotten
@@ -347,7 +347,7 @@ impl Changes {
                 | FlowKind::RevenueCounted
                 | FlowKind::Waiting
                 | FlowKind::Sealed
-                | FlowKind::Booked
+                | FlowKind::Posted
                 | FlowKind::Told
                 | FlowKind::Forgotten
                 | FlowKind::OrdersErased

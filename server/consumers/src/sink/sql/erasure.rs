@@ -84,7 +84,7 @@ impl Changes {
             | FlowKind::Sealed
             | FlowKind::Confirmed
             | FlowKind::Returned
-            | FlowKind::Booked
+            | FlowKind::Posted
             | FlowKind::Undone
             | FlowKind::Told
             | FlowKind::Forgotten

@@ -1,4 +1,4 @@
-//! Bookings: the payments and refunds of one decision about an order. Also the refund totals that
+//! Postings: the payments and refunds of one decision about an order. Also the refund totals that
 //! an order stores.
 
 use serde::{Deserialize, Serialize, Serializer};
@@ -7,11 +7,11 @@ use smallvec::SmallVec;
 use super::{Cents, Currency, Total};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 
-/// The payments and refunds of a decision on one shard. In the log, a booking directly follows the
+/// The payments and refunds of a decision on one shard. In the log, a posting directly follows the
 /// record that confirms, returns or changes the sub-order.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "EncodedBooking")]
-pub struct Booking {
+#[serde(from = "EncodedPosting")]
+pub struct Posting {
     pub order_id: OrderId,
     /// The amounts to add to the revenue of this shard's promotions.
     pub amounts: SmallVec<Amount, 1>,
@@ -41,7 +41,7 @@ impl Amount {
 
 /// The ids are borrowed for writing.
 #[derive(Serialize, Deserialize)]
-struct EncodedBooking<O = OrderId, P = PromotionId> {
+struct EncodedPosting<O = OrderId, P = PromotionId> {
     order_id: O,
     amounts: SmallVec<(P, Total), 1>,
     more: MoreFields,
@@ -57,7 +57,7 @@ enum MoreFields {
     Moved(Option<Box<Refund>>, Vec<i128>),
 }
 
-impl Serialize for Booking {
+impl Serialize for Posting {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let refund = self.refund.clone();
         let more = if self.moves_revenue() {
@@ -68,7 +68,7 @@ impl Serialize for Booking {
         };
 
         let amounts = self.amounts.iter().map(|amount| (&amount.promotion_id, amount.total));
-        let encoded = EncodedBooking {
+        let encoded = EncodedPosting {
             order_id: &self.order_id,
             amounts: amounts.collect(),
             more,
@@ -78,8 +78,8 @@ impl Serialize for Booking {
     }
 }
 
-impl From<EncodedBooking> for Booking {
-    fn from(stored: EncodedBooking) -> Self {
+impl From<EncodedPosting> for Posting {
+    fn from(stored: EncodedPosting) -> Self {
         let (refund, moved) = match stored.more {
             MoreFields::Nothing => (None, Vec::new()),
             MoreFields::Refund(refund) => (Some(refund), Vec::new()),
@@ -92,7 +92,7 @@ impl From<EncodedBooking> for Booking {
             total,
             moved: moved.next().unwrap_or(0),
         };
-        Booking {
+        Posting {
             order_id: stored.order_id,
             amounts: stored.amounts.into_iter().map(amount).collect(),
             refund,
@@ -125,13 +125,13 @@ impl RefundedAmount {
     }
 }
 
-impl Booking {
+impl Posting {
     /// Whether it moves an earlier payment between promotions.
     pub(crate) fn moves_revenue(&self) -> bool {
         self.amounts.iter().any(|amount| amount.moved != 0)
     }
 
-    /// The sub-order's refund totals before this booking. `None` if they do not change.
+    /// The sub-order's refund totals before this posting. `None` if they do not change.
     pub(crate) fn refund_before(&self) -> Option<Refund> {
         let mut refund = self.refund.as_deref()?.clone();
         refund.confirmed_at = None;
@@ -141,7 +141,7 @@ impl Booking {
         Some(refund)
     }
 
-    /// The booking's size, counted in order items, for the size limit of a log entry.
+    /// The posting's size, counted in order items, for the size limit of a log entry.
     pub(crate) fn item_count(&self) -> usize {
         self.amounts.len() + self.refund.as_ref().map_or(0, |refund| refund.amounts.len())
     }

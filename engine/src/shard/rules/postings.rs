@@ -1,4 +1,4 @@
-//! Adds bookings (records of payments and refunds) to a decision. They are needed when an order is
+//! Adds postings (records of payments and refunds) to a decision. They are needed when an order is
 //! confirmed, and when a paid order is returned or changed.
 //!
 //! Invariant: once a promotion's revenue is counted, its payments minus its refunds equal the value
@@ -10,23 +10,23 @@ use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::log::record::FlowRecord;
-use crate::model::money::{Amount, Booking, Refund, offset_refunds};
+use crate::model::money::{Amount, Posting, Refund, offset_refunds};
 use crate::model::order::pool::units_in;
 use crate::model::order::{Order, OrderLines, OrderState, amounts_between, list_of};
 use crate::shard::DecisionContext;
 use crate::shard::state::orders::Orders;
 
 impl ShardSet<'_> {
-    /// Builds a decision from `records`, and adds a booking after each record that moves money.
+    /// Builds a decision from `records`, and adds a posting after each record that moves money.
     /// `first` is the order's first sub-order.
-    pub(super) fn with_bookings(
+    pub(super) fn with_postings(
         &self,
         first: SubOrderRef,
         mut records: Records,
         context: &DecisionContext,
     ) -> Decision {
         if self.may_move_money(first, &records[0].1) {
-            self.book(first, &self.whole_order(first), &mut records, context);
+            self.post(first, &self.whole_order(first), &mut records, context);
         }
         Decision::Records(records)
     }
@@ -43,8 +43,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Adds the bookings. `order` is the order right before it is paid, returned or changed.
-    pub(super) fn book(
+    /// Adds the postings. `order` is the order right before it is paid, returned or changed.
+    pub(super) fn post(
         &self,
         first: SubOrderRef,
         order: &Order,
@@ -71,16 +71,16 @@ impl ShardSet<'_> {
             offset_refunds(&mut amounts);
         }
 
-        // Each shard gets at most one booking, after its last record that may have one. Going
+        // Each shard gets at most one posting, after its last record that may have one. Going
         // backwards keeps the positions of the remaining records valid.
-        let mut booked_shards: SmallVec<ShardIndex, 2> = SmallVec::new();
+        let mut posted_shards: SmallVec<ShardIndex, 2> = SmallVec::new();
         for position in (0..records.len()).rev() {
             let (shard_index, record) = &records[position];
             let shard_index = *shard_index;
-            if !record.may_have_booking() || booked_shards.contains(&shard_index) {
+            if !record.may_have_posting() || posted_shards.contains(&shard_index) {
                 continue;
             }
-            booked_shards.push(shard_index);
+            posted_shards.push(shard_index);
 
             let is_here =
                 |amount: &&Amount| self.shard_index_of(&amount.promotion_id) == shard_index;
@@ -89,10 +89,10 @@ impl ShardSet<'_> {
             let confirmed_at = if is_returned && is_first_shard { paid_at } else { None };
 
             let shard = self.shard(shard_index);
-            if let Some(booking) =
-                booking(&shard.orders, &order.order_id, shard_amounts, confirmed_at, context.now)
+            if let Some(posting) =
+                posting(&shard.orders, &order.order_id, shard_amounts, confirmed_at, context.now)
             {
-                let record = FlowRecord::Booked(Box::new(booking));
+                let record = FlowRecord::Posted(Box::new(posting));
                 records.insert(position + 1, (shard_index, record));
             }
         }
@@ -131,14 +131,14 @@ fn changed(order: &Order, records: &Records) -> Order {
     order
 }
 
-/// The booking of one shard's amounts. `None` if it would change nothing.
-fn booking(
+/// The posting of one shard's amounts. `None` if it would change nothing.
+fn posting(
     orders: &Orders,
     order_id: &OrderId,
     amounts: SmallVec<Amount, 1>,
     confirmed_at: Option<UnixMs>,
     at: UnixMs,
-) -> Option<Booking> {
+) -> Option<Posting> {
     let is_refund = |amount: &Amount| !amount.total.refunded.is_zero();
     let has_refund = confirmed_at.is_some() || amounts.iter().any(is_refund);
     if !has_refund && amounts.is_empty() {
@@ -156,5 +156,5 @@ fn booking(
         None
     };
 
-    Some(Booking { order_id: order_id.clone(), amounts, refund, at })
+    Some(Posting { order_id: order_id.clone(), amounts, refund, at })
 }
