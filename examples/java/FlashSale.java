@@ -216,7 +216,7 @@ public final class FlashSale {
             // Point 2. qiang has an order under this number, so use the number up. Store the order only if she may pay.
             int counter = usedNumbers(pin, form.saleId());
             if (counter == number) {
-                boolean mayPay = outcome instanceof PaymentPage && findObstacle(pin, form) == null;
+                boolean mayPay = outcome instanceof PaymentPage && findObjection(pin, form) == null;
                 boolean isFirst = useUp(orderId, pin, form, number, mayPay);
                 if (isFirst && mayPay) {
                     return outcome;
@@ -233,9 +233,9 @@ public final class FlashSale {
             }
 
             // Point 4.
-            Refused obstacle = findObstacle(pin, form);
-            if (obstacle != null) {
-                return obstacle;
+            Refused objection = findObjection(pin, form);
+            if (objection != null) {
+                return objection;
             }
             number = counter;
         }
@@ -243,7 +243,7 @@ public final class FlashSale {
     }
 
     /** Call it after reading her counter. In the opposite order, a double click could store two orders. */
-    private Refused findObstacle(String pin, Form form) throws SQLException {
+    private Refused findObjection(String pin, Form form) throws SQLException {
         String unpaid = "SELECT order_id FROM orders WHERE state = 'unpaid' AND sale_id = ? AND pin = ?";
         List<String> orderIds = db.query(unpaid, row -> row.getString("order_id"), form.saleId(), pin);
         return orderIds.isEmpty() ? checkStock(form) : new Refused("unpaid_order", null, orderIds.get(0));

@@ -230,7 +230,7 @@ function buy(string $pin, string $ip, string $saleId, string $sku, int $quantity
         // Point 2. qiang has an order under this number, so use the number up. Store the order only if she may pay.
         $counter = used_numbers($form);
         if ($counter === $number) {
-            $mayPay = !isset($result['code']) && !find_obstacle($form);
+            $mayPay = !isset($result['code']) && !find_objection($form);
             $isFirst = use_up($order, $number, storesOrder: $mayPay);
             if ($isFirst && $mayPay) {
                 return $result;
@@ -247,8 +247,8 @@ function buy(string $pin, string $ip, string $saleId, string $sku, int $quantity
         }
 
         // Point 4.
-        if ($obstacle = find_obstacle($form)) {
-            return $obstacle;
+        if ($objection = find_objection($form)) {
+            return $objection;
         }
         $number = $counter;
     }
@@ -270,7 +270,7 @@ function is_id(string $text): bool
 }
 
 /** Call it after reading her counter. In the opposite order, a double click could store two orders. */
-function find_obstacle(array $form): ?array
+function find_objection(array $form): ?array
 {
     $unpaid = "SELECT order_id FROM orders WHERE state = 'unpaid' AND sale_id = ? AND pin = ?";
     $orderId = sql($unpaid, $form['sale_id'], $form['pin'])->fetchColumn();

@@ -53,7 +53,7 @@ pub use operation::control::recover::{RecoverError, Recovered};
 pub use operation::control::upgrade::{UPGRADE_DELAY, Upgrade};
 pub use operation::discovery::WaitingNode;
 pub use operation::health::restart::{ClusterHealth, MemberHealth};
-pub use operation::health::verdict::{NotReady, RestartObstacles};
+pub use operation::health::verdict::{NotReady, RestartRisks};
 pub use operation::lineage::{
     AWAITS_TAKE_OVER, LineageStatus, OtherGeneration, Replacement, Standing,
 };

@@ -235,8 +235,8 @@ fn a_total_in_another_currency_is_not_reported_as_too_low() {
 }
 
 #[test]
-fn a_late_payment_names_its_obstacle_and_a_retry_has_none() {
-    for (terms, obstacle, expected) in [
+fn a_late_payment_names_its_cause_and_a_retry_has_none() {
+    for (terms, cause, expected) in [
         ("", "grab rival bob ::2 A:1", "A:sold_out"),
         ("", "grab rival bob ::2 A:2", "A:sold_out"),
         ("", "change A per_order=1", "A:order_limit"),
@@ -249,9 +249,9 @@ fn a_late_payment_names_its_obstacle_and_a_retry_has_none() {
         ("", "grab o ann ::1 revision=2", "A:payment_too_late"),
     ] {
         let mut sale = expired(terms);
-        sale.accepts(obstacle);
+        sale.accepts(cause);
         assert_eq!(sale.reasons("paid=A:2"), expected);
-        assert_eq!(sale.reasons("paid=A:2"), "", "a retry after {obstacle}");
+        assert_eq!(sale.reasons("paid=A:2"), "", "a retry after {cause}");
     }
     let mut sale = expired("");
     sale.pass(qiang_engine::limits::LATE_PAYMENT_WINDOW_MS);

@@ -106,7 +106,7 @@ pub struct Model {
     /// Further reasons for refusing the last command, if it changed an order. The specification
     /// does not say which of them an exchange reports.
     pub other_refusals: Vec<Rejection>,
-    /// Further responses to the last command, if it was a settle whose lines had several obstacles.
+    /// Further responses to the last command, if it was a settle whose lines had several causes.
     pub other_answers: Vec<Answer>,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
-use super::verdict::{HealthVerdict, Member, NotReady, Observations, RestartObstacles};
+use super::verdict::{HealthVerdict, Member, NotReady, Observations, RestartRisks};
 use crate::base::cluster::member::Duty;
 use crate::base::health_state::{DiskHealth, IN_RECOVERY, NodeHealth, NotSelling};
 use crate::operation::messages::{NodeReport, SiteStatus};
@@ -113,7 +113,7 @@ impl NodeReport {
     }
 
     /// What is wrong with the node, other than that it is catching up.
-    pub fn restart_obstacles(&self) -> RestartObstacles {
+    pub fn restart_risks(&self) -> RestartRisks {
         let health = self.health.as_ref();
         let sites = self.sites.as_ref();
         let reported_stop = self.stop();

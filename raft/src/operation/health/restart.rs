@@ -1,7 +1,7 @@
 //! Decides from the verdicts on all nodes whether any one of them may be stopped. `qiang raft wait`
 //! calls this in its own process, because an upgrade needs it while the nodes are still old.
 //!
-//! Invariant: if there is no obstacle, stopping any one node costs at most a failover, or the
+//! Invariant: if there is no risk, stopping any one node costs at most a failover, or the
 //! primary's timeout. This needs at least three voters, and faults that are 15 s old.
 
 /// With fewer voters, stopping one stops sales however healthy the others are.
@@ -34,7 +34,7 @@ pub struct MemberHealth {
 
 impl ClusterHealth {
     /// Why no node should be stopped now.
-    pub fn restart_obstacle(&self) -> Option<String> {
+    pub fn restart_risk(&self) -> Option<String> {
         if let Some(differing) = &self.differing_replicas {
             return Some(differing.clone());
         }

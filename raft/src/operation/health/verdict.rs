@@ -28,7 +28,7 @@ pub struct HealthVerdict {
     /// Whether the node leads, or directly reaches a leader, that commits writes.
     pub commits: bool,
     pub not_ready: Option<NotReady>,
-    pub restart: RestartObstacles,
+    pub restart: RestartRisks,
 }
 
 /// Why a node should get no traffic.
@@ -47,7 +47,7 @@ impl From<String> for NotReady {
 
 /// Why the cluster cannot rely on a node while another one restarts.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct RestartObstacles {
+pub struct RestartRisks {
     /// Why the node is not ready. A stalled disk counts even if the node stays ready for lack of a
     /// healthy one.
     pub problem: Option<String>,
@@ -113,7 +113,7 @@ impl Observations<'_> {
         HealthVerdict {
             not_selling,
             commits: matches!(cause, None | Some(Cause::MemoryFull | Cause::DiskFull)),
-            restart: self.restart_obstacles(not_ready.as_ref()),
+            restart: self.restart_risks(not_ready.as_ref()),
             not_ready,
         }
     }
@@ -289,7 +289,7 @@ impl Observations<'_> {
         })
     }
 
-    fn restart_obstacles(&self, not_ready: Option<&NotReady>) -> RestartObstacles {
+    fn restart_risks(&self, not_ready: Option<&NotReady>) -> RestartRisks {
         let disk = self.disk;
         let problem = if disk.is_stalled {
             Some(DISK_FAILS)
@@ -297,7 +297,7 @@ impl Observations<'_> {
             not_ready.map(|not_ready| not_ready.detail.as_str())
         };
 
-        RestartObstacles {
+        RestartRisks {
             problem: problem.map(str::to_owned),
             has_stalled_disk: Some(disk.is_stalled),
             has_slow_disk: Some(disk.is_slow),

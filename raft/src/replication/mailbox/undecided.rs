@@ -124,6 +124,6 @@ impl Undecided {
 
 /// Whether the refusal of a grab may overtake commands that are not queued yet.
 pub(crate) fn may_overtake(order_id: &OrderId, unsubmitted: &[Command]) -> bool {
-    let obstacles = [HoldsBack::All, HoldsBack::Order(order_id)];
-    !unsubmitted.iter().map(holds_back).any(|held_back| obstacles.contains(&held_back))
+    let blockers = [HoldsBack::All, HoldsBack::Order(order_id)];
+    !unsubmitted.iter().map(holds_back).any(|held_back| blockers.contains(&held_back))
 }

@@ -47,7 +47,7 @@ mod tests {
 
     use super::*;
 
-    /// The obstacle in a healthy cluster of `count` voters after `change`, or an empty string.
+    /// The risk in a healthy cluster of `count` voters after `change`, or an empty string.
     fn after(count: u64, change: fn(&mut ClusterView)) -> String {
         let node = |id| NodeView {
             id,
@@ -72,11 +72,11 @@ mod tests {
         };
         change(&mut view);
         let health = health_of(&view, &view);
-        health.restart_obstacle().unwrap_or_default()
+        health.restart_risk().unwrap_or_default()
     }
 
     #[test]
-    fn a_stalled_disk_is_an_obstacle_in_a_cluster_of_any_size() {
+    fn a_stalled_disk_is_a_risk_in_a_cluster_of_any_size() {
         for count in [1, 4] {
             assert_eq!(after(count, |_| ()), "");
             let stalled = after(count, |it| it.nodes[0].disk_stalled = Some(true));

@@ -21,7 +21,7 @@ use crate::init::Host;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// The time before the first line about an obstacle, and the least time between two such lines.
+/// The time before the first line about a risk, and the least time between two such lines.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -77,7 +77,7 @@ async fn poll<T>(
         (missing, earlier) = match response {
             Ok(view) => match check(&view, earlier.as_ref().unwrap_or(&view)) {
                 Ok(result) => return Ok(result),
-                Err(obstacle) => (obstacle, Some(view)),
+                Err(risk) => (risk, Some(view)),
             },
             Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
                 (failure.to_string(), None)
@@ -106,7 +106,7 @@ fn ready_count(view: &ClusterView, earlier: &ClusterView, wanted: usize) -> Resu
     if count < wanted {
         return Err(format!("the cluster has {count} of {wanted} nodes"));
     }
-    health_of(view, earlier).restart_obstacle().map_or(Ok(count), Err)
+    health_of(view, earlier).restart_risk().map_or(Ok(count), Err)
 }
 
 /// The node's id, if it is ready. The others do not count, so a restart may still be unsafe.

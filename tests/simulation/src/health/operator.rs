@@ -51,7 +51,7 @@ impl Sight {
     /// Whether `qiang raft wait` would succeed at once, against any node.
     pub fn is_restart_safe(&self) -> bool {
         let mut views = self.0.iter().map(|answer| &answer.view);
-        views.any(|view| health_of(view, view).restart_obstacle().is_none())
+        views.any(|view| health_of(view, view).restart_risk().is_none())
     }
 
     pub fn selling_leader(&self) -> Option<u64> {

@@ -1,5 +1,5 @@
 //! `qiang raft wait --node` waits for one node, and only that option overlooks a dead one. A wait
-//! prints its obstacle.
+//! prints the reason.
 
 use qiang_tests::{Cluster, Node};
 

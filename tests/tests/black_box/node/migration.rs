@@ -238,11 +238,11 @@ fn a_migration_that_fails_at_any_write_keeps_the_old_format_and_is_repeated() {
 
     // A folder in the place of a temporary file makes its write fail.
     for file in ["quorum-times.next", "lineage.next", "identity.json.next"] {
-        let obstacle = node.data_dir().join(file);
-        fs::create_dir(&obstacle).expect("a new folder");
+        let blocker = node.data_dir().join(file);
+        fs::create_dir(&blocker).expect("a new folder");
         node.serve_and_fail(false).fails_naming(5, &["cannot migrate the data directory"]);
         assert_eq!(format(&node), 14, "{file}");
-        fs::remove_dir(&obstacle).expect("an empty folder");
+        fs::remove_dir(&blocker).expect("an empty folder");
     }
 
     node.restart();

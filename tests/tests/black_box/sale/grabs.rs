@@ -257,7 +257,7 @@ fn the_rate_limit_resets_with_each_window() {
 #[test]
 fn checks_run_in_the_documented_order() {
     let node = Node::start();
-    // Start with a grab that fails every check. Each step removes the first obstacle and hits the
+    // Start with a grab that fails every check. Each step removes the first cause and hits the
     // next.
     let sale = node
         .promotion("A")

@@ -290,7 +290,7 @@ mod tests {
         for reason in [
             status.why_not_ready().map(|it| it.detail),
             status.why_not_selling().map(|it| it.detail),
-            status.report().restart_obstacles().problem,
+            status.report().restart_risks().problem,
         ] {
             let reason = reason.expect("the groups are stopped");
             assert!(reason.contains("`qiang raft recover` again"), "{reason}");

@@ -215,7 +215,7 @@ fn disks_that_are_too_slow_for_a_short_request_timeout_leave_a_node_ready() {
 }
 
 #[test]
-fn a_sick_disk_is_an_obstacle_to_restarts_even_if_its_node_is_ready() {
+fn a_sick_disk_is_a_risk_to_restarts_even_if_its_node_is_ready() {
     let groups = without_quorum();
     let verdict = facts(&groups, &[1, 2, 3, 4], &[]).verdict();
     assert_eq!(verdict.not_ready, None);

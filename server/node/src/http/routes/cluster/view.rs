@@ -266,7 +266,7 @@ impl ClusterReport {
 
         let certificate = report.and_then(|report| report.certificate.as_ref());
         let disk = report.and_then(|report| report.disk);
-        let obstacles = report.map_or_default(NodeReport::restart_obstacles);
+        let risks = report.map_or_default(NodeReport::restart_risks);
 
         NodeView {
             id,
@@ -300,11 +300,11 @@ impl ClusterReport {
             }),
             problem: match response {
                 NodeResponse::Outdated(rejection) => Some(rejection.clone()),
-                _ => obstacles.problem,
+                _ => risks.problem,
             },
-            disk_stalled: obstacles.has_stalled_disk,
-            disk_slow: obstacles.has_slow_disk,
-            silent_nodes: obstacles.silent_nodes,
+            disk_stalled: risks.has_stalled_disk,
+            disk_slow: risks.has_slow_disk,
+            silent_nodes: risks.silent_nodes,
         }
     }
 
@@ -344,7 +344,7 @@ impl ClusterReport {
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
             _ if !hosts(META) && !report.is_in_recovery() => "joining",
-            _ if lacks_quorum || report.restart_obstacles().problem.is_some() => "degraded",
+            _ if lacks_quorum || report.restart_risks().problem.is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ if report.catching_up.is_some() => "catching_up",
             _ => "ready",
