@@ -51,8 +51,8 @@ export function newHttp(fetcher: typeof fetch | undefined, ca: string | Uint8Arr
     if (!pem.includes("-----BEGIN ")) throw new TypeError("ca must be the content of a PEM file");
     return new NodeHttp(pem);
   }
-  // Deno, Bun and edge runtimes name themselves here. Node.js 20 has no navigator.
-  const runtime = (globalThis as { navigator?: { userAgent?: string } }).navigator?.userAgent ?? "Node.js";
+  // Deno, Bun and edge runtimes name themselves here.
+  const runtime = globalThis.navigator?.userAgent ?? "Node.js";
   return fetcher || !runtime.startsWith("Node.js") ? new FetchHttp(fetcher ?? fetch) : new NodeHttp();
 }
 
