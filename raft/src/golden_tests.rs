@@ -252,7 +252,7 @@ fn votes_and_memberships_keep_their_bytes() {
     // A joint consensus, with node 4 as a learner.
     let voters = vec![BTreeSet::from([1, 3]), BTreeSet::from([1, made()])];
     let nodes = document().nodes.into_iter();
-    let nodes: BTreeMap<_, _> = nodes.map(|(id, member)| (id, member.info)).collect();
+    let nodes: BTreeMap<_, _> = nodes.map(|(id, member)| (id, member.info.into())).collect();
     let membership = Membership::new(voters, nodes).unwrap();
     let stored = StoredMembership::new(Some(log_id(5)), membership.clone());
     golden_value("snapshot_head", &(Some(log_id(9)), stored));

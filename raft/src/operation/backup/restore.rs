@@ -465,7 +465,7 @@ impl<'a> GroupStart<'a> {
     ) -> io::Result<()> {
         let group = self.cut.group_id();
         let node_id = self.options.node_id;
-        let nodes = BTreeMap::from([(node_id, self.options.info.clone())]);
+        let nodes = BTreeMap::from([(node_id, self.options.info.clone().into())]);
         let membership =
             Membership::new(vec![BTreeSet::from([node_id])], nodes).map_err(io::Error::other)?;
         let stored = StoredMembership::new(Some(self.last), membership.clone());

@@ -29,7 +29,7 @@ pub(super) async fn write_first_revision(
         return;
     };
     let founders = raft.with_metrics(|metrics| {
-        metrics.membership_config.nodes().map(|(id, info)| (*id, info.clone())).collect()
+        metrics.membership_config.nodes().map(|(id, info)| (*id, info.as_ref().clone())).collect()
     });
 
     let next = Cluster::founded_by(&founders);

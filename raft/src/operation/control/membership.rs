@@ -4,6 +4,7 @@
 //! Invariant: a node joins as a learner, and becomes a voter only after it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use openraft::{ChangeMembers, RaftMetrics};
 use qiang_engine::sites::SiteMode;
@@ -22,11 +23,11 @@ use crate::replication::log::types::TypeConfig;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MembershipStep {
     /// Add these nodes as learners.
-    AddLearners(BTreeMap<u64, NodeInfo>),
+    AddLearners(BTreeMap<u64, Arc<NodeInfo>>),
     /// Replace the voters with these nodes.
     SetVoters(BTreeSet<u64>),
     /// Update the addresses of these nodes.
-    Readdress(BTreeMap<u64, NodeInfo>),
+    Readdress(BTreeMap<u64, Arc<NodeInfo>>),
     /// Remove these learners.
     RemoveLearners(BTreeSet<u64>),
 }
@@ -96,11 +97,12 @@ fn next_step(
 
     raft.with_metrics(|metrics| {
         let config = &metrics.membership_config;
-        let members: BTreeMap<u64, NodeInfo> =
+        let members: BTreeMap<u64, Arc<NodeInfo>> =
             config.nodes().map(|(id, info)| (*id, info.clone())).collect();
-        let with_desired_info = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
+        let with_desired_info =
+            |id: &u64| Some((*id, Arc::new(cluster.nodes.get(id)?.info.clone())));
 
-        let missing: BTreeMap<u64, NodeInfo> = wanted
+        let missing: BTreeMap<u64, Arc<NodeInfo>> = wanted
             .union(&learners)
             .filter(|id| !members.contains_key(id))
             .filter_map(with_desired_info)
@@ -115,7 +117,7 @@ fn next_step(
             return Some(MembershipStep::SetVoters(wanted));
         }
 
-        let moved: BTreeMap<u64, NodeInfo> = members
+        let moved: BTreeMap<u64, Arc<NodeInfo>> = members
             .iter()
             .filter_map(|(id, info)| with_desired_info(id).filter(|(_, desired)| desired != info))
             .collect();

@@ -227,7 +227,10 @@ impl Groups {
     /// Whether this node is the group's only voter, according to the local log.
     pub fn is_sole_voter(&self, group: GroupId) -> bool {
         let is_alone = |metrics: &RaftMetrics<TypeConfig>| {
-            metrics.membership_config.voter_ids().eq([self.node_id])
+            // `voter_ids` would copy the sets, and every append comes here.
+            let mut voters =
+                metrics.membership_config.membership().get_joint_config().iter().flatten();
+            voters.next() == Some(&self.node_id) && voters.all(|voter| *voter == self.node_id)
         };
         self.raft(group).is_some_and(|raft| raft.with_metrics(is_alone))
     }

@@ -256,7 +256,9 @@ impl Groups {
         if let Some(raft) = self.raft(group) {
             return Ok(raft);
         }
-        self.start(group).await
+
+        // The future of a start is large. Without the box, every append would copy it.
+        Box::pin(self.start(group)).await
     }
 
     /// Starts a group from its data on disk. Does nothing if it is already running.
@@ -301,7 +303,7 @@ impl Groups {
                 raft.trigger().elect(false).await.map_err(|error| to_error(&error))?;
             }
         } else if bootstrap {
-            let members = BTreeMap::from([(self.node_id, self.info.clone())]);
+            let members = BTreeMap::from([(self.node_id, Arc::new(self.info.clone()))]);
             raft.initialize(members).await.map_err(|error| to_error(&error))?;
         }
         Ok(())

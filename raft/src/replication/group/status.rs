@@ -114,7 +114,7 @@ mod tests {
     fn changing(sets: &[&[u64]], at: u64, committed: u64) -> bool {
         let sets = sets.iter().map(|ids| ids.iter().copied().collect());
         let sets: Vec<BTreeSet<u64>> = sets.collect();
-        let nodes: BTreeMap<u64, NodeInfo> = (1..=4).map(|id| (id, NodeInfo::default())).collect();
+        let nodes: BTreeMap<u64, Arc<NodeInfo>> = (1..=4).map(|id| (id, Arc::default())).collect();
         let membership = Membership::new(sets, nodes).expect("every voter is a node");
         let mut metrics = RaftMetrics::<TypeConfig>::new_initial(1);
         metrics.membership_config = Arc::new(StoredMembership::new(Some(log_id(at)), membership));

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use openraft::entry::RaftEntry;
@@ -40,12 +41,13 @@ impl RaftTypeConfig for TypeConfig {
     type D = Payload;
     type R = EntryOutcome;
     type NodeId = u64;
-    type Node = NodeInfo;
+    /// Shared, because openraft clones the membership several times for each append.
+    type Node = Arc<NodeInfo>;
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = Vote<Self::LeaderId>;
-    type Membership = Membership<u64, NodeInfo>;
-    type MembershipEdit = ChangeMembers<u64, NodeInfo>;
+    type Membership = Membership<u64, Self::Node>;
+    type MembershipEdit = ChangeMembers<u64, Self::Node>;
     type Payload = EntryPayload<Payload, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;

@@ -4,7 +4,9 @@
 //! Invariant: all founders write the same first entry, with the same log id. So any majority of
 //! them can elect a leader, and no node is ever the only voter of a larger cluster.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
@@ -18,7 +20,9 @@ use crate::replication::log::types::{Entry, LogId, encode_entry};
 /// Writes the first entry of each group that has no state yet.
 pub(super) async fn write_first_entries(store: &Store, founding: &Founding) -> io::Result<()> {
     let voters = founding.voters.keys().copied().collect();
-    let membership = Membership::new(vec![voters], founding.voters.clone());
+    let nodes: BTreeMap<_, _> =
+        founding.voters.iter().map(|(id, info)| (*id, Arc::new(info.clone()))).collect();
+    let membership = Membership::new(vec![voters], nodes);
     let leader_id = LeaderId { term: 0, node_id: 0 };
     let entry = Entry {
         log_id: LogId { leader_id, index: 0 },

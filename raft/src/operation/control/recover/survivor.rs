@@ -208,7 +208,8 @@ impl Survivor {
 
         let leader_id = LeaderId { term: group.term, node_id: self.groups.node_id };
         let voters: BTreeSet<u64> = group.voters.iter().map(|(id, _)| *id).collect();
-        let nodes: BTreeMap<u64, NodeInfo> = group.voters.iter().cloned().collect();
+        let nodes: BTreeMap<u64, Arc<NodeInfo>> =
+            group.voters.iter().map(|(id, info)| (*id, Arc::new(info.clone()))).collect();
         let membership = Membership::new(vec![voters], nodes).map_err(|error| to_error(&error))?;
         let log_id = LogId { leader_id, index: last.map_or(0, |last| last.index + 1) };
         let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };

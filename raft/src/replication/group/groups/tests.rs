@@ -98,7 +98,7 @@ async fn a_new_group_does_not_resume_from_an_orphaned_snapshot() {
     let (_dir, groups) = groups();
     // The process crashed before the log recorded the snapshot, in which this node is the sole
     // voter.
-    let nodes = BTreeMap::from([(1, NodeInfo::default())]);
+    let nodes = BTreeMap::from([(1, Arc::new(NodeInfo::default()))]);
     let membership = openraft::Membership::new(vec![BTreeSet::from([1])], nodes);
     let at = Some(log_id(7));
     let membership = StoredMembership::new(at, membership.expect("one node"));

@@ -120,7 +120,7 @@ fn leadership_transfers_keep_their_encoding() {
 fn snapshot_transfers_keep_their_encoding() {
     let chunk = SnapshotChunk { index: 9, offset: 70_000, bytes: Bytes::from_static(b"chunk") };
     golden_value("snapshot_chunk", &request(chunk));
-    let nodes = BTreeMap::from([2, 3].map(|id| (id, NodeInfo::default())));
+    let nodes = BTreeMap::from([2, 3].map(|id| (id, NodeInfo::default().into())));
     let membership = Membership::new(vec![BTreeSet::from([2])], nodes).unwrap();
     let install = SnapshotInstall {
         vote: leader(),

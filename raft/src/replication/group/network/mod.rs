@@ -100,15 +100,15 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
+    async fn new_client(&mut self, target: u64, node: &Arc<NodeInfo>) -> RaftConnection {
         self.connection(target, node, TrafficClass::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Arc<NodeInfo>) -> RaftConnection {
         self.connection(target, node, TrafficClass::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> RaftConnection {
+    async fn new_snapshot_client(&mut self, target: u64, node: &Arc<NodeInfo>) -> RaftConnection {
         self.connection(target, node, TrafficClass::Bulk)
     }
 }

@@ -23,7 +23,7 @@ fn leading(in_b: [Option<LogId>; 2]) -> Metrics {
     let member = |(id, dc): (u64, &str)| {
         let dc = dc.to_owned();
         let info = NodeInfo { dc, ..NodeInfo::default() };
-        (id, info)
+        (id, Arc::new(info))
     };
     let nodes = BTreeMap::from([(1, "a"), (2, "a"), (3, "b"), (4, "b")].map(member));
     let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
