@@ -101,12 +101,8 @@ impl<'a> EventLoop<'a> {
         let mut buffer = vec![0; READ_BYTES];
 
         while !self.inbox.is_stopped.load(Ordering::Acquire) {
-            let timeout = if self.ready.is_empty() && self.inbox.is_empty() && !self.has_checks() {
-                TICK
-            } else {
-                Duration::ZERO
-            };
-            if let Err(error) = self.poll.poll(&mut events, Some(timeout))
+            let timeout = self.poll_timeout();
+            if let Err(error) = self.poll.poll(&mut events, timeout)
                 && error.kind() != ErrorKind::Interrupted
             {
                 tracing::error!(%error, "cannot wait for connections; trying again");
@@ -124,6 +120,18 @@ impl<'a> EventLoop<'a> {
             if self.has_checks() {
                 self.check_timeouts();
             }
+        }
+    }
+
+    /// How long to wait for an event. Without connections, there is nothing to check at a tick. The
+    /// inbox then wakes the thread for a new connection, or to stop.
+    fn poll_timeout(&self) -> Option<Duration> {
+        if !self.ready.is_empty() || !self.inbox.is_empty() || self.has_checks() {
+            Some(Duration::ZERO)
+        } else if self.connections.is_empty() {
+            None
+        } else {
+            Some(TICK)
         }
     }
 

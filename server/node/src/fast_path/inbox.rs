@@ -94,7 +94,6 @@ impl Inbox {
         if !self.is_notified.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
         {
-            // The thread also checks its inbox on every tick.
             tracing::warn!(%error, "cannot wake a thread that serves connections");
         }
     }

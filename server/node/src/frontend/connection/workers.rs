@@ -3,16 +3,15 @@
 //!
 //! Invariant: every worker has its own thread, so a stalled worker delays only its own connections.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// The period of a dummy timer that always runs on each worker. tokio must wake a worker whenever a
-/// new timer becomes the earliest one. The dummy timer is always earlier than a request's timer, so
-/// requests do not cause these wake-ups.
+/// The period of a dummy timer that runs while a worker has connections. tokio must wake a worker
+/// whenever a new timer becomes the earliest one. The dummy timer is always earlier than a
+/// request's timer, so requests do not cause these wake-ups.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The workers of a node.
@@ -20,11 +19,11 @@ pub struct Workers(Vec<Worker>);
 
 struct Worker {
     runtime: Handle,
-    connections: Arc<AtomicUsize>,
+    connections: watch::Sender<usize>,
 }
 
 /// A guard that adds one to a worker's connection count until it is dropped.
-struct WorkerSlot(Arc<AtomicUsize>);
+struct WorkerSlot(watch::Sender<usize>);
 
 impl Workers {
     /// Creates one worker per runtime. Each runtime should have one thread.
@@ -32,8 +31,9 @@ impl Workers {
     /// If `runtimes` is empty.
     pub fn new(runtimes: impl IntoIterator<Item = Handle>) -> Self {
         let worker = |runtime: Handle| {
-            runtime.spawn(tick());
-            Worker { runtime, connections: Arc::default() }
+            let (connections, count) = watch::channel(0);
+            runtime.spawn(tick(count));
+            Worker { runtime, connections }
         };
         let workers: Vec<Worker> = runtimes.into_iter().map(worker).collect();
         assert!(!workers.is_empty(), "connections need a worker");
@@ -47,7 +47,7 @@ impl Workers {
 
     /// Runs `connection` on the worker with the fewest connections.
     pub(crate) fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
-        let open = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
+        let open = |worker: &&Worker| *worker.connections.borrow();
         let worker = self.0.iter().min_by_key(open).expect("there is at least one worker");
 
         let slot = WorkerSlot::on(worker);
@@ -58,22 +58,22 @@ impl Workers {
     }
 }
 
-async fn tick() {
-    loop {
+async fn tick(mut connections: watch::Receiver<usize>) {
+    while connections.wait_for(|count| *count > 0).await.is_ok() {
         sleep(TICK).await;
     }
 }
 
 impl WorkerSlot {
     fn on(worker: &Worker) -> Self {
-        worker.connections.fetch_add(1, Ordering::Relaxed);
+        worker.connections.send_modify(|count| *count += 1);
         WorkerSlot(worker.connections.clone())
     }
 }
 
 impl Drop for WorkerSlot {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.send_modify(|count| *count -= 1);
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
         // The second worker's connection ends, so that worker gets the next one.
         ends.remove(1).send(()).expect("it waits");
         assert_eq!(names.recv().expect("it ended"), "second");
-        while workers.0[1].connections.load(Ordering::Relaxed) != 0 {
+        while *workers.0[1].connections.borrow() != 0 {
             thread::yield_now();
         }
         workers.spawn(async move {
@@ -132,7 +132,7 @@ mod tests {
         });
         assert_eq!(names.recv().expect("it began"), "second");
         let open: Vec<usize> =
-            workers.0.iter().map(|worker| worker.connections.load(Ordering::Relaxed)).collect();
+            workers.0.iter().map(|worker| *worker.connections.borrow()).collect();
         assert_eq!(open, [2, 1]);
     }
 }
