@@ -29,6 +29,9 @@ const LEADER: &str = "qiang-leader";
 /// allocation.
 pub type HeaderText = SmallVec<u8, 32>;
 
+/// Headers with their lower-case names.
+pub type ComputedHeaders = Vec<(&'static str, HeaderText)>;
+
 /// The result of a route handler.
 pub type ApiResult = Result<Reply, Problem>;
 
@@ -80,8 +83,8 @@ pub struct Reply {
     pub allow: Option<&'static str>,
     /// Extra headers, with lower-case names.
     pub headers: &'static [(&'static str, &'static str)],
-    /// Extra headers whose values depend on the request, with lower-case names.
-    pub computed_headers: Vec<(&'static str, HeaderText)>,
+    /// Extra headers whose values depend on the request.
+    pub computed_headers: ComputedHeaders,
     /// The id of the change feed, in responses about flows.
     pub history: Option<HeaderValue>,
     /// The leader's HTTP address, if another node is the leader.

@@ -10,7 +10,7 @@ use qiang_engine::UnixMs;
 use qiang_engine::limits::TIME_MS_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-pub(crate) const TIME_BYTES: usize = 24;
+pub const TIME_BYTES: usize = 24;
 
 /// The last millisecond of the year 9999. All times that the engine accepts are much earlier.
 const LAST_MS: u64 = 253_402_300_799_999;

@@ -18,21 +18,49 @@ const TRACE_ID: &str = "x-trace-id";
 /// Maximum length of a request id. Gateways generate ids of 32 to 64 bytes, and some join several.
 const REQUEST_ID_BYTES_MAX: usize = 200;
 
-/// The valid ids that a request carries.
+/// The valid ids that a request carries. They are borrowed if the response is written at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct RequestIds {
-    pub(crate) request_id: Option<Box<str>>,
-    pub(crate) trace_id: Option<Box<str>>,
+pub(crate) struct RequestIds<Text = Box<str>> {
+    pub(crate) request_id: Option<Text>,
+    pub(crate) trace_id: Option<Text>,
+}
+
+impl<'a> RequestIds<&'a str> {
+    /// Parses the values of the two headers.
+    #[inline]
+    pub(crate) fn parse(request_id: Option<&'a [u8]>, traceparent: Option<&'a [u8]>) -> Self {
+        RequestIds {
+            request_id: request_id.and_then(parse_request_id),
+            trace_id: traceparent.and_then(parse_trace_id),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn into_owned(self) -> RequestIds {
+        RequestIds {
+            request_id: self.request_id.map(Box::from),
+            trace_id: self.trace_id.map(Box::from),
+        }
+    }
+}
+
+impl<Text: AsRef<str>> RequestIds<Text> {
+    /// Adds the ids to a response.
+    pub(crate) fn echo(&self, reply: &mut Reply) {
+        if let Some(id) = &self.request_id {
+            reply.add_header(REQUEST_ID, id.as_ref());
+        }
+        if let Some(id) = &self.trace_id {
+            reply.add_header(TRACE_ID, id.as_ref());
+        }
+    }
 }
 
 impl RequestIds {
-    /// Parses the values of the two headers.
+    /// Parses and copies the values of the two headers.
     #[inline]
     pub(crate) fn new(request_id: Option<&[u8]>, traceparent: Option<&[u8]>) -> Self {
-        RequestIds {
-            request_id: request_id.and_then(parse_request_id).map(Box::from),
-            trace_id: traceparent.and_then(parse_trace_id).map(Box::from),
-        }
+        RequestIds::parse(request_id, traceparent).into_owned()
     }
 
     pub(crate) fn of(headers: &HeaderMap) -> Self {
@@ -53,16 +81,6 @@ impl RequestIds {
 
         let _in_span = self.span().entered();
         tracing::error!(route, "a request failed with an internal error");
-    }
-
-    /// Adds the ids to a response.
-    pub(crate) fn echo(&self, reply: &mut Reply) {
-        if let Some(id) = &self.request_id {
-            reply.add_header(REQUEST_ID, id);
-        }
-        if let Some(id) = &self.trace_id {
-            reply.add_header(TRACE_ID, id);
-        }
     }
 
     /// A span that adds the ids to every log message written within it.

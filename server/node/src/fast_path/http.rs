@@ -10,9 +10,9 @@ use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use qiang_api::Route;
-use qiang_api::reply::response::Reply;
+use qiang_api::reply::response::{ComputedHeaders, Reply};
 use qiang_api::request::sale_request::Operation;
-use qiang_engine::{Answer, UnixMs};
+use qiang_engine::Answer;
 
 use super::http_request::{self, HttpParse, HttpRequest};
 use super::parsed::{Parsed, ResponseFormat};
@@ -21,7 +21,7 @@ use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, ClientIdentity, Intent, Permission, TokenCache};
-use crate::frontend::availability::{AvailabilityRequest, add_shared_headers};
+use crate::frontend::availability::{AvailabilityRequest, ServerTime, add_shared_headers};
 use crate::frontend::panics::catch;
 use crate::frontend::{ServerContext, sale};
 use crate::metrics::Latency;
@@ -33,18 +33,24 @@ pub(super) struct HeaderCache {
     /// The value of `Date`.
     date: String,
     second: i64,
-    /// The cluster's time. Reading it for each refusal would be costly.
-    pub(super) agreed_time: UnixMs,
+    /// The cluster's time. Reading and formatting it for each response would be costly.
+    pub(super) agreed_time: ServerTime,
     /// The leader's address, if another node is the leader.
     leader: Option<HeaderValue>,
     /// Scratch buffer that holds a body until its length is known.
     pub(super) body: Vec<u8>,
+    /// An empty list, whose memory each availability read reuses.
+    spare_headers: ComputedHeaders,
 }
 
 impl HeaderCache {
     pub(super) fn refresh(&mut self, context: &ServerContext) {
         self.leader = context.leader_elsewhere();
-        self.agreed_time = context.service.now();
+
+        let agreed_time = context.service.now();
+        if agreed_time != self.agreed_time.now {
+            self.agreed_time = ServerTime::at(agreed_time);
+        }
 
         let now = Timestamp::now();
         if now.as_second() != self.second {
@@ -150,29 +156,37 @@ pub(super) fn write_availability(
     body.clear();
     let try_reply = || {
         let tags = request.if_none_match.unwrap_or_default();
-        AvailabilityRequest::parse(context, identity, route, request.query, tags)
-            .ok()?
-            .try_reply(body)
+        AvailabilityRequest::parse(
+            context,
+            identity,
+            route,
+            request.query,
+            tags,
+            headers.agreed_time,
+        )
+        .ok()?
+        .try_reply(body, std::mem::take(&mut headers.spare_headers))
     };
     let mut reply = catch(try_reply).ok()??;
     add_shared_headers(&context.auth, identity, caller, &mut reply);
 
-    let log = context.access_log.as_ref();
-    let ids = RequestIds::new(request.request_id, request.traceparent);
-    let trace = RequestTrace::start(log, ids, Some("GET"), identity, || None);
     // A shared cache would pass the ids to other clients.
-    if let Some(trace) = &trace
-        && !context.is_made_public(route)
-    {
-        trace.ids.echo(&mut reply);
+    let ids = RequestIds::parse(request.request_id, request.traceparent);
+    if !context.is_made_public(route) {
+        ids.echo(&mut reply);
     }
 
+    let start_trace =
+        |log| RequestTrace::start(Some(log), ids.into_owned(), Some("GET"), identity, || None);
+    let trace = context.access_log.as_ref().and_then(start_trace);
     let response = (reply.status, reply.code);
     let took = started_at.elapsed().into();
     let trace = trace.as_deref();
     context.record_request(trace, route.name(), response, took, LoggedOrders::traced);
 
     reply.write(&headers.date, body, out);
+    headers.spare_headers = reply.computed_headers;
+    headers.spare_headers.clear();
     Some(())
 }
 
@@ -198,7 +212,7 @@ impl HttpFormat {
         headers: &mut HeaderCache,
         out: &mut Vec<u8>,
     ) {
-        let completion = Completion { took, now: headers.agreed_time, to_admin: self.to_admin };
+        let completion = Completion { took, now: headers.agreed_time.now, to_admin: self.to_admin };
         let outcome = context.sale.finish(self.operation, outcome, &completion, None);
 
         let body = &mut headers.body;

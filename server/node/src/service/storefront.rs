@@ -144,13 +144,22 @@ pub(crate) struct Storefront<'a> {
 impl Service {
     /// Starts reading availabilities as they are now.
     pub(crate) fn storefront(&self, disclosure: Disclosure) -> Storefront<'_> {
-        Storefront { service: self, disclosure, channel: None, conditions: self.conditions() }
+        self.storefront_at(disclosure, self.now())
+    }
+
+    /// Like [`Service::storefront`], for a caller that has just read the cluster's time.
+    pub(crate) fn storefront_at(&self, disclosure: Disclosure, now: UnixMs) -> Storefront<'_> {
+        Storefront { service: self, disclosure, channel: None, conditions: self.conditions_at(now) }
     }
 
     /// What decides on this node whether anyone can buy, apart from a promotion and its pools.
     pub(crate) fn conditions(&self) -> Conditions {
+        self.conditions_at(self.now())
+    }
+
+    fn conditions_at(&self, now: UnixMs) -> Conditions {
         Conditions {
-            now: self.now(),
+            now,
             is_default_rate_zero: self.shared.is_default_rate_zero.load(Ordering::Relaxed),
             is_unavailable: self.node().take_over() != TakeOver::NotAwaited,
         }

@@ -202,7 +202,8 @@ impl<'a> Connection<'a> {
             let took = now.saturating_duration_since(request.started_at).into();
             match request.format {
                 ResponseFormat::Redis(format) => Replies::append(self.socket.output(), |replies| {
-                    let completion = Completion { took, now: headers.agreed_time, to_admin: false };
+                    let completion =
+                        Completion { took, now: headers.agreed_time.now, to_admin: false };
                     let scratch = &mut headers.body;
                     format.write(context, request.outcome, &completion, scratch, replies);
                 }),

@@ -13,12 +13,12 @@ mod page;
 use bytes::Bytes;
 use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
 use qiang_api::reply::json_writer::write_json;
-use qiang_api::reply::response::{HeaderText, Media, Reply};
-use qiang_api::reply::time::write_time;
+use qiang_api::reply::response::{ComputedHeaders, HeaderText, Media, Reply};
+use qiang_api::reply::time::{TIME_BYTES, write_time};
 use qiang_api::request::availability_query::AvailabilityQuery;
 use qiang_api::{Problem, Route};
 use qiang_engine::command::Code;
-use qiang_engine::{PromotionId, Rejection};
+use qiang_engine::{PromotionId, Rejection, UnixMs};
 use smallvec::SmallVec;
 
 use self::encoded::{Encoded, Fingerprint};
@@ -40,6 +40,19 @@ const CACHE_PUBLIC: &str = "public, max-age=1, stale-if-error=300";
 const CACHE_PUBLIC_NOT_FOUND: &str = "public, max-age=1";
 const CACHE_PRIVATE: &str = "private, max-age=1";
 
+/// The cluster's time, with its text.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ServerTime {
+    pub(crate) now: UnixMs,
+    text: [u8; TIME_BYTES],
+}
+
+impl ServerTime {
+    pub(crate) fn at(now: UnixMs) -> Self {
+        ServerTime { now, text: write_time(now) }
+    }
+}
+
 /// What a request asks for.
 enum Target<'a> {
     One(PromotionId),
@@ -55,6 +68,7 @@ pub(crate) struct AvailabilityRequest<'a> {
     is_public: bool,
     /// The value of `If-None-Match`, or nothing.
     known_tags: &'a [u8],
+    time: ServerTime,
 }
 
 impl<'a> AvailabilityRequest<'a> {
@@ -69,6 +83,7 @@ impl<'a> AvailabilityRequest<'a> {
         route: Route<'_>,
         query: Option<&'a str>,
         known_tags: &'a [u8],
+        time: ServerTime,
     ) -> Result<Self, Problem> {
         let (target, channel) = if route == Route::Availability {
             let (id, channel) = AvailabilityQuery::parse_one(query, &context.service)?;
@@ -93,19 +108,22 @@ impl<'a> AvailabilityRequest<'a> {
 
         let is_public = gets_public_view(&context.auth, identity);
         let disclosure = if is_public { context.auth.availability_public } else { None };
-        let storefront =
-            context.service.storefront(disclosure.unwrap_or(Disclosure::FULL)).on_channel(channel);
-        Ok(AvailabilityRequest { storefront, target, is_public, known_tags })
+        let storefront = context
+            .service
+            .storefront_at(disclosure.unwrap_or(Disclosure::FULL), time.now)
+            .on_channel(channel);
+        Ok(AvailabilityRequest { storefront, target, is_public, known_tags, time })
     }
 
-    /// Responds from the replica, and writes the body to `body`, which must be empty. Returns
+    /// Responds from the replica. It fills `body` and `headers`, which must be empty. Returns
     /// `None` if the request must wait for another node, or would hold up the grabs of its thread.
-    pub(crate) fn try_reply(&self, body: &mut Vec<u8>) -> Option<Reply> {
-        Some(match &self.target {
-            Target::One(id) => self.reply_one(&self.storefront.try_one(id)?, body),
-            Target::List(query) => self.reply_list(query, &self.storefront.try_list(query)?, body),
+    pub(crate) fn try_reply(&self, body: &mut Vec<u8>, headers: ComputedHeaders) -> Option<Reply> {
+        let tag = match &self.target {
+            Target::One(id) => self.write_one(&self.storefront.try_one(id)?, body),
+            Target::List(query) => self.write_list(query, &self.storefront.try_list(query)?, body),
             Target::All(..) => return None,
-        })
+        };
+        Some(self.head(tag, &self.time.text, body, headers))
     }
 
     /// Responds, after asking the leader if necessary.
@@ -114,40 +132,41 @@ impl<'a> AvailabilityRequest<'a> {
     /// 404 for a single unknown promotion; 503 if neither the leader nor the replica can answer.
     pub(crate) async fn reply(&self) -> Result<Reply, Problem> {
         let mut body = Vec::new();
-        let reply = match &self.target {
+        let tag = match &self.target {
             Target::One(id) => {
                 let not_found = || Rejection::new(Code::PromotionNotFound, Some(id.clone()));
                 let view = self.storefront.one(id).await?.ok_or_else(not_found)?;
-                self.reply_one(&view, &mut body)
+                self.write_one(&view, &mut body)
             }
             Target::List(query) => {
-                self.reply_list(query, &self.storefront.list(query).await?, &mut body)
+                self.write_list(query, &self.storefront.list(query).await?, &mut body)
             }
             Target::All(service, query) => {
-                self.reply_page(&service.sales_page(query).await?, &mut body)
+                return Ok(self.reply_page(&service.sales_page(query).await?));
             }
         };
 
+        let reply = self.head(tag, &self.time.text, &mut body, Vec::new());
         Ok(Reply { body: body.into(), ..reply })
     }
 
-    fn reply_one(&self, view: &AvailabilityView, body: &mut Vec<u8>) -> Reply {
-        let time = write_time(self.storefront.now());
+    /// Writes the body, and returns its entity tag.
+    fn write_one(&self, view: &AvailabilityView, body: &mut Vec<u8>) -> HeaderText {
         let tag = Encoded::with(view, self.is_public, |encoded| {
             body.extend_from_slice(&encoded.fields);
             encoded.entity_tag.clone()
         });
-        end_object(&time, body);
-        self.head(tag, &time, body)
+        end_object(&self.time.text, body);
+        tag
     }
 
-    fn reply_list(
+    /// Writes the body, and returns its entity tag.
+    fn write_list(
         &self,
         query: &AvailabilityQuery<'_>,
         list: &AvailabilityList,
         body: &mut Vec<u8>,
-    ) -> Reply {
-        let time = write_time(self.storefront.now());
+    ) -> HeaderText {
         let mut fingerprint = Fingerprint::default().then(1 + u128::from(list.is_stale));
 
         body.extend_from_slice(b"{\"promotions\":[");
@@ -172,27 +191,34 @@ impl<'a> AvailabilityRequest<'a> {
 
             body.extend_from_slice(b",\"sku_ids\":");
             write_json(sku_ids.as_slice(), body);
-            end_object(&time, body);
+            end_object(&self.time.text, body);
         }
 
         body.extend_from_slice(b"],\"stale\":");
         write_json(&list.is_stale, body);
-        end_object(&time, body);
-        self.head(fingerprint.entity_tag(), &time, body)
+        end_object(&self.time.text, body);
+        fingerprint.entity_tag()
     }
 
-    fn reply_page(&self, page: &SalesPage, body: &mut Vec<u8>) -> Reply {
+    fn reply_page(&self, page: &SalesPage) -> Reply {
         let time = write_time(page.now);
-        let reply = self.head(page::fingerprint(page).entity_tag(), &time, body);
+        let mut body = Vec::new();
+        let reply = self.head(page::fingerprint(page).entity_tag(), &time, &mut body, Vec::new());
         if reply.status == 200 {
-            page::write(page, &time, body);
+            page::write(page, &time, &mut body);
         }
-        reply
+        Reply { body: body.into(), ..reply }
     }
 
     /// The status and the headers. If the client already has the body, it is dropped.
-    fn head(&self, tag: HeaderText, time: &[u8], body: &mut Vec<u8>) -> Reply {
-        let mut reply = Reply::new(200, Media::Json, Bytes::new());
+    fn head(
+        &self,
+        tag: HeaderText,
+        time: &[u8],
+        body: &mut Vec<u8>,
+        computed_headers: ComputedHeaders,
+    ) -> Reply {
+        let mut reply = Reply { computed_headers, ..Reply::new(200, Media::Json, Bytes::new()) };
         if has_tag(self.known_tags, &tag) {
             reply.status = 304;
             body.clear();

@@ -5,7 +5,7 @@ use hyper::header::{HeaderValue, IF_NONE_MATCH};
 use qiang_api::Route;
 use qiang_api::reply::response::ApiResult;
 
-use crate::frontend::availability::AvailabilityRequest;
+use crate::frontend::availability::{AvailabilityRequest, ServerTime};
 use crate::frontend::{ApiRequest, ServerContext};
 
 pub(crate) async fn get(
@@ -17,7 +17,13 @@ pub(crate) async fn get(
         request.headers.get_all(IF_NONE_MATCH).iter().map(HeaderValue::as_bytes).collect();
     let known_tags = lists.join(&b',');
 
-    let parsed =
-        AvailabilityRequest::parse(context, request.identity, route, request.query, &known_tags)?;
+    let parsed = AvailabilityRequest::parse(
+        context,
+        request.identity,
+        route,
+        request.query,
+        &known_tags,
+        ServerTime::at(context.service.now()),
+    )?;
     parsed.reply().await
 }
