@@ -83,6 +83,16 @@ async def test_terms_that_are_not_set_are_not_sent(t: Fixture) -> None:
     expect(await call, available=None)
 
 
+async def test_a_read_has_no_headers_of_a_body(t: Fixture) -> None:
+    mock = await t.mock()
+    call = (await t.client(mock))("get_promotion", "P")
+    request = await mock.next()
+    assert request.method == "GET"
+    assert not {"content-type", "content-length"} & request.headers.keys(), request.headers
+    request.respond(200, PROMOTION)
+    expect(await call, promotion_id="P")
+
+
 async def test_a_change_of_a_promotion_is_sent_as_a_merge_patch(t: Fixture) -> None:
     mock = await t.mock()
     patch: Json = {"limits": {"per_pin": 1, "per_ip": None}, "ends_at": None}

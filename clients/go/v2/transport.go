@@ -163,9 +163,11 @@ func (t *transport) token() (string, error) {
 // header returns the headers that all copies of a request share.
 func (r request) header(token string) http.Header {
 	header := http.Header{
-		"Content-Type": {cmp.Or(r.contentType, "application/json")},
 		"User-Agent":   {userAgent},
 		"X-Request-Id": {fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())},
+	}
+	if r.method != http.MethodGet {
+		header["Content-Type"] = []string{cmp.Or(r.contentType, "application/json")}
 	}
 	if r.traceparent != "" {
 		header.Set("Traceparent", r.traceparent)

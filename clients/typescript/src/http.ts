@@ -56,8 +56,8 @@ export function newHttp(fetcher: typeof fetch | undefined, ca: string | Uint8Arr
   return fetcher || !runtime.startsWith("Node.js") ? new FetchHttp(fetcher ?? fetch) : new NodeHttp();
 }
 
-export function newHeaders(token: string, traceparent?: string, contentType = "application/json"): Headers {
-  const headers: Headers = { "content-type": contentType, "user-agent": USER_AGENT, "x-request-id": randomUUID() };
+export function newHeaders(token: string, traceparent?: string): Headers {
+  const headers: Headers = { "user-agent": USER_AGENT, "x-request-id": randomUUID() };
   if (traceparent) headers.traceparent = traceparent;
   if (token) headers.authorization = `Bearer ${token}`;
   return headers;

@@ -66,7 +66,8 @@ export class Transport {
   async exchange(request: Request, call: Call, trace: Trace = {}, token = this.token()): Promise<Reply> {
     if (this.closed) return failure("the client is closed", false);
     if (typeof token !== "string") return token;
-    const headers = newHeaders(token, call.traceparent, request.contentType);
+    const headers = newHeaders(token, call.traceparent);
+    if (request.method !== "GET") headers["content-type"] = request.contentType ?? "application/json";
     if (request.etag) headers["if-none-match"] = request.etag;
     this.health.beginRequest();
     let exchange: Exchange | undefined;

@@ -23,7 +23,7 @@ const USER_AGENT: &str = concat!("qiang-load/", env!("CARGO_PKG_VERSION"));
 pub struct LibraryCodec {
     run: RunId,
     workload: Arc<Workload>,
-    /// The constant text between the value of `Content-Length` and that of `X-Request-Id`.
+    /// The constant text before the value of `X-Request-Id`.
     headers: Vec<u8>,
     request_ids: SeededRng,
     /// The body of the request that is being encoded.
@@ -44,7 +44,6 @@ impl LibraryCodec {
         if let Some(value) = authorization {
             headers.extend([b"Authorization: ", value.as_bytes(), b"\r\n"].concat());
         }
-        headers.extend(b"Content-Type: application/json\r\n");
         headers.extend(format!("User-Agent: {USER_AGENT}\r\nX-Request-Id: ").bytes());
 
         Self {
@@ -157,8 +156,11 @@ impl Codec for LibraryCodec {
             }
         }
 
-        out.extend_from_slice(b" HTTP/1.1\r\nContent-Length: ");
-        push_number(self.body.len() as u64, out);
+        out.extend_from_slice(b" HTTP/1.1");
+        if !self.body.is_empty() {
+            out.extend_from_slice(b"\r\nContent-Type: application/json\r\nContent-Length: ");
+            push_number(self.body.len() as u64, out);
+        }
         out.extend_from_slice(&self.headers);
         self.push_request_id(out);
         out.extend_from_slice(b"\r\n\r\n");
@@ -197,8 +199,8 @@ mod tests {
     fn a_read_is_that_of_the_java_client() {
         let token = "Bearer abc".parse().unwrap();
         let expected = format!(
-            "GET /v1/availability?promotion_id=RUN-p0 HTTP/1.1\r\nContent-Length: 0\r\n\
-             Host: node:1\r\nAuthorization: Bearer abc\r\nContent-Type: application/json\r\n\
+            "GET /v1/availability?promotion_id=RUN-p0 HTTP/1.1\r\n\
+             Host: node:1\r\nAuthorization: Bearer abc\r\n\
              User-Agent: {USER_AGENT}\r\nX-Request-Id: ID\r\n\r\n"
         );
         let read = LoadStep::ReadPromotion { promotion: 0 };

@@ -54,8 +54,8 @@ def _id_source(_pid: int) -> random.Random:
     return random.Random()
 
 
-def new_headers(token: str, traceparent: str | None = None, content_type: str = "application/json") -> dict[str, str]:
-    headers = {"content-type": content_type, "x-request-id": f"{_id_source(os.getpid()).getrandbits(128):032x}"}
+def new_headers(token: str, traceparent: str | None = None) -> dict[str, str]:
+    headers = {"x-request-id": f"{_id_source(os.getpid()).getrandbits(128):032x}"}
     if traceparent:
         headers["traceparent"] = traceparent
     if token:

@@ -67,9 +67,11 @@ class Transport:
         if self.closed or loop.time() >= call.deadline:
             return Reply.failure("the client is closed" if self.closed else "the request was not sent", False)
         try:
-            headers = new_headers(self.http.token() if token is None else token, call.traceparent, request.content_type)
+            headers = new_headers(self.http.token() if token is None else token, call.traceparent)
         except HttpError as error:
             return Reply.failure(str(error), False)
+        if request.method != "GET":
+            headers["content-type"] = request.content_type
         if request.etag:
             headers["if-none-match"] = request.etag
         call.trace, trace.request_id = trace, headers["x-request-id"]

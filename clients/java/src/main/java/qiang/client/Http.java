@@ -104,8 +104,10 @@ final class Http {
         if (request.etag() != null) {
             text.append("\r\nIf-None-Match: ").append(request.etag());
         }
-        text.append("\r\nContent-Type: ").append(request.contentType());
-        text.append("\r\nContent-Length: ").append(body.length());
+        if (!request.method().equals("GET")) {
+            text.append("\r\nContent-Type: ").append(request.contentType());
+            text.append("\r\nContent-Length: ").append(body.length());
+        }
         return ByteBuffer.wrap(text.append("\r\n\r\n").append(body).toString().getBytes(StandardCharsets.ISO_8859_1));
     }
 
