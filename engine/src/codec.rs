@@ -2,8 +2,9 @@
 //! format can be replaced without changing callers, and a field can be added to a value at any
 //! nesting depth: [`Since`] for a stored value, and [`SentSince`] for a message between members.
 //!
-//! Invariant: bytes written by any released version always decode to the same value. The golden
-//! files under `engine/tests/golden` hold one example of each kind.
+//! Invariant: the bytes of any release always decode to the same value. For a message between
+//! members, that holds only for the releases that can still be members. The golden files under
+//! `engine/tests/golden` and `raft/tests/golden` hold one example of each kind.
 
 use std::cell::Cell;
 

@@ -39,7 +39,7 @@ pub const LOG_COMPARISON: u16 = 14;
 /// A node's report has the fields `certificate` and `sinks`.
 pub const CERTIFICATE_EXPIRY: u16 = 15;
 
-/// A restored cluster records its source, and heartbeats could name a node of that source.
+/// A restored cluster records its source. Heartbeats have the field `unused`.
 pub const RESTORE_SOURCES: u16 = 15;
 
 /// Times of payment, refunded amounts and revenue.

@@ -412,7 +412,10 @@ fn a_full_disk_at_startup_is_reported_and_changes_nothing() {
     while std::io::Write::write_all(&mut rest, &[1; 4096]).is_ok() {}
     for dir in [&dir, &disk.path().join("new")] {
         let error = Store::open(dir, &identity(), &small()).err().unwrap();
-        std::assert_matches!(&error, OpenError::NoSpace { path, .. } if path.starts_with(disk.path()));
+        std::assert_matches!(
+            &error,
+            OpenError::NoSpace { path, .. } if path.starts_with(disk.path())
+        );
     }
     let offline = Store::open_offline(&dir).unwrap();
     check(&log(&offline, 1), 0..100, 1000);

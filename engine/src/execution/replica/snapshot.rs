@@ -25,8 +25,7 @@ use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block}
 /// The version of a header without an audit trail.
 const HEAD_VERSION: u8 = 2;
 
-/// Like [`HEAD_VERSION`], followed by the audit trail. The trail has no audit records before
-/// protocol 14, so older nodes never get this version.
+/// Like [`HEAD_VERSION`], followed by the audit trail.
 const HEAD_VERSION_AUDIT: u8 = 3;
 
 /// Like [`HEAD_VERSION_AUDIT`], followed by the site mode. Only a cluster with a primary data

@@ -111,7 +111,14 @@ impl Model {
             payment_timeout_ms,
             channels,
             price,
-            ..
+            imported_quantity: _,
+            caps_remaining: _,
+            pools: _,
+            kind: _,
+            sku_ids: _,
+            caller_rate: _,
+            waiting_list: _,
+            draw_at: _,
         } = change.clone();
 
         let version = sale.version;

@@ -120,6 +120,7 @@ impl Arrival<'_> {
             }),
             None => to.respond_with(async {
                 sleep(REFUSAL_DELAY).await;
+                // The sender may not be a member, and an error has no optional field.
                 encode_public_response::<()>(&Err("too many requests wait on this node".to_owned()))
             }),
         }

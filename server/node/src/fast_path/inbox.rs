@@ -94,6 +94,8 @@ impl Inbox {
         if !self.is_notified.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
         {
+            // The next message tries again.
+            self.is_notified.store(false, Ordering::Release);
             tracing::warn!(%error, "cannot wake a thread that serves connections");
         }
     }

@@ -341,7 +341,10 @@ mod tests {
         let fenced = survivor.fence(incarnation + 1, 7, None, None).await;
         fenced.expect("the incarnation is new");
         let response = node.admin().take_over().await;
-        std::assert_matches!(&response, Err(MetaResponse::Refused(why)) if why.contains("try again"));
+        std::assert_matches!(
+            &response,
+            Err(MetaResponse::Refused(why)) if why.contains("try again")
+        );
         node.stop().await;
     }
 }

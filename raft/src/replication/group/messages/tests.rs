@@ -71,7 +71,15 @@ fn a_truncated_or_extended_append_is_rejected() {
 
 #[test]
 fn appends_keep_their_encoding() {
-    assert_golden("append", &append_message());
+    let message = append_message();
+    assert_eq!(u16::from(message[0]), protocol::PREVIOUS);
+
+    // 0.10.0 sends the same bytes under the oldest version byte.
+    let oldest = Bytes::from([&[codec::VERSION], &message[1..]].concat());
+    assert_golden("append", &oldest);
+    let decoded = |message| format!("{:?}", Append::decode(message).unwrap());
+    assert_eq!(decoded(&oldest), decoded(&message));
+
     let outcomes = [
         AppendResponse::Success,
         AppendResponse::PartialSuccess(Some(log_id(9))),

@@ -41,7 +41,7 @@ const CACHE_PUBLIC_NOT_FOUND: &str = "public, max-age=1";
 const CACHE_PRIVATE: &str = "private, max-age=1";
 
 /// The cluster's time, with its text.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct ServerTime {
     pub(crate) now: UnixMs,
     text: [u8; TIME_BYTES],
@@ -50,6 +50,12 @@ pub(crate) struct ServerTime {
 impl ServerTime {
     pub(crate) fn at(now: UnixMs) -> Self {
         ServerTime { now, text: write_time(now) }
+    }
+}
+
+impl Default for ServerTime {
+    fn default() -> Self {
+        ServerTime::at(UnixMs::default())
     }
 }
 
