@@ -58,7 +58,7 @@ export class Leftovers {
     const selling = open.filter(({ obstacle }) => obstacle === "started" || obstacle === "has_orders");
     const rows = open.slice(0, IDS_AT_ONCE).map(({ promotion_id: id, starts_at, obstacle }) => ({
       key: id,
-      cells: [link(id, "promotion", { id }), moment(starts_at), t(`obstacle.${obstacle ?? "none"}`)],
+      cells: [link(id, "promotion", { id }), moment(starts_at), t(`keep_reason.${obstacle ?? "none"}`)],
     }));
 
     const question = t("leftovers.question", { count: open.length });

@@ -162,7 +162,7 @@ impl Sheet {
             .plan
             .iter()
             .flat_map(|plan| &plan.leftovers)
-            .filter(|leftover| leftover.obstacle.is_none())
+            .filter(|leftover| leftover.keep_reason.is_none())
             .map(|leftover| leftover.promotion_id.as_str())
             .collect();
         let has_effect = !prunable.is_empty() || self.rows.iter().any(Row::has_effect);

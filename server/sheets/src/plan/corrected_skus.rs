@@ -11,7 +11,7 @@ use qiang_api::reply::plan_view::PlannedJson;
 use qiang_api::reply::time::Time;
 use serde::Serialize;
 
-use super::{Obstacle, Planned};
+use super::{KeepReason, Planned};
 use crate::{Outcome, Row, is_pool_of_slots};
 
 /// The most new sales that are asked about for one sale that they may repeat, and the reverse.
@@ -86,13 +86,15 @@ impl<'a> NewSales<'a> {
     pub(super) fn repetition(
         &self,
         sale: &'a PlannedJson,
-        obstacle: Option<Obstacle>,
+        keep_reason: Option<KeepReason>,
         planned: &Planned,
     ) -> Option<(SkuCorrection, Vec<&'a str>)> {
         let slot_pool = sale.pools.iter().find(|id| is_pool_of_slots(id));
         let has_used_pool =
             slot_pool.and_then(|id| planned.get(id)).is_some_and(|pool| pool.has_orders);
-        if !has_used_pool && !matches!(obstacle, Some(Obstacle::HasOrders | Obstacle::Started)) {
+        if !has_used_pool
+            && !matches!(keep_reason, Some(KeepReason::HasOrders | KeepReason::Started))
+        {
             return None;
         }
 

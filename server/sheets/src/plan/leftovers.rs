@@ -24,7 +24,8 @@ pub struct Leftover {
     pub promotion_id: String,
     pub starts_at: Option<Time>,
     /// `None` if it can be pruned.
-    pub obstacle: Option<Obstacle>,
+    #[serde(rename = "obstacle")]
+    pub keep_reason: Option<KeepReason>,
     /// Set if a new row may be this sale with a corrected SKU, which would double its stock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sku_correction: Option<SkuCorrection>,
@@ -36,7 +37,7 @@ pub struct Leftover {
 /// Why a leftover cannot be pruned. Each message completes a sentence that starts with "it".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Obstacle {
+pub enum KeepReason {
     #[error("may belong to a row that is refused or cannot be read")]
     UnreadRow,
     #[error("has orders")]
@@ -115,14 +116,14 @@ impl<'a> Described<'a> {
     }
 
     /// Why a sale without a row cannot be pruned, whether or not it is a pool.
-    fn obstacle(&self, sale: &PlannedJson, now: Timestamp) -> Option<Obstacle> {
+    fn keep_reason(&self, sale: &PlannedJson, now: Timestamp) -> Option<KeepReason> {
         let has_started = sale.starts_at.map(Time::timestamp) <= Some(now);
-        let obstacles = [
-            (Obstacle::UnreadRow, self.may_have(sale)),
-            (Obstacle::HasOrders, sale.has_orders),
-            (Obstacle::Started, has_started),
+        let keep_reasons = [
+            (KeepReason::UnreadRow, self.may_have(sale)),
+            (KeepReason::HasOrders, sale.has_orders),
+            (KeepReason::Started, has_started),
         ];
-        obstacles.into_iter().find_map(|(obstacle, applies)| applies.then_some(obstacle))
+        keep_reasons.into_iter().find_map(|(keep_reason, applies)| applies.then_some(keep_reason))
     }
 
     fn may_have(&self, sale: &PlannedJson) -> bool {
@@ -152,7 +153,7 @@ impl Sheet {
             }
 
             let is_wanted = sale.kept || described.has(sale);
-            if !prunes || is_wanted || described.obstacle(sale, options.now).is_some() {
+            if !prunes || is_wanted || described.keep_reason(sale, options.now).is_some() {
                 for pool in &sale.pools {
                     staying.entry(pool.as_str()).or_default().push(sale);
                 }
@@ -246,8 +247,8 @@ impl Sheet {
 
         let new_sales = NewSales::of(&self.rows, self.is_identified_by_sku_and_start);
         let mut repeated: HashMap<String, Vec<Sale>> = HashMap::new();
-        let mut find_repetition = |sale, obstacle| {
-            let (correction, ids) = new_sales.repetition(sale, obstacle, &options.planned)?;
+        let mut find_repetition = |sale, keep_reason| {
+            let (correction, ids) = new_sales.repetition(sale, keep_reason, &options.planned)?;
             for id in &ids {
                 let sales = repeated.entry((*id).to_owned()).or_default();
                 if sales.len() < SUSPECTS_MAX {
@@ -260,30 +261,30 @@ impl Sheet {
         // A kept sale is no leftover, but a corrected SKU doubles its stock all the same.
         for sale in wanted.iter().filter(|sale| !described.has(sale)) {
             if sale.planned_starts_at.is_some() {
-                find_repetition(sale, described.obstacle(sale, options.now));
+                find_repetition(sale, described.keep_reason(sale, options.now));
             }
         }
 
         let mut used_pools = HashSet::new();
         for sale in rest {
             let id = &sale.promotion_id;
-            let in_use = used_pools.contains(id).then_some(Obstacle::PoolInUse);
-            let obstacle = described.obstacle(sale, options.now).or(in_use);
+            let in_use = used_pools.contains(id).then_some(KeepReason::PoolInUse);
+            let keep_reason = described.keep_reason(sale, options.now).or(in_use);
 
             if sale.is_open() {
-                if obstacle.is_some() {
+                if keep_reason.is_some() {
                     used_pools.extend(&sale.pools);
                 }
 
-                let (sku_correction, new_id) = find_repetition(sale, obstacle).unzip();
+                let (sku_correction, new_id) = find_repetition(sale, keep_reason).unzip();
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
-                    obstacle,
+                    keep_reason,
                     sku_correction,
                     corrected_id: new_id.flatten(),
                 });
-            } else if obstacle != Some(Obstacle::UnreadRow) {
+            } else if keep_reason != Some(KeepReason::UnreadRow) {
                 plan.obsolete.push(id.clone());
             }
         }

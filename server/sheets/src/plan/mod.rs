@@ -20,7 +20,7 @@ use crate::headings::Table;
 use crate::row::Mention;
 use crate::{Outcome, Row, is_pool_of_slots};
 pub use corrected_skus::SkuCorrection;
-pub use leftovers::{Leftover, Obstacle};
+pub use leftovers::{KeepReason, Leftover};
 pub(crate) use years::YearKey;
 
 /// The promotions of a plan by id, as `GET /v1/plans/{plan}` lists them.

@@ -45,7 +45,7 @@ fn read_rows(rows: &str, options: &SheetOptions) -> Sheet {
 
 fn leftovers(rows: &str, options: &SheetOptions) -> Value {
     let all = read_rows(rows, options).plan.unwrap().leftovers.into_iter();
-    all.map(|own| (own.promotion_id, json!(own.obstacle))).collect()
+    all.map(|own| (own.promotion_id, json!(own.keep_reason))).collect()
 }
 
 #[test]

@@ -12,7 +12,7 @@ use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::{print_stderr, printable};
 use qiang_engine::ids::PlanName;
 use qiang_sheets::cell::time::written;
-use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan};
+use qiang_sheets::plan::{KeepReason, Leftover, Planned, SheetPlan};
 use serde_json::json;
 
 use super::import_report::{LISTED_MAX, listed};
@@ -58,10 +58,10 @@ impl LeftoverArgs {
     }
 
     fn action(self, leftover: &Leftover) -> Option<PlanAction> {
-        match leftover.obstacle {
+        match leftover.keep_reason {
             None if self.prune => Some(PlanAction::Prune),
             // Once its row is corrected, the next import can tell whether it is left over.
-            Some(Obstacle::UnreadRow) => None,
+            Some(KeepReason::UnreadRow) => None,
             _ => self.keep.then_some(PlanAction::Keep),
         }
     }
@@ -103,10 +103,10 @@ impl LeftoverArgs {
                 .starts_at
                 .map(|at| written(at.timestamp(), zone))
                 .map_or_default(|at| format!(" ({at})"));
-            let fate = match (self.action(leftover), leftover.obstacle) {
+            let fate = match (self.action(leftover), leftover.keep_reason) {
                 (Some(PlanAction::Prune), _) => ", to be discarded".to_owned(),
                 (Some(_), _) => ", to be kept".to_owned(),
-                (None, Some(obstacle)) => format!(", stays as it is because it {obstacle}"),
+                (None, Some(keep_reason)) => format!(", stays as it is because it {keep_reason}"),
                 (None, None) => String::new(),
             };
 
