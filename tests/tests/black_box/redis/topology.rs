@@ -264,7 +264,7 @@ fn clients_leave_a_leader_that_is_cut_off_from_the_other_nodes() {
     let proxies = hosts.clone().map(|host| TcpProxy::start_into(host, listen));
     let ports = proxies.each_ref().map(|proxy| proxy.address().port());
     let nodes = std::array::from_fn(|at| {
-        on_port(Node::builder().on(hosts[at].clone()), listen.port())
+        on_port(Node::builder().slow_to_elect().on(hosts[at].clone()), listen.port())
             .env("QIANG_REDIS__ADVERTISE", &proxies[at].address().to_string())
     });
 
@@ -278,10 +278,16 @@ fn clients_leave_a_leader_that_was_removed_and_still_runs() {
     let python = install_redis_py().filter(|_| install_node_clients());
     let Some(python) = python else { return };
 
+    let ports = [(); 4].map(|()| free_port());
+    let nodes = ports.map(|port| on_port(Node::builder().slow_to_elect(), port));
+    let (cluster, ports, leader) = form_cluster(nodes, ports);
+
     // redis-py is idle until its connections are closed, so it reconnects without seeing an error.
-    let (cluster, ports, leader) = cluster_of_four();
     let remove = |cluster: &mut Cluster, id| {
-        cluster.any().delete(&format!("/v1/cluster/nodes/{id}")).expect(200);
+        wait_until(WITHIN, "the removal is accepted", || {
+            let response = cluster.node(id % 4 + 1).delete(&format!("/v1/cluster/nodes/{id}"));
+            (response.status == 200).then_some(()).ok_or_else(|| response.to_string())
+        });
         wait_until(2 * WITHIN, "the node names no master", || {
             let reply = connect(ports[leader - 1]).call("ROLE");
             reply.starts_with("-CLUSTERDOWN ").then_some(()).ok_or(reply)
