@@ -25,13 +25,15 @@ fn if_set<G: Default + PartialEq>(group: G) -> Option<G> {
     (group != G::default()).then_some(group)
 }
 
+/// Every forwarded grab has the fields `O`, `P` and `I`. They are references for writing, because
+/// a `Cow` costs hundreds of instructions for each grab.
 #[derive(Serialize, Deserialize)]
-struct EncodedGrab<'a> {
-    order_id: Cow<'a, OrderId>,
-    pin: Cow<'a, Pin>,
+struct EncodedGrab<'a, O = OrderId, P = Pin, I = Items> {
+    order_id: O,
+    pin: P,
     ip: IpAddr,
     channel: Channel,
-    items: Cow<'a, Items>,
+    items: I,
     caller_limits: CallerLimits,
     #[serde(with = "SentSince::<{ protocol::FAIR_SALES }>")]
     options: Option<EncodedGrabOptions<'a>>,
@@ -40,7 +42,7 @@ struct EncodedGrab<'a> {
     flags: Option<(bool, bool)>,
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct EncodedGrabOptions<'a> {
     wait: bool,
     keys: Cow<'a, [RequestKey]>,
@@ -52,21 +54,23 @@ struct EncodedGrabOptions<'a> {
 
 impl Serialize for Grab {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let options = EncodedGrabOptions {
+        let has_skus = !self.skus.is_empty();
+        let has_options = self.wait || !self.keys.is_empty() || self.replace.is_some() || has_skus;
+        let options = has_options.then(|| EncodedGrabOptions {
             wait: self.wait,
             keys: Cow::Borrowed(&self.keys),
             replace: self.replace.as_deref().map(Cow::Borrowed),
-            skus: if_set(Cow::Borrowed(&self.skus[..])),
-        };
+            skus: has_skus.then(|| Cow::Borrowed(&self.skus[..])),
+        });
 
         let encoded = EncodedGrab {
-            order_id: Cow::Borrowed(&self.order_id),
-            pin: Cow::Borrowed(&self.pin),
+            order_id: &self.order_id,
+            pin: &self.pin,
             ip: self.ip,
             channel: self.channel,
-            items: Cow::Borrowed(&self.items),
+            items: &self.items,
             caller_limits: self.caller_limits,
-            options: if_set(options),
+            options,
             flags: if_set((self.is_cart_item, self.has_unknown_channel)),
         };
         encoded.serialize(serializer)
@@ -74,25 +78,20 @@ impl Serialize for Grab {
 }
 
 impl<'de> Deserialize<'de> for Grab {
+    #[inline]
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let encoded = EncodedGrab::deserialize(deserializer)?;
-        let options = encoded.options.unwrap_or_default();
-        let (is_cart_item, has_unknown_channel) = encoded.flags.unwrap_or_default();
+        let EncodedGrab { order_id, pin, ip, channel, items, caller_limits, options, flags } =
+            EncodedGrab::deserialize(deserializer)?;
 
-        Ok(Grab {
-            order_id: encoded.order_id.into_owned(),
-            pin: encoded.pin.into_owned(),
-            ip: encoded.ip,
-            keys: options.keys.into_owned(),
-            channel: encoded.channel,
-            has_unknown_channel,
-            items: encoded.items.into_owned(),
-            skus: options.skus.map_or_default(Cow::into_owned),
-            caller_limits: encoded.caller_limits,
-            replace: options.replace.map(|replace| Box::new(replace.into_owned())),
-            wait: options.wait,
-            is_cart_item,
-        })
+        let mut grab = Grab { caller_limits, ..Grab::new(order_id, pin, ip, channel, items) };
+        (grab.is_cart_item, grab.has_unknown_channel) = flags.unwrap_or_default();
+        if let Some(EncodedGrabOptions { wait, keys, replace, skus }) = options {
+            grab.wait = wait;
+            grab.keys = keys.into_owned();
+            grab.replace = replace.map(|replace| Box::new(replace.into_owned()));
+            grab.skus = skus.map_or_default(Cow::into_owned);
+        }
+        Ok(grab)
     }
 }
 

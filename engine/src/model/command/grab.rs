@@ -49,6 +49,7 @@ pub struct ItemSku {
 
 impl Grab {
     /// A grab that only asks for these items.
+    #[inline]
     pub fn new(order_id: OrderId, pin: Pin, ip: IpAddr, channel: Channel, items: Items) -> Self {
         Grab {
             order_id,
