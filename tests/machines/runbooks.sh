@@ -171,7 +171,9 @@ replace_machine() {
 
 # Usage: rotate NAME FILE. Gives a reader a new token, and revokes its old one.
 rotate() {
-    qiang token new "$1-2" --role feed --append-to cluster/tokens >"cluster/$archiver/$2"
+    local role=events
+    if [[ $1 == archiver ]]; then role=feed; fi
+    qiang token new "$1-2" --role "$role" --append-to cluster/tokens >"cluster/$archiver/$2"
     page 'tokens#Install the token file'
     sed -i "/^$1 /d" cluster/tokens
     page 'tokens#Install the token file'
