@@ -207,7 +207,7 @@ impl Sale {
     /// Whether a client's changes are marked as recovered. Consumers may skip such a change, so
     /// only an admin can ask for the mark.
     #[inline]
-    fn is_recovery(&self, identity: &ClientIdentity, intent: Intent) -> bool {
+    pub(crate) fn is_recovery(&self, identity: &ClientIdentity, intent: Intent) -> bool {
         intent == Intent::Recovery
             && identity.may(Permission::Administer)
             && self.service.node().protocol_version() >= protocol::RECOVERY

@@ -18,6 +18,17 @@ use super::Service;
 /// after these scans, its units belong to orders that were already purged.
 const EMPTY_SCANS_NEEDED: u32 = 2;
 
+/// How a client asks for a call-off.
+#[derive(Debug, Clone, Copy)]
+pub struct CallOffRequest<'a> {
+    /// Whether paid orders release their units too.
+    pub refund: bool,
+    /// The token's name for the audit trail.
+    pub by: Option<&'a str>,
+    /// Whether it repeats a lost call-off. Its changes of orders are then marked as recovered.
+    pub is_recovery: bool,
+}
+
 /// The result of one call-off request.
 #[derive(Debug)]
 pub struct CalledOff {
@@ -31,22 +42,21 @@ pub struct CalledOff {
 impl Service {
     /// Ends a promotion and releases its units from held orders. With `refund`, also releases them
     /// from paid orders. Stops after half of the request timeout; the client repeats the request to
-    /// release the remaining orders. `by` is the token's name for the audit trail.
+    /// release the remaining orders.
     pub async fn call_off(
         &self,
         promotion_id: &PromotionId,
-        refund: bool,
-        by: Option<&str>,
+        request: CallOffRequest<'_>,
     ) -> Result<CalledOff, Refusal> {
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
 
-        let end = Command::CallOff { promotion_id: promotion_id.clone(), refund };
-        self.promotion(promotion_id, end.audited(by)).await?;
+        let end = Command::CallOff { promotion_id: promotion_id.clone(), refund: request.refund };
+        self.promotion(promotion_id, end.audited(request.by)).await?;
 
         // The promotion has ended, so a later failure must not be reported as "nothing was done".
-        match timeout_at(deadline, self.release(promotion_id, refund, by, until)).await {
+        match timeout_at(deadline, self.release(promotion_id, request, until)).await {
             Ok(Ok(called_off)) => Ok(called_off),
             _ => Err(Refusal::OutcomeUnknown),
         }
@@ -56,13 +66,12 @@ impl Service {
     async fn release(
         &self,
         promotion_id: &PromotionId,
-        refund: bool,
-        by: Option<&str>,
+        request: CallOffRequest<'_>,
         until: Instant,
     ) -> Result<CalledOff, Refusal> {
         let mut empty_scans = 0;
         loop {
-            let was_empty = self.scan_and_release(promotion_id, refund, by, until).await?;
+            let was_empty = self.scan_and_release(promotion_id, request, until).await?;
             empty_scans = if was_empty { empty_scans + 1 } else { 0 };
 
             let found_none = empty_scans >= EMPTY_SCANS_NEEDED;
@@ -71,7 +80,7 @@ impl Service {
             let counters = &view.promotion.counters;
             // The engine itself empties the waiting list of an ended promotion.
             let is_idle = counters.held == 0 && view.waiting.unwrap_or(0) == 0;
-            let is_done = is_idle && (!refund || counters.confirmed == 0 || found_none);
+            let is_done = is_idle && (!request.refund || counters.confirmed == 0 || found_none);
 
             if is_done || found_none || Instant::now() >= until {
                 return Ok(CalledOff { view, is_done });
@@ -84,10 +93,10 @@ impl Service {
     async fn scan_and_release(
         &self,
         promotion_id: &PromotionId,
-        refund: bool,
-        by: Option<&str>,
+        request: CallOffRequest<'_>,
         until: Instant,
     ) -> Result<bool, Refusal> {
+        let refund = request.refund;
         let shard = shard_of(promotion_id);
         let mut from = 0;
         let mut is_empty = true;
@@ -101,9 +110,8 @@ impl Service {
             is_empty &= order_ids.is_empty();
 
             let remove_items = |order_id| remove_items_command(order_id, [promotion_id], refund);
-            let orders = self
-                .change_orders(promotion_id, order_ids.into_iter().map(remove_items).collect(), by)
-                .await?;
+            let changes = order_ids.into_iter().map(remove_items).collect();
+            let orders = self.change_orders(promotion_id, changes, request).await?;
 
             // If the promotion is a pool, other promotions (its members) take their units from it.
             // An order for a member also holds units of the pool, so remove those items too.
@@ -120,8 +128,8 @@ impl Service {
                 }
                 Some(remove_items_command(order.order_id.clone(), members, refund))
             };
-            self.change_orders(promotion_id, orders.iter().filter_map(of_members).collect(), by)
-                .await?;
+            let changes = orders.iter().filter_map(of_members).collect();
+            self.change_orders(promotion_id, changes, request).await?;
 
             match next {
                 Some(next) if Instant::now() < until => from = next,
@@ -135,14 +143,20 @@ impl Service {
         &self,
         promotion_id: &PromotionId,
         changes: Vec<Command>,
-        by: Option<&str>,
+        request: CallOffRequest<'_>,
     ) -> Result<Vec<Order>, Refusal> {
         let mut orders = Vec::new();
         if changes.is_empty() {
             return Ok(orders);
         }
 
-        let audited = |change: Command| change.audited_as_call_off(promotion_id, by);
+        let audited = |change: Command| {
+            let mut command = change.audited_as_call_off(promotion_id, request.by);
+            if let Command::Audited(audited) = &mut command {
+                audited.recovered = request.is_recovery.then_some(());
+            }
+            command
+        };
         let commands: Vec<_> = changes.into_iter().map(audited).collect();
         let kind = ListKind::Shard(shard_of(promotion_id));
         for outcome in self.node.execute(kind, commands, self.deadline()).await {

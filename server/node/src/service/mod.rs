@@ -40,7 +40,7 @@ use self::redis_nodes::RedisNodes;
 use self::storefront::LeaderReadLimit;
 
 pub(crate) use all_sales::SalesPage;
-pub use call_off::CalledOff;
+pub use call_off::{CallOffRequest, CalledOff};
 pub use erasure::Erasure;
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};

@@ -28,6 +28,9 @@ pub(crate) struct CallOffArgs {
     /// Release the units of paid orders too
     #[arg(long)]
     refund: bool,
+    /// Repeat a lost call-off: mark its changes as recovered, so that no buyer is refunded twice
+    #[arg(long)]
+    recovery: bool,
 }
 
 /// Asks for confirmation and calls the promotion off. Returns the last response.
@@ -44,7 +47,8 @@ pub(super) async fn run(
     let title = format!("calling off {}", args.promotion.promotion);
     let mut progress = Progress::new(title, "units");
     let total = units_left(&before, args.refund);
-    let released = release(args, total, client, &mut progress).await;
+    let client = if args.recovery { client.clone().for_recovery() } else { client.clone() };
+    let released = release(args, total, &client, &mut progress).await;
     progress.end();
     released
 }

@@ -18,6 +18,7 @@ use qiang_engine::command::{Code, Grab, Granted, OrderChange, OrderFilter, Promo
 use qiang_engine::order::{Item, Order, Prices, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, Limits, PromotionView, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
+use qiang_node::service::CallOffRequest;
 use qiang_raft::runtime::Random;
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -265,7 +266,9 @@ impl TicketSale {
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
             let called_off = self.retry(self.tickets.clone(), |process, id| async move {
-                process.service.call_off(&id, true, Some("admin")).await
+                let request =
+                    CallOffRequest { refund: true, by: Some("admin"), is_recovery: false };
+                process.service.call_off(&id, request).await
             });
             match called_off.await? {
                 Ok(called_off) if called_off.view.promotion.counters.remaining < UNITS => {}

@@ -31,7 +31,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::frontend::{ApiRequest, ServerContext};
-use crate::service::PromotionFilter;
+use crate::service::{CallOffRequest, PromotionFilter};
 
 /// Maximum number of promotions per page.
 const LIST_MAX: u64 = 1000;
@@ -225,7 +225,10 @@ pub(crate) async fn call_off(
     let promotion_id = parse_target(id, request.query)?;
     let refund = !request.body.is_empty() && parse::<Object<CallOffBody>>(request.body)?.0.refund;
 
-    let called_off = context.service.call_off(&promotion_id, refund, request.by()).await?;
+    let is_recovery = context.sale.is_recovery(request.identity, request.trace.intent);
+    let call_off = CallOffRequest { refund, by: request.by(), is_recovery };
+
+    let called_off = context.service.call_off(&promotion_id, call_off).await?;
     let body = CallOffProgressJson {
         promotion: PromotionJson::live(&called_off.view, context.service.conditions()),
         done: called_off.is_done,
