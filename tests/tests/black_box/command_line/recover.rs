@@ -204,6 +204,32 @@ fn an_order_that_has_lost_its_zeros_is_never_booked_unnoticed() {
 }
 
 #[test]
+fn an_order_that_has_lost_its_zeros_never_displaces_its_held_original() {
+    let source = Node::start();
+    source.promotion("watch").quantity(2).create();
+    source.grab("0071", "w1").of("watch", 2).granted();
+    let node = restored(&source);
+
+    for units in [2, 1] {
+        let stopped = repair(&node, &format!("{HEADINGS}\n71,w1,::1,web,watch,{units},,\n"));
+        stopped.fails_naming(1, &["nothing was booked"]);
+        let finding = "held order 0071, which the file lacks (contradiction)";
+        assert!(stopped.stdout.contains(finding), "{stopped}");
+        assert_eq!(node.order("0071").state(), "held");
+    }
+
+    // Neither another buyer, another number nor a listed original contradicts qiang.
+    for rows in [
+        "71,w2,::1,web,watch,2,,",
+        "72,w1,::1,web,watch,2,,",
+        "71,w1,::1,web,watch,1,,\n0071,w1,::1,web,watch,1,,",
+    ] {
+        let compared = recover(&node, &format!("{HEADINGS}\n{rows}\n"), &[]);
+        assert!(!compared.exits(1).contains("contradiction"), "{compared}");
+    }
+}
+
+#[test]
 fn the_command_and_the_route_agree_whether_two_payments_are_the_same() {
     let node = Node::start();
     node.promotion("priced").price(500, 100).create();

@@ -3,7 +3,7 @@
 //!
 //! Invariant: it only reads orders, so it needs neither the role `admin` nor a new node.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use qiang_api::reply::order_view::OrderJson;
 use qiang_consumers::client::Client;
@@ -66,6 +66,7 @@ pub(super) async fn compare<'a>(
     }
 
     mark_renumbered(&mut lost, &confirmed);
+    mark_renumbered_holds(&mut lost, orders, sales, client).await?;
     differences.extend(confirmed.keys().map(|id| Difference::of(id, Finding::OnlyInQiang)));
     Ok(Comparison { differences, lost })
 }
@@ -110,9 +111,48 @@ fn mark_renumbered(lost: &mut [Lost<'_>], only_in_qiang: &BTreeMap<String, Known
     }
 }
 
+/// Marks the lost orders whose buyer has a held order with the same number, apart from leading
+/// zeros. The units alone prove nothing here, because a buyer may have left an equal order unpaid.
+async fn mark_renumbered_holds(
+    lost: &mut [Lost<'_>],
+    listed: &[PaidOrder],
+    sales: &Sales,
+    client: &Client,
+) -> Result<(), Failure> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+
+    let key = |order_id: &str, pin: &str| [order_id, pin].map(|it| without_zeros(it).to_owned());
+    let listed: HashSet<&str> = listed.iter().map(|order| order.order_id.as_str()).collect();
+    let mut order_ids = HashMap::new();
+    for id in sales.known() {
+        for held in fetch(client, &OrderQuery::in_state(id.as_str(), "held")).await?.whole()? {
+            if let Some(pin) = &held.pin
+                && !listed.contains(&*held.order_id)
+            {
+                order_ids.insert(key(&held.order_id, pin), held.order_id.to_string());
+            }
+        }
+    }
+
+    for Lost { order, contradiction } in lost {
+        if let Some(id) = order_ids.get(&key(&order.order_id, &order.pin)) {
+            *contradiction = Some(format!(
+                "it has the buyer and the number of the held order {id}, which the file lacks"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn without_zeros(id: &str) -> &str {
+    id.trim_start_matches('0')
+}
+
 fn purchase<'a>(pin: &'a str, lines: &PaidLines) -> Purchase<'a> {
     let units = lines.units().map(|(id, units)| (id.clone(), units));
-    (pin.trim_start_matches('0'), units.collect())
+    (without_zeros(pin), units.collect())
 }
 
 fn stated_lines(order: &PaidOrder) -> PaidLines {
