@@ -176,7 +176,7 @@ impl SinkState {
     /// cluster, so the changes from before a restore keep their message ids.
     async fn first(client: &Client, feed: Feed, flows: &FlowOptions) -> Result<Self, Failure> {
         // Fix the position before the wait. Otherwise `--from now` would skip the first sales.
-        let (mut history, mut cursors) = begin(client, flows.from).await?;
+        let (mut history, mut cursors) = until_responds(|| begin(client, flows.from)).await?;
 
         let mut wait = TakeOverWait::default();
         let earlier_histories = loop {

@@ -278,6 +278,27 @@ fn a_running_sink_delivers_no_copy_that_it_has_read_before_an_erasure() {
 }
 
 #[test]
+fn a_sink_without_its_state_file_waits_for_a_cluster() {
+    let mut node = Node::start();
+    let shop = Shop::of(&node);
+    sell(&node, "first");
+    node.kill();
+
+    let mut empty = Node::builder().prepare();
+    empty.set_flags(&["--peers", &empty.peer_address(), "--expect", "2"]);
+    empty.launch(false);
+    wait_until(WITHIN, "the empty node responds", || {
+        empty.try_get("/livez").map(drop).map_err(|error| error.to_string())
+    });
+
+    let servers = format!("--server={},{}", empty.http_address(), node.http_address());
+    let _running = shop.start(&node, &[&servers]);
+    wait_for_text(&shop.log, "retrying until the node responds", 1);
+    node.restart();
+    assert_eq!(shop.orders(1), ["first"]);
+}
+
+#[test]
 fn a_retry_during_the_health_check_of_a_frozen_node_does_not_hang_the_sink() {
     let node = Node::start();
     let stopped_node = Node::builder().prepare();
