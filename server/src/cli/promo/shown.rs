@@ -211,8 +211,8 @@ fn distance(seconds: i64) -> String {
 /// Reminds the user that the shop's own stock limits what the promotions `ids` can deliver.
 pub(super) fn print_added_units(ids: &str) {
     print_stderr(printable(&format!(
-        "note: this adds units to {ids}. Set them aside in your shop first, or buyers pay for \
-         units that the shop does not have"
+        "note: this adds units to {ids}. Set them aside in your shop first, unless they already \
+         are. Otherwise buyers pay for units that the shop does not have"
     )));
 }
 

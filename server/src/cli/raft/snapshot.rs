@@ -186,10 +186,7 @@ pub(crate) fn unusable(file: &Path, error: &BackupError) -> Failure {
 
 pub(crate) fn describe_backup(header: &Header) -> String {
     if header.cluster_id.is_empty() {
-        return format!(
-            "backup that was rebuilt from SQL tables, dated {}",
-            local_time(Time(header.at))
-        );
+        return format!("backup that was rebuilt {} from SQL tables", local_time(Time(header.at)));
     }
     format!(
         "backup of cluster {}, incarnation {}, taken {} from node {}",
