@@ -104,8 +104,8 @@ fn waiting_sink(database: &Database, node: &Node, lost_flows: &Path) -> Sink {
     sink
 }
 
-/// Runs the manual's query for the changes of promotions after `cursor`.
-fn lost_promotion_changes(database: &Database, cursor: &str) -> Vec<Value> {
+/// Runs the manual's query for the changes to repeat after `cursor`.
+pub(super) fn changes_to_repeat(database: &Database, cursor: &str) -> Vec<Value> {
     let page = include_str!("../../../../docs/operations/restore.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sql\n"));
     let query = blocks.find(|block| block.contains("FROM flows")).expect("the query");
@@ -182,7 +182,7 @@ fn after_random_discarded_attempts_a_restore_equals_a_clean_drill() {
     assert!(old_files.iter().all(|file| file.exists()), "{}", archive.log());
     assert_eq!(tables(&database), old_tables);
 
-    let lost_changes = lost_promotion_changes(&database, &text(&report["cursor"]));
+    let lost_changes = changes_to_repeat(&database, &text(&report["cursor"]));
     let summary = |flow: &Value| json!([flow["promotion_id"], flow["add_quantity"]]);
     assert_eq!(lost_changes.iter().map(summary).collect::<Value>(), json!([["late", 7]]));
 

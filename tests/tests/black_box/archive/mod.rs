@@ -7,6 +7,7 @@ mod generations;
 mod idle;
 mod loss;
 mod random_sale;
+mod repeats;
 mod restore;
 
 use qiang_tests::{Node, Run, binary, free_port, run, wait_until};
