@@ -19,7 +19,7 @@ pub struct PlanPage {
 }
 
 /// A promotion of a plan. The fields that start with `planned` are what the plan last said.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedJson {
     pub promotion_id: String,
     /// The promotion's state, or [`DISCARDED`].
@@ -92,6 +92,10 @@ pub struct PlanNotes {
     /// For a new sale in a dry run: some sales of its SKUs that other plans have at nearby times.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_sales: Vec<OtherSale>,
+    /// For a new sale in a dry run: the plan's sales of its SKUs that have just ended with orders.
+    /// The plan does not list a sale after its planned end.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ended_sales: Vec<PlannedJson>,
 }
 
 /// A coming or running sale of another plan.

@@ -2,8 +2,7 @@
 //! a row is a new sale with the full quantity, although the old sale may have sold its units.
 //!
 //! Invariant: stopping or keeping the old sale does not end the question, because neither takes
-//! back what it has sold. A plan no longer lists a sale that has reached its planned end, so an
-//! ended sale counts only if staff have ended it early.
+//! back what it has sold. If that sale ends, the question stays for the rest of the day.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -11,6 +11,7 @@ use qiang_api::reply::time::Time;
 use serde::Serialize;
 use serde_json::json;
 
+use super::Planned;
 use super::corrected_skus::{NewSales, SUSPECTS_MAX, SkuCorrection};
 use super::corrected_starts::SalesWithoutRow;
 use super::days::Days;
@@ -297,6 +298,14 @@ impl Sheet {
     /// Marks the new rows that have the SKU of a sale without a row.
     fn mark_corrected_starts(&mut self, options: &SheetOptions) {
         let Some(plan) = &self.plan else { return };
+
+        // Only the dry run finds the sales whose planned end has passed.
+        let unlisted: Planned = self
+            .rows
+            .iter_mut()
+            .flat_map(|row| std::mem::take(&mut row.plan.ended_sales))
+            .map(|sale| (sale.promotion_id.clone(), sale))
+            .collect();
         let described = Described::by(&self.rows, &plan.mentions);
 
         // A row or a slot that is over still describes its ended sale.
@@ -305,7 +314,7 @@ impl Sheet {
 
         let has_row =
             |sale: &PlannedJson| described.has(sale) || !sale.is_open() && mentioned.has(sale);
-        let sales = options.planned.values().filter(|sale| !has_row(sale));
+        let sales = options.planned.values().chain(unlisted.values()).filter(|sale| !has_row(sale));
         let without_row = SalesWithoutRow::new(sales, options);
 
         for row in self.rows.iter_mut().filter(|row| row.outcome == Outcome::Valid) {

@@ -331,6 +331,38 @@ fn a_corrected_start_of_a_running_sale_is_asked_about_until_that_sale_is_discard
 }
 
 #[test]
+fn a_corrected_start_is_asked_about_on_the_day_on_which_its_sale_has_reached_its_planned_end() {
+    const MINUTE_MS: i64 = 60_000;
+    let node = Node::start();
+    let utc_hour: i8 = rfc3339(0)[11..13].parse().expect("an hour");
+    let noon_zone = format!("--time-zone={:+03}:00", 12 - utc_hour);
+    let import = |rows: &str, flag: &str| {
+        let file = super::saved(&node, format!("SKU,qty,start,end\n{rows}"));
+        let flags = PLAN.split(' ').chain([noon_zone.as_str(), flag]);
+        node.cli(&["promo", "import", &file].into_iter().chain(flags).collect::<Vec<_>>())
+    };
+
+    let now = |minutes: i64| format!("{}Z", &rfc3339(minutes * MINUTE_MS)[..19]);
+    let start = now(-60);
+    import(&format!("M,5,{start},{}\nT,5,{start},{}\n", now(60), now(60)), "--yes").ok();
+    let id = ids(&node)[0].as_str().expect("an id").to_owned();
+    node.grab("o-1", "alice").of(&id, 2).granted();
+    let over = format!("M,5,{start},{}\nT,5,{start},{}\n", now(-1), now(-1));
+    import(&over, "--yes").fails_naming(0, &["2 updated"]);
+    assert_eq!(node.get("/v1/plans/weekly").json()["promotions"], json!([]));
+
+    let later = |sku: &str, minutes| format!("{sku},5,{},{}\n", now(minutes), now(minutes + 60));
+    import(&later("M", 120), "--strict").fails_naming(2, &["stock may be offered twice", &id]);
+
+    let day = 24 * 60;
+    for rows in [over + &later("M", 120), later("T", 120), later("M", day), later("M", 7 * day)] {
+        let run = import(&rows, "--dry-run");
+        run.fails_naming(0, &[]);
+        assert!(!run.stderr.contains("question:"), "{rows}: {run}");
+    }
+}
+
+#[test]
 fn a_sku_that_is_the_whole_id_is_corrected_only_in_the_sale() {
     let node = Node::start();
     import(&node, RUNNING, "--plan weekly --yes").ok();

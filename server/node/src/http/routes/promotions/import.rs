@@ -242,6 +242,7 @@ impl Batch {
         if let Some(plan) = &self.rules.plan {
             scope.prunable =
                 other_sales::note(context, plan, &self.offers, &known, results).await?;
+            other_sales::note_ended(context, plan, &self.offers, &known, results).await?;
         }
 
         let mut compared = Vec::new();

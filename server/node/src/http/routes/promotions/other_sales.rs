@@ -1,25 +1,29 @@
 //! Finds the sales that a new sale of a plan may repeat: those in no plan, and those of other
-//! plans. Either may be the same sale, from before its row was moved or its file was renamed.
+//! plans. Either may be the same sale, from before its row was moved or its file was renamed. So
+//! may a sale of its own plan that has just ended.
 //!
 //! Invariant: a line is compared with a bounded number of sales for each of its SKUs.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use qiang_api::Problem;
-use qiang_api::reply::plan_view::OtherSale;
+use qiang_api::reply::plan_view::{OtherSale, PlannedJson};
 use qiang_api::reply::time::Time;
 use qiang_api::request::offer::Offer;
 use qiang_engine::ids::PlanName;
-use qiang_engine::promotion::{Promotion, Terms};
+use qiang_engine::promotion::{Promotion, PromotionState, Terms};
 use qiang_engine::{PromotionId, UnixMs};
 
 use super::import::{LineOutcome, LineResult, Relations};
+use super::plans::json_of;
 use crate::frontend::ServerContext;
 
 /// The most sales of each kind that one line lists.
 const LISTED_MAX: usize = 8;
 
 /// A line is compared with this many sales of other plans before its start, and as many after it.
+/// It lists as many ended sales, which covers a day of hourly slots.
 const NEIGHBOURS_MAX: usize = 32;
 
 /// The longest day, which a change of the clocks makes. Sales that are further apart share no day
@@ -97,6 +101,51 @@ pub(super) async fn note(
         }
     }
     Ok(prunable)
+}
+
+/// Notes the plan's sales that may have ended today with orders, on each line that creates a sale
+/// of their SKUs and may start today.
+pub(super) async fn note_ended(
+    context: &ServerContext,
+    plan: &PlanName,
+    offers: &[Offer],
+    known: &[Promotion],
+    results: &mut [(LineResult, Relations)],
+) -> Result<(), Problem> {
+    let now = context.service.now();
+    let mut recent: Vec<&Promotion> = known
+        .iter()
+        .filter(|sale| sale.state(now) == PromotionState::Ended)
+        .filter(|sale| sale.terms.ends_at.is_none_or(|end| now.ms_since(end) < DAY_MS_MAX))
+        .collect();
+    recent.sort_by_key(|sale| Reverse(sale.terms.ends_at));
+
+    let ids: Vec<&PromotionId> = recent.iter().map(|sale| &sale.id).collect();
+    let mut ended: HashMap<String, Vec<PlannedJson>> = HashMap::new();
+    for found in context.service.find_planned(&ids).await {
+        let found = found?;
+        let is_unlisted = found
+            .statement
+            .as_ref()
+            .is_some_and(|statement| statement.plan == *plan && statement.is_over(now));
+        if is_unlisted
+            && found.has_had_order
+            && let Some(sale) = json_of(&found, now)
+        {
+            for sku in &sale.planned_sku_ids {
+                ended.entry(sku.clone()).or_default().push(sale.clone());
+            }
+        }
+    }
+
+    for (offer, (result, relations)) in offers.iter().zip(results) {
+        let is_soon = offer.terms.starts_at.is_none_or(|start| start.ms_since(now) < DAY_MS_MAX);
+        if is_soon && matches!(result, Ok(LineOutcome::Valid)) {
+            let sales = offer.terms.sku_ids.iter().filter_map(|sku| ended.get(sku)).flatten();
+            relations.plan.ended_sales = sales.take(NEIGHBOURS_MAX).cloned().collect();
+        }
+    }
+    Ok(())
 }
 
 /// The sales that are nearest in time to a line. Each list is sorted by start.

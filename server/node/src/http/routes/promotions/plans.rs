@@ -74,7 +74,7 @@ async fn page(
     Ok((found.iter().filter_map(|planned| json_of(planned, now)).collect(), next))
 }
 
-fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
+pub(super) fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
     let statement = found.statement.as_ref()?;
     let promotion = found.promotion.as_ref();
     let terms = promotion.map_or(&statement.terms, |promotion| &promotion.terms);
