@@ -29,6 +29,20 @@ const OTHER_SCALES: &str = "%|折|折扣|倍|百分比|percent|hundred|m|mn";
 /// Heading words that make a quantity or a limit apply per person or per period.
 const OTHER_SCOPES: &str = "人|天|日|周|月|per|daily|weekly";
 
+/// Words of other languages that scale a number, or make it an amount in minor units.
+const MAGNITUDES: &str = "k|000|000s|thousand|thousands|hundred|hundreds|million|millions|mn|mln|\
+    mio|billion|lakh|lakhs|crore|crores|tsd|tausend|teur|tkr|tusen|duizend|tys|tis|ezer|mii|mil|\
+    miles|mille|milliers|milhares|mila|migliaia|millones|milhões|bin|milyon|ribu|ribuan|rb|juta|\
+    jt|nghìn|ngàn|triệu|тыс|тис|хил|млн|млрд|коп|cent|cents|centimes|centavos|céntimos|pence|\
+    ألف|آلاف|مليون|هزار";
+
+/// The same for words that have many endings, or are written without a space.
+const MAGNITUDE_STEMS: &str = "тысяч|тисяч|миллион|мільйон|копе|копій|tysi|tisíc|millionen|\
+    พันบาท|ล้าน";
+
+/// The characters that scale the unit after them, as in 万元 and 천원.
+const MAGNITUDE_CHARACTERS: [char; 9] = ['百', '千', '万', '萬', '亿', '億', '백', '천', '만'];
+
 /// Words that introduce a unit, as in `金额单位：分`.
 const INTRODUCTIONS: &str = "单位|币种|货币|时区|填写|请填|为|是|按|以|in |:|金额|价格|数量|时间|均|\
     unit:|currency:";
@@ -225,6 +239,25 @@ pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
                 || with_letter_as_factor(phrase).is_some()
         }
     }
+}
+
+/// The words of a heading that may scale its numbers, such as тыс in `Цена в тыс. руб.`.
+pub(crate) fn magnitudes_in(text: &str) -> Vec<String> {
+    let scales_its_unit = |word: &str| {
+        word.rsplit_once(MAGNITUDE_CHARACTERS).is_some_and(|(_, unit)| {
+            is_one_of(unit, number::PIECES)
+                || unit.ends_with(['元', '円', '圓', '块', '币', '幣', '盾', '원', '개'])
+                || Sign::among_words(unit).is_some()
+        })
+    };
+    let is_magnitude = |word: &&str| {
+        is_one_of(word, MAGNITUDES)
+            || MAGNITUDE_STEMS.split('|').any(|stem| word.contains(stem))
+            || scales_its_unit(word)
+    };
+
+    let text = text.to_lowercase();
+    text.split(|c: char| !c.is_alphanumeric()).filter(is_magnitude).map(str::to_owned).collect()
 }
 
 /// Spells out a letter that may be a factor, because it stands alone or before a unit: `k`,

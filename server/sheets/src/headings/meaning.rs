@@ -5,7 +5,7 @@ use qiang_api::fields::{Field, Measure};
 use super::name::Name;
 use crate::cell::currency::normalized_with_codes;
 use crate::cell::is_one_of;
-use crate::cell::unit::{Unit, is_sign, with_letter_as_factor};
+use crate::cell::unit::{Unit, is_sign, magnitudes_in, with_letter_as_factor};
 
 /// The characters that separate the phrases of a heading.
 pub(super) const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',', ';', '、', '。'];
@@ -92,17 +92,23 @@ impl Meaning {
         meaning.add(&format!("{},{note}", symbols(start)));
         if field.measure() == Some(Measure::Time) {
             meaning.unit.add_zone_of_name(start);
+        } else if field.measure().is_some() {
+            meaning.unknown.extend(magnitudes_in(start));
         }
         meaning
     }
 
-    /// What the words in a heading's brackets or after its comma mean for a column of `field`.
-    pub(super) fn of_remarks(field: Field, heading: &str) -> Self {
+    /// What the words in a heading's brackets or after its comma mean for a column of `field`. Of
+    /// the words before them, only a magnitude counts, unless the column's `unit` has applied it.
+    pub(super) fn of_remarks(field: Field, heading: &str, unit: &Unit) -> Self {
         let text = normalized_with_codes(heading);
-        let (_, remarks) = text.split_once(PUNCTUATION).unwrap_or_default();
+        let (name, remarks) = text.split_once(PUNCTUATION).unwrap_or((&text, ""));
 
         let mut meaning = Meaning::named(Name { text: field.name(), field, rank: 0 });
         meaning.add(remarks);
+        if !unit.scales() {
+            meaning.unknown.extend(magnitudes_in(name));
+        }
         meaning
     }
 

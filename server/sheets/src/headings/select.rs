@@ -290,7 +290,7 @@ fn assigned_by_flag(heading: &Heading, assignment: &Assignment) -> Column {
     if is_number && meaning.unit.is_empty() && !meaning.has_assigned_unit() {
         let read = match &heading.meaning {
             Some(known) if known.field == meaning.field => known.clone(),
-            _ => Meaning::of_remarks(meaning.field, &heading.text),
+            _ => Meaning::of_remarks(meaning.field, &heading.text, &column.meaning.unit),
         };
         column.meaning.unknown = read.unknown.into_iter().chain(read.unit.unknown_name).collect();
     }
