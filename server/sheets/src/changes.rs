@@ -65,12 +65,18 @@ pub(crate) struct Circumstances<'a> {
     pub has_sku: bool,
     /// The row's sale price is empty, and does not say `none`.
     pub lacks_price: bool,
+    /// The sale has an original price, and the row's only price may be meant as that.
+    pub may_state_original_price: bool,
     pub now: Timestamp,
 }
 
 impl Change {
     pub fn adds_units(&self) -> bool {
-        self.field == Some(Field::Quantity) && self.new.as_u64() > self.old.as_u64()
+        self.field == Some(Field::Quantity) && self.is_rise()
+    }
+
+    fn is_rise(&self) -> bool {
+        self.new.as_u64() > self.old.as_u64()
     }
 
     pub fn adds_key(&self) -> bool {
@@ -98,6 +104,7 @@ impl Change {
                 return Some(Warning::Reopens);
             }
             Field::Price if is_removed && sale.lacks_price => return Some(Warning::NoPrice),
+            Field::Price if sale.may_state_original_price && self.is_rise() => false,
             Field::Skus if is_removed => return Some(Warning::NoSku),
             Field::PerKey if is_added => return Some(Warning::KeyAdded),
 

@@ -75,6 +75,9 @@ pub struct Row {
     /// The table has a column of sale prices, and the row's cell is empty.
     #[serde(skip)]
     pub lacks_price: bool,
+    /// The row's only price may be meant as the original price.
+    #[serde(skip)]
+    pub has_general_price: bool,
     /// The start has a date from a column of dates, but no time of day.
     #[serde(skip)]
     pub lacks_start_time: bool,

@@ -48,7 +48,7 @@ pub struct Question {
 /// The values that a question about an existing sale states.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Values {
-    /// The changes that are no plain corrections.
+    /// The changes that are no plain corrections. The sale price's accompanies the original price's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
     /// The currency of the amounts in `changes`.
@@ -296,10 +296,13 @@ impl Row {
         };
 
         let existing = found.related.get(self.id());
+        let [original, price] = [Field::OriginalPrice, Field::Price]
+            .map(|field| field.get(self.resulting_terms()).as_u64());
         let sale = Circumstances {
             line,
             has_sku: self.has_sku() || existing.is_some_and(|sale| sale["sku_ids"][0].is_string()),
             lacks_price: self.lacks_price,
+            may_state_original_price: self.has_general_price && original > price,
             now: found.options.now,
         };
 
@@ -399,6 +402,12 @@ impl Row {
         if code == Warning::ChangesTerms {
             let asked = self.asked_changes(found).into_iter().filter(|(own, _)| *own == code);
             values.changes = asked.map(|(_, change)| change.clone()).collect();
+
+            // A sale price that reaches the original price removes it, and buyers pay the rise.
+            let is_listed = |field| values.changes.iter().any(|change| change.field == Some(field));
+            if is_listed(Field::OriginalPrice) && !is_listed(Field::Price) {
+                values.changes.extend(self.effect().change(Field::Price).cloned());
+            }
 
             let old = self.effect().change(Field::Currency).map(|change| &change.old);
             let currency = old.unwrap_or(Field::Currency.get(self.resulting_terms()));

@@ -34,6 +34,7 @@ pub struct PlannedJson {
     pub planned_starts_at: Option<Time>,
     pub planned_quantity: u64,
     pub planned_promotion_cents: Option<u64>,
+    pub planned_original_cents: Option<u64>,
 }
 
 impl PlannedJson {

@@ -268,6 +268,15 @@ impl<'a> Table<'a> {
             && [REMAINING, VERSION].iter().all(|name| self.exported_cell(row, name) != Some(""))
     }
 
+    /// Whether the only column of prices has a heading such as `Price`. Beside a column of sale
+    /// prices, which may have been deleted, it would have the original prices.
+    pub(super) fn has_only_general_price(&self) -> bool {
+        let is_general =
+            |column: &Column| column.meaning.assigned.is_none() && column.meaning.is_among(GENERIC);
+        self.column(Field::OriginalPrice).is_none()
+            && self.column(Field::Price).is_some_and(is_general)
+    }
+
     /// WooCommerce leaves the start empty for a sale that is on now.
     pub(super) fn has_woocommerce_start(&self) -> bool {
         let heading = self.column(Field::Start).map(|column| self.heading(column.at));

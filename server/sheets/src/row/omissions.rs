@@ -1,6 +1,7 @@
 //! Finds the sales that lack a start, a price or a SKU. That needs the whole sheet, because a pool
 //! needs none of them, and some shops keep their prices elsewhere. So a start or a price is
-//! expected only if the file has its column, or if all the plan's sales have one.
+//! expected only if the file has its column, or if all the plan's sales have one. If they all have
+//! two prices, a lone column such as `Price` does not count as the sale price.
 
 use std::collections::HashSet;
 
@@ -26,6 +27,8 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
         || table.column(Field::StartDay).is_some()
         || all_sales(planned, |sale| sale.planned_starts_at.is_some());
     let expects_prices = all_sales(planned, |sale| sale.planned_promotion_cents.is_some());
+    let expects_discounts =
+        all_sales(planned, |sale| sale.planned_original_cents > sale.planned_promotion_cents);
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
 
@@ -54,7 +57,10 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
         {
             let error = CellError::new("no_price", Warning::NoPrice.to_string());
             row.refuse_cell(table.heading(column.at), "", &error);
-        } else if row.lacks_price || expects_prices && price_column.is_none() {
+        } else if row.lacks_price
+            || expects_prices && price_column.is_none()
+            || expects_discounts && row.has_general_price
+        {
             row.note_omission(Warning::NoPrice, table.is_exported(row.number));
         }
 

@@ -30,6 +30,7 @@ impl RowReader<'_> {
             return self.set(Field::Price, Value::Null);
         }
 
+        self.row.has_general_price = self.table.has_only_general_price();
         self.require(Field::Price, "the sale price (活动价)");
         let Some(currency) = cells[1].and_then(|_| self.currency(schedule)) else {
             return;

@@ -158,3 +158,27 @@ fn a_script_must_confirm_a_costly_creation_or_update() {
     let restocked = in_shanghai(&node, "promo update A --price 6 --add-quantity 5");
     restocked.fails_naming(0, &["Set them aside in your shop first"]);
 }
+
+#[test]
+fn a_deleted_column_of_sale_prices_is_asked_about_with_the_price_that_results() {
+    let node = Node::start();
+    let weekly = |file: &str| import(&node, file, "--plan weekly");
+    weekly("SKU,Qty,Price,Sale price\nJAM,5,79,49\n").ok();
+
+    for price in [79, 75] {
+        let asked = weekly(&format!("SKU,Qty,Price\nJAM,5,{price}\n"));
+        asked.fails_naming(2, &["question: promotion JAM changes or loses a term"]);
+        let (_, question) = asked.stderr.split_once("question:").expect("a question");
+        assert!(question.contains(&format!("49.00 CNY → {price}.00 CNY")), "{asked}");
+    }
+
+    let new_row = |heading: &str| {
+        import(&node, &format!("SKU,Qty,{heading}\nTEA,5,79\n"), "--plan weekly --keep --dry-run")
+    };
+    new_row("Price").fails_naming(0, &["question: promotion TEA has no sale price"]);
+    assert!(!new_row("Sale price").stderr.contains("has no sale price"));
+
+    // Neither a lower price nor a column of sale prices leaves a doubt.
+    weekly("SKU,Qty,Price\nJAM,5,45\n").fails_naming(0, &["1 updated"]);
+    weekly("SKU,Qty,Sale price\nJAM,5,55\n").fails_naming(0, &["1 updated"]);
+}

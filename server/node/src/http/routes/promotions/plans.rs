@@ -92,6 +92,7 @@ pub(super) fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJs
         planned_starts_at: statement.terms.starts_at.map(Time),
         planned_quantity: statement.quantity,
         planned_promotion_cents: statement.terms.price.as_ref().map(|price| price.promotion_cents),
+        planned_original_cents: statement.terms.price.as_ref().map(|price| price.original_cents),
     })
 }
 
