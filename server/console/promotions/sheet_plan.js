@@ -55,7 +55,8 @@ export class Leftovers {
     if (open.length === 0) return null;
 
     const prunable = open.filter(({ obstacle }) => !obstacle);
-    const selling = open.filter(({ obstacle }) => obstacle === "started" || obstacle === "has_orders");
+    const used = open.filter(({ obstacle }) => obstacle === "started" || obstacle === "has_orders");
+    const selling = used.filter(({ stopped }) => !stopped);
     const rows = open.slice(0, IDS_AT_ONCE).map(({ promotion_id: id, starts_at, obstacle }) => ({
       key: id,
       cells: [link(id, "promotion", { id }), moment(starts_at), t(`keep_reason.${obstacle ?? "none"}`)],

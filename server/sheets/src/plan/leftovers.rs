@@ -24,6 +24,8 @@ use crate::{Outcome, Row, Sheet, SheetOptions, is_pool_of_slots};
 pub struct Leftover {
     pub promotion_id: String,
     pub starts_at: Option<Time>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// `None` if it can be pruned.
     #[serde(rename = "obstacle")]
     pub keep_reason: Option<KeepReason>,
@@ -281,6 +283,7 @@ impl Sheet {
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
+                    stopped: sale.state == "stopped",
                     keep_reason,
                     sku_correction,
                     corrected_id: new_id.flatten(),

@@ -117,6 +117,21 @@ fn a_corrected_start_of_a_sale_with_orders_is_asked_about_even_after_its_stop() 
 }
 
 #[test]
+fn a_leftover_that_is_stopped_is_not_offered_to_be_stopped() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let running = json!({"promotion_id": "JAM", "quantity": 5, "sku_ids": ["JAM"]});
+    node.post_text("/v1/promotions/import?plan=week", &running.to_string());
+    node.promotion_by_id("JAM").stop().expect(200);
+
+    page.open(&node, "sheet");
+    upload(&page, "week.csv", &sheet(&[("TEA", 12, 10)])).press("Its next version");
+    page.sees("Keep 1 sale").does_not_see("Stop 1 sale");
+}
+
+#[test]
 fn the_ids_stay_as_in_the_file_if_the_user_or_the_file_needs_that() {
     let Some(page) = Browser::with_language("en") else {
         return;
