@@ -235,9 +235,15 @@ function usePlan(plan, source = "user") {
   return readFile();
 }
 
-/** With other IDs or filters, the rows may no longer belong to the plan that they have selected. */
+/**
+ * With other IDs or filters, the rows may no longer belong to the plan that they have selected. The file keeps the time
+ * zone and the currency in which the user has seen it.
+ */
 function applyMapping() {
-  if (planSource === "rows" && chosen.file) proposePlan(proposedPlan(chosen.file));
+  if (planSource === "rows" && chosen.file) {
+    settings = { ...settings, plan: proposedPlan(chosen.file) };
+    planSource = "name";
+  }
   readFile();
 }
 

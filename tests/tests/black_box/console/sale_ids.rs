@@ -185,6 +185,22 @@ fn an_id_with_another_start_can_get_its_start_whether_its_row_asks_or_is_refused
 }
 
 #[test]
+fn adding_the_start_to_the_ids_keeps_the_time_zone_and_the_currency() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    // The second file is readable as it is, so both settings come only from the first one's plan.
+    let on = |day: u8| format!("ID,Qty,Price,Start\njam,5,9 CNY,2099-01-{day}T10:00:00+08:00\n");
+    page.open(&node, "sheet");
+    upload(&page, "I1.csv", &on(12)).press("Create 1 promotion").press("Create").sees("1 created");
+
+    page.upload("I2.csv", on(19).as_bytes()).sees_in("Plan", "I1").press(ADD_START);
+    page.sees("jam-20990119-1000").sees_in("Plan", "I2");
+    page.sees_in("Time zone of the file", "Asia/Shanghai").sees_in("Currency", "CNY");
+}
+
+#[test]
 fn the_command_and_the_console_share_a_plan_whichever_has_created_a_sale() {
     let Some(page) = Browser::with_language("en") else {
         return;
