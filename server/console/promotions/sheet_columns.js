@@ -2,7 +2,8 @@
 //
 // Invariant: only what the user has chosen or confirmed is sent. The node decides about all other
 // columns, so a column that a remembered mapping does not know warns again. A remembered choice is
-// not asked about, so a choice is not remembered while its heading has an open question.
+// not asked about, so a choice is not remembered while its heading may have an open question.
+// A rule for the IDs would also apply to earlier files, so it is remembered only with an import.
 
 import { element, valuesOf } from "../base/dom.js";
 import { button, choice, paragraph, small, subheading, table } from "../parts/parts.js";
@@ -51,6 +52,10 @@ export class Mapping {
   #recalled;
   /** @type {Values} How the rows become promotions, as parameters of the preview route. */
   #rules = {};
+  /** @type {string | undefined} The rule for the IDs with which a file was imported. */
+  #usedIdRule;
+  /** @type {Set<string>} The heading cells of the chosen columns that have a question, or are not yet checked. */
+  #unanswered = new Set();
   /** @type {Column[]} The columns that the user has to confirm before the preview is shown. */
   #unconfirmed = [];
   /** Whether the choices are still exactly those that were recalled. */
@@ -85,7 +90,8 @@ export class Mapping {
       this.#ignoreOpenHeadings();
       return true;
     }
-    if (this.#openHeadings.length > 0) this.#store(this.#openHeadings.map(({ cell }) => lettersOf(cell)));
+    // A refusal may come before the node has looked at the headings.
+    if (!isRefusal) this.#noteUnanswered();
 
     const unread = this.#recalled || this.#isConfirmed ? new Set() : unreadColumns(rows);
     /** @param {Column} column */
@@ -109,10 +115,22 @@ export class Mapping {
     for (const note of this.#openHeadings) this.#ignoredNotes.set(note.text, note);
   }
 
-  /** Remembers the choices that were asked about, once the user has confirmed an import with them. */
+  #noteUnanswered() {
+    const open = new Set(this.#openHeadings.map(({ cell }) => lettersOf(cell)));
+    const cells = [...this.#choices.keys()].filter((cell) => open.has(lettersOf(cell)));
+    if (cells.length + this.#unanswered.size === 0) return;
+
+    this.#unanswered = new Set(cells);
+    this.#store();
+  }
+
+  /** Remembers the rule for the IDs and the choices that were asked about, once the user has confirmed an import. */
   accept() {
-    if (this.#openHeadings.length === 0) return;
+    if (this.#unanswered.size === 0 && this.#usedIdRule === this.#rules.id_from) return;
+
     this.#ignoreOpenHeadings();
+    this.#unanswered.clear();
+    this.#usedIdRule = this.#rules.id_from;
     this.#store();
   }
 
@@ -123,7 +141,7 @@ export class Mapping {
   /** Keeps the suggestions, and leaves out the other columns. A mere guess needs a choice of its own. */
   #confirm() {
     for (const { cell, field, suggestion } of this.#unconfirmed) {
-      if (field || !suggestion) this.#choices.set(cell, { ...this.#choices.get(cell), field: field ?? IGNORE });
+      if (field || !suggestion) this.#change(cell, { field: field ?? IGNORE });
       if (field === "quantity" && this.#isCurrentStock) this.#rules.current_stock = "true";
     }
     this.#unconfirmed = [];
@@ -155,8 +173,18 @@ export class Mapping {
     const hasDuplicate = rows.some(({ problems }) => problems.some(({ code }) => code === "duplicate_id"));
     const hasMoved = moved.some(({ outcome }) => outcome !== "updated");
 
-    const accept = button(t("rule.id_with_start"), () => this.#setRules({ ...this.#rules, id_from: ID_WITH_START }));
-    return (hasDuplicate || hasMoved) && offer(t(hasDuplicate ? "offer.duplicate_id" : "offer.other_start"), accept);
+    if (!hasDuplicate && !hasMoved) return null;
+
+    const lacking = rows.filter(({ promotion }) => promotion && !promotion.starts_at);
+    const sentences = [
+      t(hasDuplicate ? "offer.duplicate_id" : "offer.other_start"),
+      ...lacking.slice(0, 1).map(({ row }) => t("offer.needs_start", { count: lacking.length, row })),
+    ];
+    const accept = () => {
+      this.#rules = { ...this.#rules, id_from: ID_WITH_START };
+      this.#onChange();
+    };
+    return offer(sentences.join(" "), button(t("rule.id_with_start"), accept));
   }
 
   /** Whether the page decides how the IDs are built. Those of time slots always have their start. */
@@ -267,7 +295,7 @@ export class Mapping {
       ],
       example ?? "–",
       [select, suggestion && this.#suggestion(cell, field, suggestion.field)],
-      FIELDS.some(({ name, hasUnit }) => hasUnit && name === field)
+      hasUnit(field)
         ? [
             input(unit, t("mapping.unit_of", { column: name }), (unit) => ({ field, unit })),
             this.#choices.has(cell) && small(t("mapping.units")),
@@ -291,8 +319,17 @@ export class Mapping {
     for (const [other, { field, filter }] of this.#choices) {
       if (field && field !== IGNORE && field === change.field) this.#choices.set(other, { filter });
     }
-    this.#choices.set(cell, { ...this.#choices.get(cell), ...change });
+    this.#change(cell, change);
     this.#remember();
+  }
+
+  /** @type {(cell: string, change: Choice) => void} */
+  #change(cell, change) {
+    const changed = { ...this.#choices.get(cell), ...change };
+    this.#choices.set(cell, changed);
+
+    if (!hasUnit(changed.field)) this.#unanswered.delete(cell);
+    else if (change.field) this.#unanswered.add(cell);
   }
 
   /** @param {Note} note */
@@ -324,6 +361,7 @@ export class Mapping {
     this.#choices = new Map(this.#recalled.choices.map(([name, choice]) => [cells.get(name) ?? "", choice]));
     this.#ignoredNotes = new Map(this.#recalled.notes.map((note) => [note.text, note]));
     this.#rules = this.#recalled.rules ?? {};
+    this.#usedIdRule = this.#rules.id_from;
     this.#isAsRecalled = true;
     return true;
   }
@@ -334,17 +372,19 @@ export class Mapping {
     this.#onChange();
   }
 
-  /** @param {string[]} omitted The letters of the columns whose choices are left out, except for their filters. */
-  #store(omitted = []) {
+  /** Of an unanswered column, only the filter is stored. */
+  #store() {
     const names = this.#names;
     const headings = [...names.values()];
     /** @type {Remembered["choices"]} */
     const choices = [...this.#choices].map(([cell, choice]) => [
       names.get(cell) ?? "",
-      omitted.includes(lettersOf(cell)) ? { filter: choice.filter } : choice,
+      this.#unanswered.has(cell) ? { filter: choice.filter } : choice,
     ]);
     const notes = [...this.#ignoredNotes.values()];
-    store([{ headings, choices, notes, rules: this.#rules }, ...rememberedExcept(headings)]);
+    const { id_from: _, ...others } = this.#rules;
+    const rules = this.#usedIdRule ? { ...others, id_from: this.#usedIdRule } : others;
+    store([{ headings, choices, notes, rules }, ...rememberedExcept(headings)]);
   }
 
   #forget() {
@@ -353,11 +393,16 @@ export class Mapping {
     this.#recalled = undefined;
     this.#isConfirmed = false;
     this.#rules = {};
+    this.#usedIdRule = undefined;
+    this.#unanswered.clear();
     this.#choices.clear();
     this.#ignoredNotes.clear();
     this.#onChange();
   }
 }
+
+/** @param {string | undefined} field */
+const hasUnit = (field) => FIELDS.some((one) => one.hasUnit && one.name === field);
 
 /** @type {(text: string, buttons: Child) => Node} */
 const offer = (text, buttons) =>

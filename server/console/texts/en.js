@@ -664,6 +664,8 @@ export const en = {
   "keep_reason.started": "Has started",
   "keep_reason.pool_in_use": "Pool of a sale that stays",
   "offer.duplicate_id": "Some rows have the same ID or SKU. If they sell at different times, each can be its own sale.",
+  "offer.needs_start":
+    "Every row then needs a start, so first enter one in the file for {count|row|rows}, such as row {row}.",
   "offer.other_start":
     "Some rows have the ID of an existing promotion, but another start. If they are new sales, they need their own IDs.",
   "offer.slots_needed": "Some rows have several days or time slots. Each day and slot can be its own sale.",

@@ -626,6 +626,7 @@ export const zh = {
   "keep_reason.started": "已经开始",
   "keep_reason.pool_in_use": "仍有活动使用该库存池",
   "offer.duplicate_id": "有几行的编号或 SKU 相同。如果它们的时间不同，可以各算一场。",
+  "offer.needs_start": "这样每一行都必须有开始时间。请先在表格里补上缺少开始时间的 {count} 行，例如第 {row} 行。",
   "offer.other_start": "有几行的编号与已有活动相同，但开始时间不同。如果它们是新场次，就需要各自的编号。",
   "offer.slots_needed": "有几行包含多天或多个场次。可以每天每个场次各建一个活动。",
   "offer.unclear_time": "有些时间有歧义。如果表格里有 2/1/2027 这样的日期，请选择月和日的顺序。",

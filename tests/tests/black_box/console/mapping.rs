@@ -106,6 +106,23 @@ fn unknown_words_in_a_chosen_heading_are_asked_about_until_the_mapping_has_been_
 }
 
 #[test]
+fn a_column_that_is_chosen_while_the_file_is_refused_keeps_the_question_about_its_heading() {
+    const HEADING: &str = "Höchstens (Kartons)";
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let file = format!("Aktion;Qty;{HEADING}\ntea;50;2\n");
+    page.open(&node, "sheet").upload("tea.csv", file.as_bytes()).sees("Missing: SKU");
+    page.fill(HEADING, "per_pin").sees("Missing: SKU");
+
+    page.upload("jam.csv", file.as_bytes()).sees("Your saved mapping").sees("Missing: SKU");
+    page.fill("Aktion", "sku_ids").sees("1 to create");
+    page.sees("A column, note, comment or sheet will not be imported");
+    page.until("return !localStorage.sheet_mappings.includes('per_pin')");
+}
+
+#[test]
 fn a_guessed_encoding_is_named_and_can_be_stated() {
     let Some(page) = Browser::with_language("en") else {
         return;

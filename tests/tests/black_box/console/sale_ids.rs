@@ -201,6 +201,27 @@ fn adding_the_start_to_the_ids_keeps_the_time_zone_and_the_currency() {
 }
 
 #[test]
+fn the_start_in_the_ids_is_remembered_only_with_an_import_and_names_a_row_without_a_start() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let on = |day| sheet(&[("BUN", day, 10), ("EGG", day, 10)]);
+    let with_now = |day| on(day) + "NOW,5,1,9,\n";
+    page.open(&node, "sheet");
+    upload(&page, "X1.csv", &with_now(12)).press("Create 3 promotions").press(CONFIRMATION);
+    page.press("Create").sees("3 created");
+
+    upload(&page, "X2.csv", &with_now(19)).sees("Every row then needs a start").sees("row 4");
+    page.press(ADD_START).sees("1 row with errors");
+    upload(&page, "X1.csv", &with_now(12)).sees("3 unchanged").does_not_see("no longer describes");
+
+    upload(&page, "X2.csv", &on(19)).sees("2 to create").fill("IDs", "id,start");
+    page.press("Create 2 promotions").press("Create").sees("2 created");
+    upload(&page, "X3.csv", &with_now(26)).sees("Your saved mapping").sees("BUN-20990126-1000");
+}
+
+#[test]
 fn the_command_and_the_console_share_a_plan_whichever_has_created_a_sale() {
     let Some(page) = Browser::with_language("en") else {
         return;
