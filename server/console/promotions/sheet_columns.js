@@ -58,6 +58,8 @@ export class Mapping {
   #unanswered = new Set();
   /** @type {Column[]} The columns that the user has to confirm before the preview is shown. */
   #unconfirmed = [];
+  /** @type {string[]} The headings of the recalled mapping that this table lacks, until the user confirms that. */
+  #lacking = [];
   /** Whether the choices are still exactly those that were recalled. */
   #isAsRecalled = false;
   #isCurrentStock = false;
@@ -135,7 +137,7 @@ export class Mapping {
   }
 
   get needsConfirmation() {
-    return this.#unconfirmed.length > 0;
+    return this.#unconfirmed.length + this.#lacking.length > 0;
   }
 
   /** Keeps the suggestions, and leaves out the other columns. A mere guess needs a choice of its own. */
@@ -145,6 +147,7 @@ export class Mapping {
       if (field === "quantity" && this.#isCurrentStock) this.#rules.current_stock = "true";
     }
     this.#unconfirmed = [];
+    this.#lacking = [];
     this.#isConfirmed = true;
     this.#isOpen = false;
     this.#remember();
@@ -246,6 +249,8 @@ export class Mapping {
     return (
       rows.length > 0 && [
         this.#recalled && element("p", { class: "notice" }, t("mapping.remembered"), " ", forget),
+        this.#lacking.length > 0 &&
+          paragraph("notice warning", t("mapping.lacks", { columns: this.#lacking.join(", ") })),
         this.needsConfirmation && [
           subheading(
             t("mapping.step"),
@@ -353,12 +358,27 @@ export class Mapping {
     return new Map(this.#columns.map((column) => [column.cell, name(column)]));
   }
 
-  /** Applies the newest remembered mapping whose headings are all in this table. */
+  /**
+   * Applies the newest remembered mapping whose headings are all in this table, or else a similar one. Otherwise one
+   * deleted column would silently drop the units and the rules of all others.
+   */
   #recall() {
     const cells = new Map([...this.#names].map(([cell, name]) => [name, cell]));
-    this.#recalled = remembered().find(({ headings }) => headings.every((name) => cells.has(name)));
+    /** @param {Remembered} mapping */
+    const lackingOf = ({ headings }) => headings.filter((name) => !cells.has(name));
+    /** @param {Remembered} mapping */
+    function isSimilar(mapping) {
+      const { length } = mapping.headings;
+      return decidesAnything(mapping) && 2 * (length - lackingOf(mapping).length) > Math.max(length, cells.size);
+    }
+
+    const all = remembered();
+    this.#recalled = all.find((mapping) => lackingOf(mapping).length === 0) ?? all.find(isSimilar);
     if (!this.#recalled) return false;
-    this.#choices = new Map(this.#recalled.choices.map(([name, choice]) => [cells.get(name) ?? "", choice]));
+
+    const choices = this.#recalled.choices.filter(([name]) => cells.has(name));
+    this.#lacking = lackingOf(this.#recalled);
+    this.#choices = new Map(choices.map(([name, choice]) => [cells.get(name) ?? "", choice]));
     this.#ignoredNotes = new Map(this.#recalled.notes.map((note) => [note.text, note]));
     this.#rules = this.#recalled.rules ?? {};
     this.#usedIdRule = this.#rules.id_from;
@@ -391,6 +411,7 @@ export class Mapping {
     const headings = [...this.#names.values()];
     store(remembered().filter((one) => !one.headings.every((name) => headings.includes(name))));
     this.#recalled = undefined;
+    this.#lacking = [];
     this.#isConfirmed = false;
     this.#rules = {};
     this.#usedIdRule = undefined;
@@ -407,6 +428,10 @@ const hasUnit = (field) => FIELDS.some((one) => one.hasUnit && one.name === fiel
 /** @type {(text: string, buttons: Child) => Node} */
 const offer = (text, buttons) =>
   element("section", { class: "notice warning" }, paragraph(null, text), element("div", { class: "actions" }, buttons));
+
+/** @param {Remembered} mapping */
+const decidesAnything = ({ choices, rules = {} }) =>
+  choices.some(([, { field, filter }]) => filter || (field && field !== IGNORE)) || Object.values(rules).some(Boolean);
 
 /** @returns {Remembered[]} */
 function remembered() {

@@ -716,6 +716,7 @@ export const en = {
   "mapping.filter": "Row filter",
   "mapping.filter_of": "Filter for {column}",
   "mapping.remembered": "Your saved mapping for these columns has been applied.",
+  "mapping.lacks": "This file lacks columns that the saved mapping has: {columns}. Check that no term is lost.",
   "mapping.forget": "Reset mapping",
   "column.unread": "This column specifies a unit, currency, discount or time zone that will not be applied.",
   "column.unknown_words": "The unit “{words}” is not supported. It will be ignored if you select a field.",

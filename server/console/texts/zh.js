@@ -674,6 +674,7 @@ export const zh = {
   "mapping.filter": "只导入此值的行",
   "mapping.filter_of": "{column} 的筛选值",
   "mapping.remembered": "已套用你之前为这些表头选择的对应关系。",
+  "mapping.lacks": "这份表格缺少之前的对应关系中的这些列：{columns}。请核对是否漏掉了活动的设置。",
   "mapping.forget": "重置对应关系",
   "column.unread": "这一列写明的单位、币种、折扣或时区没有被采用。",
   "column.unknown_words": "无法采用单位“{words}”。选择导入后将忽略它。",

@@ -123,6 +123,26 @@ fn a_column_that_is_chosen_while_the_file_is_refused_keeps_the_question_about_it
 }
 
 #[test]
+fn a_file_that_lacks_a_column_of_the_remembered_mapping_is_asked_about_and_keeps_the_others() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |name: &str, file: &str| {
+        page.upload(name, file.as_bytes()).sees(name).fill("Currency", "CNY")
+    };
+    page.open(&node, "sheet");
+    upload("tea.csv", "SKU,Qty,Sale price,Höchstens\ntea,50,4900,2\n").fill("Höchstens", "per_pin");
+    page.sees("1 to create").fill("Unit of Sale price", "cents").sees("CN¥49.00");
+
+    let without_limit = "SKU,Qty,Sale price\njam,50,3900\n";
+    upload("jam.csv", without_limit).sees("lacks columns that the saved mapping has: Höchstens");
+    page.does_not_see("to create").press("Confirm and preview").sees("CN¥39.00");
+
+    upload("oat.csv", without_limit).sees("CN¥39.00").does_not_see("lacks columns");
+}
+
+#[test]
 fn a_guessed_encoding_is_named_and_can_be_stated() {
     let Some(page) = Browser::with_language("en") else {
         return;
