@@ -40,6 +40,7 @@ import { drawShelves } from "./shelves.js";
  * @property {(cart: Cart, refusal: Refusal | undefined) => void} [onEnd] Gets no refusal if the outcome is unknown.
  * @property {(page: Page) => boolean} [isDone] Whether it has taken effect, whatever its response was.
  * @property {string} [ifUnknown] The message while its outcome is unknown.
+ * @property {string} [heldKey] The reserved order that it is about. Once that has ended, its status is the outcome.
  */
 
 const POLL_MS = 500;
@@ -198,7 +199,7 @@ function clearMessages() {
 }
 
 /** @type {(action: Action) => Promise<void>} */
-async function act({ method, path, body, onEnd, isDone, ifUnknown = NO_RESPONSE }) {
+async function act({ method, path, body, onEnd, isDone, ifUnknown = NO_RESPONSE, heldKey }) {
   clearMessages();
   isBusy = true;
   draw();
@@ -213,7 +214,7 @@ async function act({ method, path, body, onEnd, isDone, ifUnknown = NO_RESPONSE 
     refusal = response.ok ? undefined : await response.json();
     if (refusal) failure = { text: describeRefusal(refusal), isDone };
   } catch {
-    failure = { text: ifUnknown, isDone };
+    failure = { text: ifUnknown, isDone: (latest) => isDone?.(latest) || hasEnded(heldKey, latest) };
   }
 
   carts.changeCart((cart) => onEnd?.(cart, refusal));
@@ -224,6 +225,9 @@ async function act({ method, path, body, onEnd, isDone, ifUnknown = NO_RESPONSE 
 
 /** @type {(key: string, page: Page) => boolean} */
 const hasPaid = (key, { orders }) => orders.some((order) => keyOf(order) === key && isPaid(order));
+
+/** @type {(key: string | undefined, page: Page) => boolean} */
+const hasEnded = (key, { orders }) => orders.some((order) => keyOf(order) === key && !isHeld(order));
 
 /** @type {(cart: Cart, refusal: Refusal | undefined) => void} */
 function editAfterRefusal(cart, refusal) {
@@ -254,6 +258,7 @@ function pay() {
     onEnd: editAfterRefusal,
     isDone: (latest) => hasPaid(key, latest),
     ifUnknown: PAYMENT_UNKNOWN,
+    heldKey: key,
   });
 }
 
@@ -264,6 +269,7 @@ function cancel() {
     method: "POST",
     path: `orders/${key}/cancel`,
     isDone: ({ orders }) => carts.orderOf(key, orders)?.reason === "user",
+    heldKey: key,
   });
 }
 
@@ -316,6 +322,7 @@ async function removeProduct(sku) {
     onEnd: editAfterRefusal,
     isDone: ({ orders }) => !carts.orderOf(key, orders)?.lines.some((line) => line.sku === sku),
     ifUnknown: "We could not release that product yet. Your next checkout releases it, or you can cancel the order.",
+    heldKey: key,
   });
 }
 

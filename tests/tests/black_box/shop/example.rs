@@ -449,6 +449,30 @@ fn a_request_that_hangs_ends_with_a_message_and_the_page_catches_up() {
 }
 
 #[test]
+fn the_doubt_about_a_payment_ends_with_its_reservation() {
+    let Some((page, _shop, _node)) = open_shop(1280) else {
+        return;
+    };
+    check_out(page.press("Add for ¥199.00: Wireless earbuds"), "Reserved for you");
+    page.until(
+        "const send = fetch;
+        return window.fetch = async (url, options) => {
+            if (url.endsWith('/pay')) throw new Error('lost');
+            const response = await send(url, options);
+            if (!window.hasExpired) return response;
+
+            const page = await response.json();
+            for (const order of page.orders) Object.assign(order, {state: 'returned', reason: 'expired'});
+            return Response.json(page);
+        }",
+    );
+    page.press("Pay ¥199.00").sees("We do not know yet whether your payment has arrived");
+
+    page.until("return window.hasExpired = true");
+    page.sees("Your reservation has expired").does_not_see("We do not know yet");
+}
+
+#[test]
 fn a_shelf_shows_only_free_units_and_its_own_end_and_a_double_tap_removes_nothing() {
     let Some((page, _shop, node)) = open_shop(390) else {
         return;
