@@ -19,7 +19,8 @@ export function scheduleText({ starts_at, ends_at }, existing) {
     { name: t("terms.ends"), text: end ? time(end) : t("word.never") },
     ...(seconds > 0 ? [{ name: t("terms.duration"), text: span(seconds * 1000) }] : []),
   ];
-  return parts.map((part) => t("word.named", part)).join(" · ");
+  const isOver = end && !ifComing(end);
+  return [...parts.map((part) => t("word.named", part)), ...(isOver ? [t("terms.over")] : [])].join(" · ");
 }
 
 /** @param {Maybe<string>} at */

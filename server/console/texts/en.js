@@ -36,7 +36,7 @@ export const en = {
   "frame.old": "Last updated at {time}. Retrying automatically.",
   "frame.other_nodes": "Other nodes:",
   "frame.out_of_cluster":
-    "This node takes no part in the cluster, and may have been replaced. Ask an operator for the address of another node.",
+    "This node takes no part in the cluster now. It may have been replaced, be in a recovery, or wait to be added. Ask an operator which address to use.",
   "held.operator": "Expiry is held until {time}. Unpaid orders keep their stock, and can still be paid.",
   "held.outage": "Expiry is held until {time} after an outage, so that delayed payments can be confirmed.",
   "frame.awaits_take_over":
@@ -193,6 +193,7 @@ export const en = {
   "terms.starts": "Starts",
   "terms.ends": "Ends",
   "terms.duration": "Duration",
+  "terms.over": "That end has passed, so the sale is over",
   "terms.price_now": "Current price",
   "terms.minutes_to_pay": "Payment window (minutes)",
   "terms.rate": "Rate limit",

@@ -36,7 +36,8 @@ export const zh = {
   "frame.needs_quorum": "多数派恢复前无法读取，数据并未删除。",
   "frame.old": "当前显示的是 {time} 的数据，页面会自动重试。",
   "frame.other_nodes": "其他节点：",
-  "frame.out_of_cluster": "当前节点不在集群中，可能已被取代。请向运维人员索取其他节点的地址。",
+  "frame.out_of_cluster":
+    "当前节点现在不在集群中：可能已被取代、正在恢复，或者尚未加入。请向运维人员确认该用哪个地址。",
   "held.operator": "已暂停超时取消，至 {time}：未支付订单继续占用库存，仍可支付。",
   "held.outage": "故障恢复后暂停超时取消，至 {time}，以便确认延迟到达的支付。",
   "frame.awaits_take_over":
@@ -191,6 +192,7 @@ export const zh = {
   "terms.starts": "开始时间",
   "terms.ends": "结束时间",
   "terms.duration": "时长",
+  "terms.over": "结束时间已过，活动即告结束",
   "terms.price_now": "当前售价",
   "terms.minutes_to_pay": "支付时限（分钟）",
   "terms.rate": "限流",

@@ -106,7 +106,7 @@ fn a_replaced_node_says_so(page: &Browser, replaced: &mut Node) {
         }",
     );
     page.open(replaced, "promotions").sees("This node takes no part in the cluster");
-    page.does_not_see("Retrying automatically");
+    page.sees("be in a recovery, or wait to be added").does_not_see("Retrying automatically");
 
     let checked = replaced.cli(&["check"]).stdout;
     assert!(checked.contains("was replaced") && !checked.contains("Start it or"), "{checked}");

@@ -30,6 +30,10 @@ fn the_end_and_the_draw_follow_an_edited_start(page: &Browser, node: &Node) {
     page.press("Save").sees("Changes to noon saved").sees("Ends 2099-11-11 13:00:00");
     assert_eq!(sale.view()["draw"]["at"], "2099-11-11T04:30:00.000Z");
 
+    page.press("Edit").fill("Starts", "2020-11-11T12:00");
+    page.sees("Ends: 2020-11-11 13:00:00 · That end has passed, so the sale is over");
+    page.fill("Starts", "2099-11-11T12:00").does_not_see("the sale is over").press("Close");
+
     // An end that was entered stays.
     page.press("Edit").fill("Ends", "2099-11-11T14:00").fill("Starts", "2099-11-10T12:00");
     page.sees("Starts: 2099-11-10 12:00:00 · Ends: 2099-11-11 14:00:00 · Duration: 1 day 2 h");
