@@ -45,8 +45,16 @@ fn live_nodes(topology: &RedisTopology) -> Vec<&RedisNode> {
     [&topology.master].into_iter().chain(replicas).collect()
 }
 
+/// The master, followed by the replicas that a client should ask for the next master. Clients
+/// replace their own addresses with these. Without a majority, the silent nodes may be the ones
+/// that sell, so they are listed too.
+fn seed_nodes(topology: &RedisTopology) -> Vec<&RedisNode> {
+    let replicas = topology.replicas.iter().filter(|node| node.is_up || !topology.has_majority);
+    [&topology.master].into_iter().chain(replicas).collect()
+}
+
 fn write_slots(topology: &RedisTopology, replies: &mut Replies) {
-    let nodes = live_nodes(topology);
+    let nodes = seed_nodes(topology);
     replies.array(1);
     replies.array(2 + nodes.len());
     replies.number(0);
@@ -61,7 +69,7 @@ fn write_slots(topology: &RedisTopology, replies: &mut Replies) {
 }
 
 fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
-    let nodes = live_nodes(topology);
+    let nodes = seed_nodes(topology);
     replies.array(1);
     replies.map(2);
 
@@ -78,7 +86,7 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
             ("ip", &node.host),
             ("endpoint", &node.host),
             ("role", if position == 0 { "master" } else { "replica" }),
-            ("health", "online"),
+            ("health", if position == 0 || node.is_up { "online" } else { "failed" }),
         ];
         let numbers = [("port", node.port.into()), ("replication-offset", 0)];
 
@@ -93,11 +101,12 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
 
 fn nodes_text(topology: &RedisTopology) -> String {
     let mut text = String::new();
-    for (position, node) in live_nodes(topology).into_iter().enumerate() {
+    for (position, node) in seed_nodes(topology).into_iter().enumerate() {
+        let link = if node.is_up { "connected" } else { "disconnected" };
         let myself_flag = if node.id == topology.own_id { "myself," } else { "" };
         let role = match position {
             0 => format!("master - 0 0 1 connected 0-{}", SLOTS - 1),
-            _ => format!("slave {} 0 0 1 connected", name_of(topology.master.id)),
+            _ => format!("slave {} 0 0 1 {link}", name_of(topology.master.id)),
         };
         let RedisNode { id, host, port, .. } = node;
         let _ = writeln!(text, "{} {host}:{port}@0 {myself_flag}{role}", name_of(*id));
@@ -133,7 +142,7 @@ pub(super) fn sentinel(args: &[&[u8]], topology: &RedisTopology, replies: &mut R
         (b"MASTER", 3) => write_instance(master, "master", topology, replies),
         (b"REPLICAS" | b"SLAVES", 3) => write_list(&nodes[1..], "slave", replies),
         (b"SENTINELS", 3) => {
-            let mut others = nodes;
+            let mut others = seed_nodes(topology);
             others.retain(|node| node.id != topology.own_id);
             write_list(&others, "sentinel", replies);
         }

@@ -40,6 +40,8 @@ pub(crate) struct RedisTopology {
     pub(crate) master: RedisNode,
     pub(crate) replicas: Vec<RedisNode>,
     pub(crate) own_id: u64,
+    /// Whether a majority of the voters is up. Otherwise this node may be the one that is cut off.
+    pub(crate) has_majority: bool,
 }
 
 /// What this node knows about the Redis listeners of the cluster.
@@ -163,9 +165,14 @@ impl Service {
         let nodes = self.shared.redis_nodes.own.get().zip(self.redis_master());
         let (local_node, master) = nodes.expect("a Redis listener has announced its address");
 
+        let cluster = self.node.cluster();
+        let voters = cluster.voters();
         let known = self.shared.redis_nodes.known();
         let all_nodes = known.others.values().chain([local_node]);
+        let live_voters = all_nodes.clone().filter(|node| node.is_up && voters.contains(&node.id));
+
         RedisTopology {
+            has_majority: 2 * live_voters.count() > voters.len(),
             replicas: all_nodes.filter(|node| node.id != master.id).cloned().collect(),
             master,
             own_id: local_node.id,

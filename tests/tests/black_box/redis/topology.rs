@@ -141,6 +141,30 @@ fn a_node_without_a_leader_closes_its_connections_once_and_names_no_master_until
 }
 
 #[test]
+fn a_node_omits_silent_replicas_only_while_it_reaches_a_majority() {
+    let (cluster, ports, leader) = cluster_of_four();
+    let port = ports[leader - 1];
+    let others: Vec<&Node> = cluster.running().filter(|node| node.id() != leader as u64).collect();
+    let count_listed = |reply: &str| {
+        ports.iter().filter(|port| reply.contains(&format!("[127.0.0.1, {port}, "))).count()
+    };
+
+    others[0].pause();
+    wait_for_reply(port, "CLUSTER SLOTS", |reply| count_listed(reply) == 3);
+
+    // The two silent nodes could be the other data centre, which sells alone.
+    others[1].pause();
+    let [_, slots, sentinels] = wait_until(WITHIN, "the node has one replica", || {
+        let commands = ["INFO", "CLUSTER SLOTS", "SENTINEL SENTINELS qiang"];
+        let replies = commands.map(|command| connect(port).call(command));
+        let is_cut_off = replies[0].contains("connected_slaves:1\r\n");
+        if is_cut_off { Ok(replies) } else { Err(format!("{replies:?}")) }
+    });
+    assert_eq!(count_listed(&slots), 4, "{slots}");
+    assert_eq!(sentinels.matches("flags, sentinel").count(), 3, "{sentinels}");
+}
+
+#[test]
 fn the_topology_needs_a_token_and_shows_the_advertised_address() {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
     let node = Node::builder()
