@@ -280,7 +280,7 @@ fn the_console_says_that_the_cluster_waits() {
         return;
     };
     let node = restored(&mut source(), "--replace", Node::builder());
-    page.open(&node, "promotions").sees("Recover the paid orders first");
+    page.open(&node, "promotions").sees("First recover the paid orders with qiang order recover");
     page.sees("A Blocked");
     page.press("Orders").until("front.querySelector('.orders tbody a').click(); return true");
     page.sees("Orders cannot be changed here");
@@ -295,7 +295,7 @@ fn the_console_says_that_the_cluster_waits() {
     page.press("Promotions")
         .reload()
         .sees("A On sale")
-        .does_not_see("Recover the paid orders first");
+        .does_not_see("First recover the paid orders");
 
     // The automatic hold that follows continues when an operator's hold ends.
     page.press("Configuration").sees("after an outage, so that").press("Hold expiry");
