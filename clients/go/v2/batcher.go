@@ -207,14 +207,20 @@ func (b *batcher) take() []*entry {
 
 func (b *batcher) sendBatch(batch []*entry) {
 	var deadline time.Time
-	body := append(make([]byte, 0, len(batch)*(len(batch[0].json)+16)), `{"requests":[`...)
+	size := len(`{"requests":[]}`)
 	for _, e := range batch {
-		body = append(append(body, e.json...), ',')
+		size += len(e.json) + len(",")
 		if e.deadline.After(deadline) {
 			deadline = e.deadline
 		}
 	}
+
+	body := append(make([]byte, 0, size), `{"requests":[`...)
+	for _, e := range batch {
+		body = append(append(body, e.json...), ',')
+	}
 	body = append(body[:len(body)-1], "]}"...)
+
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	whole := b.transport.exchange(ctx, request{

@@ -61,6 +61,10 @@ func (c *Client) SettleWithKeys(ctx context.Context, orderID string, items []Uni
 
 // decodeSettlement rejects a response that lacks a list, which must not read as nothing to refund.
 func decodeSettlement(last reply) (Settlement, error) {
+	if settlement, ok := decodeSettlementFast(last.body); ok {
+		return settlement, nil
+	}
+
 	var sent Settlement
 	if err := decode(http.MethodPost, last, &sent); err != nil {
 		return Settlement{}, err

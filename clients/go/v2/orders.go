@@ -262,11 +262,18 @@ func (c *Client) Erase(ctx context.Context, pin string) (erasedOrders int64, err
 }
 
 func (c *Client) closeOrder(ctx context.Context, deadline time.Time, kind string, req closingRequest) (reply, error) {
-	body, err := encode(map[string]closingRequest{kind: req})
+	body, err := encodeClosing(kind, req)
 	if err != nil {
 		return reply{}, err
 	}
 	return c.transport.retry(ctx, deadline, kind, idempotent, func() reply { return c.batcher.send(ctx, deadline, body) })
+}
+
+func encodeClosing(kind string, req closingRequest) ([]byte, error) {
+	if body, ok := encodeClosingFast(kind, req); ok {
+		return body, nil
+	}
+	return encode(map[string]closingRequest{kind: req})
 }
 
 func (c *Client) onOrder(ctx context.Context, orderID string, run func(deadline time.Time) (reply, error)) (reply, error) {
@@ -292,7 +299,11 @@ func orderResult(last reply, err error) (result OrderResult, _ error) {
 	if last.isRefusal() {
 		return OrderResult{Refusal: last.problem}, nil
 	}
-	err = decode(http.MethodPost, last, &result.Order)
-	result.OK = err == nil
-	return result, err
+	if order, ok := decodePaidOrderFast(last.body); ok {
+		return OrderResult{OK: true, Order: order}, nil
+	}
+
+	var order Order
+	err = decode(http.MethodPost, last, &order)
+	return OrderResult{OK: err == nil, Order: order}, err
 }
