@@ -44,8 +44,12 @@ const SKU_CHARS_MIN: usize = 4;
 const SKU_JOINERS: [char; 3] = ['/', '／', '|'];
 
 /// Labels of total rows, without spaces.
-const TOTALS: &str = "合计|总计|小计|共计|累计|汇总|总合计|总和|合計|總計|小計|共計|匯總|\
-    total|totals|subtotal|grandtotal|sum";
+const ENGLISH_TOTALS: [&str; 5] = ["total", "totals", "subtotal", "grandtotal", "sum"];
+#[rustfmt::skip]
+const CHINESE_TOTALS: [&str; 13] = [
+    "合计", "总计", "小计", "共计", "累计", "汇总", "总合计", "总和",
+    "合計", "總計", "小計", "共計", "匯總",
+];
 
 /// The maximum number of characters of a cell that a message quotes.
 const QUOTED_CHARS_MAX: usize = 80;
@@ -103,7 +107,11 @@ pub(super) fn narrowed(cell: &str) -> String {
         c => Some(c),
     };
 
-    trimmed(cell).chars().filter_map(narrow).collect()
+    let text = trimmed(cell);
+    if text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return text.to_owned();
+    }
+    text.chars().filter_map(narrow).collect()
 }
 
 /// Whether `text` equals one of `words`, which are separated by `|`.
@@ -126,14 +134,18 @@ pub(super) fn mentions(text: &str, words: &str) -> bool {
 
 /// Whether the cell says "none" or "no limit".
 pub(super) fn is_none(cell: &str) -> bool {
-    let words = "-|--|—|/|无|不限|不限购|不限制|无限制|none|unlimited|no limit";
-    is_one_of(&normalized(cell), words)
+    let text = normalized(cell);
+    matches!(&*text, "-" | "--" | "—" | "/" | "none" | "unlimited" | "no limit")
+        || matches!(&*text, "无" | "不限" | "不限购" | "不限制" | "无限制")
 }
 
 /// Whether the cell is exactly the label of a total row.
 pub(super) fn is_total(cell: &str) -> bool {
-    let label = normalized(cell).replace([' ', '-'], "");
-    is_one_of(label.trim_end_matches(':'), TOTALS)
+    let mut label = normalized(cell);
+    label.retain(|c| c != ' ' && c != '-');
+
+    let label = label.trim_end_matches(':');
+    ENGLISH_TOTALS.contains(&label) || CHINESE_TOTALS.contains(&label)
 }
 
 /// Whether the cell contains the label of a total row. For example, `手机 汇总` and `Total units`
@@ -141,14 +153,15 @@ pub(super) fn is_total(cell: &str) -> bool {
 pub(super) fn mentions_total(cell: &str) -> bool {
     let text = normalized(cell);
     is_total(cell)
-        || TOTALS.split('|').filter(|word| !word.is_ascii()).any(|word| text.contains(word))
+        || !text.is_ascii() && CHINESE_TOTALS.iter().any(|word| text.contains(word))
         || text.split([' ', ':', '(']).any(is_total)
 }
 
 /// Whether the cell holds an error that a spreadsheet shows instead of a value.
 pub(super) fn is_error(cell: &str) -> bool {
     let errors = "#N/A|#REF!|#VALUE!|#DIV/0!|#NAME?|#NUM!|#NULL!|#SPILL!|#CALC!|#FORMULA!";
-    is_one_of(trimmed(cell), errors)
+    let text = trimmed(cell);
+    text.starts_with('#') && is_one_of(text, errors)
 }
 
 fn is_digits(text: &str) -> bool {
