@@ -20,6 +20,7 @@ use super::FlowOptions;
 use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
+use super::recent_pages::{ReadPage, RecentPages};
 use super::source::FlowSource;
 use super::state::SinkState;
 use crate::client::Client;
@@ -50,13 +51,15 @@ pub(super) struct SinkPage {
 }
 
 impl SinkSource {
-    /// Starts reading the feed that `state` names, for the shards or lanes in `cursors`.
+    /// Starts reading the feed that `state` names, for the shards or lanes in `cursors`. Sources
+    /// may share `pages` only if they have the same `state` and `options`.
     pub(super) fn begin(
         client: &Client,
         state: &SinkState,
         cursors: Cursors,
         options: &FlowOptions,
         progress: &Arc<SinkProgress>,
+        pages: Arc<RecentPages>,
     ) -> Self {
         progress.on_start(&cursors);
 
@@ -67,9 +70,11 @@ impl SinkSource {
             return SinkSource::Flows(source);
         }
 
-        let after = cursors.values().copied().min().unwrap_or_default();
         SinkSource::Changes(Box::new(ChangeSource {
-            reader: change_reader(client, after, &flow_filter, &options.types),
+            client: client.clone(),
+            wanted: flow_filter,
+            types: options.types.clone(),
+            pages,
             cursors,
             progress: progress.clone(),
         }))
@@ -99,7 +104,10 @@ impl SinkSource {
 
 /// Reads the changes of some lanes.
 pub(super) struct ChangeSource {
-    reader: ChangeReader,
+    client: Client,
+    wanted: FlowFilter,
+    types: Vec<String>,
+    pages: Arc<RecentPages>,
     /// For each lane, the position that this source has reached.
     cursors: Cursors,
     progress: Arc<SinkProgress>,
@@ -107,14 +115,13 @@ pub(super) struct ChangeSource {
 
 impl ChangeSource {
     async fn next(&mut self) -> Result<SinkPage, Failure> {
-        let page = self.reader.follow(LONG_POLL_WAIT).await?;
-        let mut flows = Vec::with_capacity(page.changes().len());
-        for change in page.changes() {
-            let flow = as_flow(change)?;
-            if self.cursors.get(&flow.shard).is_some_and(|cursor| flow.cursor > *cursor) {
-                flows.push(flow);
-            }
-        }
+        let after = self.cursors.values().copied().min().unwrap_or_default();
+        let page = self.pages.page_after(after, self.read(after)).await?;
+
+        let is_new = |change: &&SinkFlow| {
+            self.cursors.get(&change.shard).is_some_and(|cursor| change.cursor > *cursor)
+        };
+        let flows: Vec<SinkFlow> = page.changes.iter().filter(is_new).cloned().collect();
 
         for cursor in self.cursors.values_mut() {
             *cursor = page.next.max(*cursor);
@@ -127,6 +134,15 @@ impl ChangeSource {
         }
 
         Ok(SinkPage { flows, cursors: self.cursors.clone() })
+    }
+
+    async fn read(&self, after: u64) -> Result<ReadPage, Failure> {
+        let mut reader = change_reader(&self.client, after, &self.wanted, &self.types);
+        let page = reader.follow(LONG_POLL_WAIT).await?;
+
+        let read_at = tokio::time::Instant::now();
+        let changes = page.changes().map(as_flow).collect::<Result<_, _>>()?;
+        Ok(ReadPage { changes, next: page.next, read_at })
     }
 }
 

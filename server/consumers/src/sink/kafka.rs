@@ -100,7 +100,8 @@ async fn send_all(
     state.offsets = response.offsets;
     file.write(state)?;
 
-    let mut source = SinkSource::begin(client, state, state.cursors.clone(), options, progress);
+    let cursors = state.cursors.clone();
+    let mut source = SinkSource::begin(client, state, cursors, options, progress, Arc::default());
 
     // The task ends when the set is dropped.
     let mut counting = JoinSet::new();

@@ -18,6 +18,7 @@ mod flow;
 mod kafka;
 mod metrics;
 mod progress;
+mod recent_pages;
 mod resume;
 mod source;
 mod sql;

@@ -41,6 +41,7 @@ use super::change_source::{Cursors, SinkPage, SinkSource};
 use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
+use super::recent_pages::RecentPages;
 use super::resume::ResumeOptions;
 use super::state::{SinkState, StateFile};
 use crate::client::Client;
@@ -165,10 +166,12 @@ async fn deliver(
         progress: progress.clone(),
     });
 
-    // Each sender has its own reader, so a sender that is retrying does not delay the others.
+    // Each sender has its own position, so a sender that is retrying does not delay the others.
+    let pages = Arc::new(RecentPages::default());
     let mut senders = JoinSet::new();
     for (sender, cursors) in cursors_by_sender(&state.cursors, feed, options.concurrency) {
-        let source = SinkSource::begin(client, state, cursors, &options.flows, progress);
+        let source =
+            SinkSource::begin(client, state, cursors, &options.flows, progress, pages.clone());
         senders.spawn(hook.clone().send_all(sender, source));
     }
 
