@@ -202,10 +202,9 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
     async fn changed(&mut self) -> Result<(), RecvError> {
         let shared = self.shared.clone();
         loop {
+            // It gets every `notify_waiters` from its creation on, so no change is missed after the
+            // checks.
             let notified = shared.changed.notified();
-            tokio::pin!(notified);
-            // Register before checking, so that no change is missed in between.
-            notified.as_mut().enable();
 
             let is_closed = shared.senders.load(Ordering::Acquire) == 0;
             if self.take_change() {
