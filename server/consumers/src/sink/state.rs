@@ -79,7 +79,9 @@ fn rewind_to(restored: Cursor, cursors: &mut BTreeMap<u16, u64>) {
          at --from. Your consumer may have orders that the cluster lacks: see \
          docs/operations/restore.md"
     ));
-    cursors.values_mut().for_each(|cursor| *cursor = restored.0);
+    for cursor in cursors.values_mut() {
+        *cursor = restored.0;
+    }
 }
 
 /// Reads the checkpoint file, if it exists.
