@@ -59,7 +59,7 @@ impl SinkSource {
         cursors: Cursors,
         options: &FlowOptions,
         progress: &Arc<SinkProgress>,
-        pages: Arc<RecentPages>,
+        pages: Option<Arc<RecentPages>>,
     ) -> Self {
         progress.on_start(&cursors);
 
@@ -107,7 +107,8 @@ pub(super) struct ChangeSource {
     client: Client,
     wanted: FlowFilter,
     types: Vec<String>,
-    pages: Arc<RecentPages>,
+    /// `None` if no other source reads this feed.
+    pages: Option<Arc<RecentPages>>,
     /// For each lane, the position that this source has reached.
     cursors: Cursors,
     progress: Arc<SinkProgress>,
@@ -116,15 +117,22 @@ pub(super) struct ChangeSource {
 impl ChangeSource {
     async fn next(&mut self) -> Result<SinkPage, Failure> {
         let after = self.cursors.values().copied().min().unwrap_or_default();
-        let page = self.pages.page_after(after, self.read(after)).await?;
+        let page = match &self.pages {
+            Some(pages) => pages.page_after(after, Box::pin(self.read(after))).await?,
+            None => Arc::new(self.read(after).await?),
+        };
+        let next = page.next;
 
-        let is_new = |change: &&SinkFlow| {
+        let is_new = |change: &SinkFlow| {
             self.cursors.get(&change.shard).is_some_and(|cursor| change.cursor > *cursor)
         };
-        let flows: Vec<SinkFlow> = page.changes.iter().filter(is_new).cloned().collect();
+        let flows: Vec<SinkFlow> = match Arc::try_unwrap(page) {
+            Ok(page) => page.changes.into_iter().filter(is_new).collect(),
+            Err(page) => page.changes.iter().filter(|change| is_new(change)).cloned().collect(),
+        };
 
         for cursor in self.cursors.values_mut() {
-            *cursor = page.next.max(*cursor);
+            *cursor = next.max(*cursor);
         }
 
         self.progress.on_read(&flows);

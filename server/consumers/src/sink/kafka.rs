@@ -101,7 +101,7 @@ async fn send_all(
     file.write(state)?;
 
     let cursors = state.cursors.clone();
-    let mut source = SinkSource::begin(client, state, cursors, options, progress, Arc::default());
+    let mut source = SinkSource::begin(client, state, cursors, options, progress, None);
 
     // The task ends when the set is dropped.
     let mut counting = JoinSet::new();

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::flow::SinkFlow;
 use crate::program::Failure;
 
-/// How long a page is shared. It is half the time after which a webhook sink must read a change
-/// again, so that a shared page still saves a request.
+/// How long a page is shared. It is half of `refresh::FRESH_FOR`, after which a webhook sink must
+/// read a change again, so that a shared page still saves a request.
 const SHARED_FOR: Duration = Duration::from_millis(500);
 
 /// Consecutive changes of all lanes.

@@ -40,7 +40,8 @@ pub(crate) struct RedisTopology {
     pub(crate) master: RedisNode,
     pub(crate) replicas: Vec<RedisNode>,
     pub(crate) own_id: u64,
-    /// Whether a majority of the voters is up. Otherwise this node may be the one that is cut off.
+    /// Whether a majority of the voters is up and serves Redis clients. Otherwise this node may be
+    /// the one that is cut off.
     pub(crate) has_majority: bool,
 }
 

@@ -167,7 +167,7 @@ async fn deliver(
     });
 
     // Each sender has its own position, so a sender that is retrying does not delay the others.
-    let pages = Arc::new(RecentPages::default());
+    let pages = (options.concurrency > Some(1)).then(|| Arc::new(RecentPages::default()));
     let mut senders = JoinSet::new();
     for (sender, cursors) in cursors_by_sender(&state.cursors, feed, options.concurrency) {
         let source =
