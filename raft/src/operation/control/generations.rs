@@ -5,8 +5,8 @@
 //! node of its lineage has named. So a copy with its own addresses finds no other cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -52,6 +52,9 @@ pub struct Generations {
     pub(super) status: Arc<Reporter>,
     pub(super) discovery: Arc<MemberDiscovery>,
     pub(super) meta: MetaLeader,
+    /// Held from an observation until it is applied. Otherwise one from before a recovery's fence
+    /// could replace a newer one, and end the wait for a take-over until the next tick.
+    pub(super) observing: Arc<Mutex<()>>,
 }
 
 impl Generations {
@@ -208,6 +211,8 @@ impl Generations {
 
     /// Updates the state, and with it the permit.
     pub(super) fn observe(&self) {
+        let _observing = self.observing.lock().unwrap_or_else(PoisonError::into_inner);
+
         let overruled = self.lineage.read(LineageState::overruled_incarnation);
         self.groups.peers.credentials().overrule(overruled);
         let observation = self.observation();

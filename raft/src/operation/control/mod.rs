@@ -113,6 +113,7 @@ impl ControlPlane {
             status: status.clone(),
             discovery: discovery.clone(),
             meta: meta.clone(),
+            observing: Arc::default(),
         };
 
         let changes = GroupChanges::default();
