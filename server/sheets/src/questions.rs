@@ -48,7 +48,8 @@ pub struct Question {
 /// The values that a question about an existing sale states.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Values {
-    /// The changes that are no plain corrections. The sale price's accompanies the original price's.
+    /// The changes that are no plain corrections. If the original price is among them, so is a
+    /// change of the sale price.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
     /// The currency of the amounts in `changes`.
