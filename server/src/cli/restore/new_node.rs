@@ -14,7 +14,7 @@ use qiang_storage::chown_to_directory_owner;
 
 use crate::cli::machine;
 
-/// The file with a copy's token, in its data directory. Whoever can read it can also read the data.
+/// The file with a copy's token, in its data directory. Its readers can also read the data.
 const COPY_TOKEN: &str = "admin.token";
 
 /// The arguments that describe a restored node.
