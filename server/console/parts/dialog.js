@@ -30,7 +30,7 @@ import { explain, pathOf } from "./refusal.js";
  * @param {(values: Values, tell: (progress: string) => void, state: { shown: State, current: State }) =>
  *   Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
- * @param {() => Maybe<string | false>} [asked.ifDone] What remains to do if a request without a response took effect.
+ * @param {() => Maybe<string | false>} [asked.ifDone] The next step if a request without a response took effect.
  */
 export function openDialog({
   title,
