@@ -34,7 +34,7 @@ import javax.net.ssl.SSLContext;
  * conflict with the application's own version.
  */
 final class Http {
-    private static final String USER_AGENT = "qiang-java/0.10.0";
+    private static final String USER_AGENT = "qiang-java/0.11.0";
 
     /** Below the node's idle timeout of 10 s. */
     private static final long IDLE_NANOS = Duration.ofSeconds(5).toNanos();
