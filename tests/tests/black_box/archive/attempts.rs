@@ -14,6 +14,8 @@ const PRUNES_AT_ONCE: [&str; 3] = ["--keep", "1ms", "--base-now"];
 
 const WAITS_TO_PRUNE: &str = "nothing is pruned until";
 
+const WROTE_A_BASE: &str = "wrote the base backup";
+
 /// Grabs random carts, and pays or cancels some of them.
 fn trade(node: &Node, random: &mut Random, prefix: &str) {
     for number in 0..4 + random.below(6) {
@@ -220,8 +222,11 @@ fn the_archiver_prunes_only_after_the_take_over_and_its_base_backup() {
     archive.start(&node.http_address(), &["--keep", "1ms"]);
     archive.wait_for_log(WAITS_TO_PRUNE, 1);
     archive.kill();
+
+    // A killed archiver may have stored a base backup without printing its line.
+    let printed = archive.log().matches(WROTE_A_BASE).count();
     archive.start(&node.http_address(), &PRUNES_AT_ONCE);
-    archive.wait_for_log("wrote the base backup", 3);
+    archive.wait_for_log(WROTE_A_BASE, printed + 1);
     sell(&node, "recovered");
     archive.wait_for(&node);
     assert!(old_files.iter().all(|file| file.exists()), "{}", archive.log());
