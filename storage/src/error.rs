@@ -77,7 +77,7 @@ pub enum OpenError {
     },
     /// A file is damaged or missing.
     #[error(
-        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows export --salvage` and `qiang flows rebuild` recover the intact data. See \"A damaged disk\" in docs/operations/damaged-disk.md",
+        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this node. Otherwise restore a backup. If there is no backup, `qiang flows export --salvage` and `qiang flows rebuild` recover the intact data. See \"A damaged disk\" in docs/operations/damaged-disk.md",
         file.display()
     )]
     Corrupt {
@@ -87,7 +87,7 @@ pub enum OpenError {
     },
     /// The database is missing, and with it the node's whole log.
     #[error(
-        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows rebuild --data-dir` shows the state in the newest snapshot. See \"A damaged disk\" in docs/operations/damaged-disk.md",
+        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this node. Otherwise restore a backup. If there is no backup, `qiang flows rebuild --data-dir` shows the state in the newest snapshot. See \"A damaged disk\" in docs/operations/damaged-disk.md",
         file.display()
     )]
     NoDatabase {
@@ -286,8 +286,9 @@ pub enum WriteError {
 /// Why a snapshot file could not be written or was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file is damaged or truncated, or is not a snapshot.
-    #[error("snapshot {} is not usable: {detail}; delete it, and the node will use an older snapshot or the log", path.display())]
+    /// The file is damaged or truncated, or is not a snapshot. Only the caller knows whether other
+    /// files have its data, so the message gives no advice.
+    #[error("snapshot {} is not usable: {detail}", path.display())]
     Corrupt { path: PathBuf, detail: String },
     /// The file belongs to another group.
     #[error("snapshot {} belongs to group {found_group} (index {found_index}), not to group {group}: it was rejected", path.display())]
