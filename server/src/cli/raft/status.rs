@@ -77,7 +77,7 @@ pub(crate) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     check_split_brain(&view, client.server())?;
     check_health(&view)?;
 
-    // The local view of a faulted node does not show whether there is a quorum, so nothing fails.
+    // A local view may not show whether there is a quorum, and then nothing has failed.
     for advice in advice_to_keep_voters(&view) {
         print_stderr(advice);
     }
@@ -128,7 +128,8 @@ fn fail_for_worst_problem(view: &ClusterView) -> Result<(), Failure> {
 
     check_quorum(view)?;
     primary::check_not_waiting(view)?;
-    sales::fail_for(view, &[Cause::OtherDc, Cause::NoCommit])
+    sales::fail_for(view, &[Cause::OtherDc, Cause::NoCommit, Cause::MemoryFull, Cause::DiskFull])?;
+    sales::check_responding_node(view)
 }
 
 /// One line for each faulted or stalled voter that may have the only copy of some orders. An

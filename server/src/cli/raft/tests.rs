@@ -3,6 +3,7 @@
 use clap::Parser;
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_consumers::client::cluster_view::check_replicas_agree;
+use qiang_raft::Cause;
 use serde_json::{Value, json};
 
 use super::node_choice::NodeChoice;
@@ -243,6 +244,24 @@ fn without_a_quorum_status_says_to_keep_a_faulted_or_stalled_voter_running() {
                 assert!(!advice.to_lowercase().contains(harmful), "{advice}");
             }
         }
+    }
+}
+
+#[test]
+fn status_fails_if_the_responding_node_grants_no_grab_although_there_is_a_quorum() {
+    let cases = [
+        (Cause::MemoryFull, "sales have stopped: why"),
+        (Cause::DiskFull, "sales have stopped: why"),
+        (Cause::StorageFault, "node 2 refuses all grabs: why"),
+        (Cause::ShardsStopped, "node 2 refuses all grabs: why"),
+    ];
+    for (cause, error) in cases {
+        let mut cluster = cluster();
+        cluster["told_by"] = json!(2);
+        cluster["not_selling"] = json!({"cause": cause.as_str(), "detail": "why"});
+
+        let failure = status::check_health(&view(&cluster)).unwrap_err();
+        assert_eq!((failure.exit_code(), failure.to_string().as_str()), (6, error));
     }
 }
 

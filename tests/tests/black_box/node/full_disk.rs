@@ -252,9 +252,8 @@ fn when_another_program_fills_the_disk_only_new_grabs_stop_until_there_is_room()
     node.order("cancelled").cancel("user").expect(200);
     assert_eq!(node.get("/readyz").status, 200);
     assert!(node.metric("qiang_disk_full") > 0.5);
-    let status = node.cli(&["status"]);
     let warning = "node 1: its disk is full, and new grabs are refused";
-    assert!(status.stderr.contains(warning), "{status}");
+    node.cli(&["status"]).fails_naming(6, &[warning]);
     let backup = node.scratch("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
     node.cli(&["backup", backup]).ok();
