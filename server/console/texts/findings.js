@@ -111,6 +111,7 @@ const CHINESE = {
   "End the pool's members": "结束库存池的成员活动",
   "{} shares no channel with its pool {}": "{0} 与它的库存池 {1} 没有共同的渠道",
   "{} has a rate limit of 0": "{0} 的限流为 0",
+  "{} cannot sell until its pool {} starts": "库存池 {1} 开始前，{0} 无法售卖",
   "{} ends before its pool {} starts": "{0} 结束时，它的库存池 {1} 还未开始",
   "{} ends before its pool starts": "{0} 结束时，各自的库存池还未开始",
   "Start the pool earlier": "提前库存池的开始时间",

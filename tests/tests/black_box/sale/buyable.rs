@@ -63,6 +63,7 @@ fn all_readers_name_the_pool_that_keeps_a_member_from_selling() {
     let later = hall.patch(&json!({"channels": null, "starts_at": rfc3339(3_600_000)})).expect(200);
     let not_started = json!({"code": "not_started", "pool": "hall", "until": later["starts_at"]});
     assert_obstacles(&node, &json!([not_started]));
+    assert!(findings(&node).contains("seat cannot sell until its pool hall starts"));
 
     hall.patch(&json!({"starts_at": null})).expect(200);
     hall.call_off(false).expect(200);

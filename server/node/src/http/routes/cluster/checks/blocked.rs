@@ -8,7 +8,7 @@ use qiang_engine::availability::{Cause, Conditions, Obstacle, Sources};
 use qiang_engine::promotion::PromotionView;
 
 use super::findings::Findings;
-use super::promotions::subject;
+use super::promotions::{START_POOL_EARLIER, subject};
 
 /// What is wrong with a sale, as the rest of a sentence about it, and the remedy.
 type Mistake = (String, &'static str);
@@ -51,13 +51,17 @@ impl Blocked {
 }
 
 fn closed_pool(Obstacle { cause, pool }: Obstacle<'_>) -> Option<Mistake> {
+    let pool = pool?;
     let (state, remedy) = match cause {
+        Cause::NotStarted { .. } => {
+            return Some((format!("cannot sell until its pool {pool} starts"), START_POOL_EARLIER));
+        }
         Cause::Stopped => ("stopped", "Resume or extend the pool"),
         Cause::Ended => ("ended", "Extend the pool, or end its members"),
         Cause::Deleted => ("deleted", "End the pool's members"),
         _ => return None,
     };
-    let warning = PoolWarning { pool: pool?.to_string(), code: state.to_owned() };
+    let warning = PoolWarning { pool: pool.to_string(), code: state.to_owned() };
     Some((warning.to_string(), remedy))
 }
 

@@ -33,6 +33,7 @@ const ENDED_MAX: usize = 500;
 
 const FIND_CAUSE: &str = "Find the cause with `qiang status`, and check again";
 const CORRECT: &str = "Correct it with `qiang promo update`";
+pub(super) const START_POOL_EARLIER: &str = "Start the pool earlier";
 
 pub(super) async fn check(service: &Service) -> CheckView {
     let mut found = Findings::default();
@@ -122,7 +123,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         Err(_) => found.summarise("the running promotions cannot be read", FIND_CAUSE),
     }
     if let Some(detail) = late_pool_finding(&late_pools) {
-        found.summarise(detail, "Start the pool earlier");
+        found.summarise(detail, START_POOL_EARLIER);
     }
     if let Some(ids) = unlimited {
         found.summarise(format!("{} {}", subject(&ids), Warning::NoLimitPerPin), CORRECT);
