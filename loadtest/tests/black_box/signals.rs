@@ -26,7 +26,11 @@ impl Comparison {
         let home = tempfile::tempdir().expect("a directory");
         let server = home.path().join("qiang");
         let pid_file = home.path().join("pid");
-        let script = format!("#!/bin/sh\necho $$ >'{}'\nexec sleep 120\n", pid_file.display());
+        // The comparison first reads the help. That process must not pass for the server.
+        let script = format!(
+            "#!/bin/sh\n[ \"$1\" = serve ] || exit 0\necho $$ >'{}'\nexec sleep 120\n",
+            pid_file.display()
+        );
         fs::write(&server, script).expect("a scratch file");
         fs::set_permissions(&server, Permissions::from_mode(0o755)).expect("it is ours");
 
