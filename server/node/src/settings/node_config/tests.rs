@@ -330,7 +330,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let manual = read("docs/operations/upgrade.md") + &read("docs/reference/older-releases.md");
 
     // Releases with the same settings share the file of the first one.
-    let same_settings: [&[&str]; 6] = [
+    let same_settings: [&[&str]; 7] = [
         &["b78fc2d"],
         &["5f2d23d"],
         &["29ca5d2"],
@@ -340,6 +340,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
             "a024ef1",
         ],
         &["5ed098e"],
+        &["30a682a"],
     ];
     for releases in same_settings {
         let released = read(&format!("tests/upgrade/settings-{}.toml", releases[0]));
