@@ -31,6 +31,12 @@ pub(super) fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
     form_cluster(ports.map(|port| on_port(Node::builder(), port)), ports)
 }
 
+/// Like [`cluster_of_four`], but a busy machine does not move the leadership.
+fn steady_cluster_of_four() -> (Cluster, [u16; 4], usize) {
+    let ports = [(); 4].map(|()| free_port());
+    form_cluster(ports.map(|port| on_port(Node::builder().slow_to_elect(), port)), ports)
+}
+
 /// Like [`cluster_of_four`], for nodes that clients reach at `ports`.
 fn form_cluster(nodes: [NodeBuilder; 4], ports: [u16; 4]) -> (Cluster, [u16; 4], usize) {
     let [first, others @ ..] = nodes;
@@ -142,7 +148,7 @@ fn a_node_without_a_leader_closes_its_connections_once_and_names_no_master_until
 
 #[test]
 fn a_node_omits_silent_replicas_only_while_it_reaches_a_majority() {
-    let (cluster, ports, leader) = cluster_of_four();
+    let (cluster, ports, leader) = steady_cluster_of_four();
     let port = ports[leader - 1];
     let others: Vec<&Node> = cluster.running().filter(|node| node.id() != leader as u64).collect();
     let count_listed = |reply: &str| {
@@ -302,9 +308,7 @@ fn clients_leave_a_leader_that_was_removed_and_still_runs() {
     let python = install_redis_py().filter(|_| install_node_clients());
     let Some(python) = python else { return };
 
-    let ports = [(); 4].map(|()| free_port());
-    let nodes = ports.map(|port| on_port(Node::builder().slow_to_elect(), port));
-    let (cluster, ports, leader) = form_cluster(nodes, ports);
+    let (cluster, ports, leader) = steady_cluster_of_four();
 
     // redis-py is idle until its connections are closed, so it reconnects without seeing an error.
     let remove = |cluster: &mut Cluster, id| {
