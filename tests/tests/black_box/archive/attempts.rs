@@ -330,7 +330,8 @@ fn a_damaged_base_backup_shows_no_take_over() {
 
     // The archiver cannot continue the damaged series, so the attempt gets a second one.
     let base = archive.files_ending_in("backup").pop().expect("a base backup");
-    fs::write(base, "damaged").expect("the file is overwritten");
+    fs::remove_file(&base).expect("the read-only file is deleted");
+    fs::write(base, "damaged").expect("a new file");
     archive.start(&node.http_address(), &[]);
     archive.wait_for_bases(|bases| bases.len() == 3);
     archive.kill();
