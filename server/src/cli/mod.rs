@@ -175,7 +175,7 @@ enum TopLevelCommand {
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(RaftCommand),
-    /// Show nodes and Raft groups; exit code 6 on a lost quorum, a split brain or a diverged node
+    /// Show nodes and Raft groups; exit code 6 if the cluster or the responding node is unhealthy
     #[command(
         after_help = "Example:\n  qiang status\n  qiang status --stale --server 127.0.0.1:7402\n  \
         qiang status -o json\n\n\

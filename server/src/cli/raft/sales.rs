@@ -61,22 +61,21 @@ pub(super) fn fail_for(view: &ClusterView, causes: &[Cause]) -> Result<(), Failu
     stop_for(view, causes).map_or(Ok(()), |message| Err(Failure::Check(message)))
 }
 
-/// Fails if the responding node has stopped working. The other nodes may still sell.
+/// Fails if the responding node has stopped working. `not_selling` does not show that, because it
+/// is the leader's report, and the other nodes may still sell.
 pub(super) fn check_responding_node(view: &ClusterView) -> Result<(), Failure> {
-    match detail_for(view, &[Cause::StorageFault, Cause::ShardsStopped]) {
-        Some(detail) => {
-            Err(Failure::Check(format!("node {} refuses all grabs: {detail}", view.told_by)))
-        }
-        None => Ok(()),
+    let has_stopped =
+        |node: &NodeView| node.fault.is_some() || stopped_shards(view, node).is_some();
+
+    let id = view.told_by;
+    if view.node(id).is_some_and(has_stopped) {
+        return Err(Failure::Check(format!("node {id} has stopped working, and grants no grabs")));
     }
+    Ok(())
 }
 
 fn stop_for(view: &ClusterView, causes: &[Cause]) -> Option<String> {
-    detail_for(view, causes).map(|detail| format!("sales have stopped: {detail}"))
-}
-
-fn detail_for(view: &ClusterView, causes: &[Cause]) -> Option<String> {
     let stop = view.not_selling.as_ref()?;
     let is_listed = causes.iter().any(|cause| cause.as_str() == stop.cause);
-    is_listed.then(|| printable(&stop.detail))
+    is_listed.then(|| format!("sales have stopped: {}", printable(&stop.detail)))
 }

@@ -248,20 +248,32 @@ fn without_a_quorum_status_says_to_keep_a_faulted_or_stalled_voter_running() {
 }
 
 #[test]
-fn status_fails_if_the_responding_node_grants_no_grab_although_there_is_a_quorum() {
-    let cases = [
-        (Cause::MemoryFull, "sales have stopped: why"),
-        (Cause::DiskFull, "sales have stopped: why"),
-        (Cause::StorageFault, "node 2 refuses all grabs: why"),
-        (Cause::ShardsStopped, "node 2 refuses all grabs: why"),
-    ];
-    for (cause, error) in cases {
+fn status_fails_if_full_memory_or_disks_stop_sales() {
+    for cause in [Cause::MemoryFull, Cause::DiskFull] {
         let mut cluster = cluster();
-        cluster["told_by"] = json!(2);
         cluster["not_selling"] = json!({"cause": cause.as_str(), "detail": "why"});
 
         let failure = status::check_health(&view(&cluster)).unwrap_err();
-        assert_eq!((failure.exit_code(), failure.to_string().as_str()), (6, error));
+        assert_eq!(failure.exit_code(), 6);
+        assert_eq!(failure.to_string(), "sales have stopped: why");
+    }
+}
+
+#[test]
+fn while_the_others_sell_status_fails_only_on_the_node_that_has_stopped_working() {
+    let mut faulted = cluster();
+    faulted["nodes"][1]["fault"] = json!("a write has failed");
+    let mut stopped = cluster();
+    stopped["shards"][0]["replicas"][1]["stopped"] = json!("a task has ended");
+
+    for mut cluster in [faulted, stopped] {
+        cluster["told_by"] = json!(1);
+        assert!(status::check_health(&view(&cluster)).is_ok());
+
+        cluster["told_by"] = json!(2);
+        let failure = status::check_health(&view(&cluster)).unwrap_err();
+        assert_eq!(failure.exit_code(), 6);
+        assert!(failure.to_string().starts_with("node 2 has stopped working"), "{failure}");
     }
 }
 

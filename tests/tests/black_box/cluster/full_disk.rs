@@ -140,6 +140,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         reported.stdout.contains("faulted") && mentions_full_disk(&reported.stderr),
         "{reported}"
     );
+    qiang(&cluster, FULL, &["status"]).exits(6);
 
     cluster.node_mut(FULL).stop_gracefully();
     fs::remove_file(filler).expect("space is made");
