@@ -138,11 +138,10 @@ fn an_operator_who_keeps_the_faulted_voter_as_advised_loses_no_order() {
     assert!(!status.stderr.contains("restore or replace"), "{status}");
 
     // Node 2 does not know that the others wait for it. Its local view does not show the quorum.
-    let forms: [(&[&str], _); 3] =
-        [(&["status"], 6), (&["status", "-o", "json"], 6), (&["status", "--stale"], 0)];
-    for (arguments, exit_code) in forms {
+    let forms: [&[&str]; 3] = [&["status"], &["status", "-o", "json"], &["status", "--stale"]];
+    for arguments in forms {
         let status = qiang(&cluster, 2, arguments);
-        status.fails_naming(exit_code, &["Keep node 2 running", "wait ten seconds, and then ask"]);
+        status.fails_naming(6, &["Keep node 2 running", "wait ten seconds, and then ask"]);
         assert!(!status.stderr.to_lowercase().contains("restore"), "{status}");
     }
 
