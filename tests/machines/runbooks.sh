@@ -150,9 +150,10 @@ sets_aside() {
 }
 
 # Usage: is_ready MACHINE. A node that has just rejoined may get the leadership back, and is not ready during that transfer.
+# It first collects the votes, and then applies the log.
 is_ready() {
-    local health=(qiang health --server "https://$1:7400")
-    "${health[@]}" 2>unready || { prints 'its new leader has not applied' cat unready && eventually "${health[@]}"; }
+    local health=(qiang health --server "https://$1:7400") transfer='no quorum|its new leader has not applied'
+    "${health[@]}" 2>unready || { prints "$transfer" cat unready && eventually "${health[@]}"; }
 }
 
 # Usage: empty_node MACHINE
