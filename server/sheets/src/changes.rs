@@ -1,6 +1,6 @@
 //! What an import does to a sale, and which changes of an existing sale need no question.
 //!
-//! Invariant: a change is a question, unless [`Change::question`] lists it as a plain correction.
+//! Invariant: a change is a question, unless `Change::question` lists it as a plain correction.
 //! So is a change of a field that this binary does not know.
 
 use jiff::Timestamp;
