@@ -58,7 +58,7 @@ fn a_founder_that_lost_its_newest_log_refuses_to_start_and_the_cluster_loses_not
     let newest = files.filter(|path| path.extension().is_some_and(|it| it == "log"));
     fs::remove_file(newest.max().expect("a write-ahead file")).expect("deleted");
     let refused = founder.serve_and_fail(true);
-    refused.fails_naming(5, &["had been synced up to", "add-node"]);
+    refused.fails_naming(5, &["had been synced up to", "replace this node", "A damaged disk"]);
     cluster.wait_for_leaders();
     cluster.assert_has_sales(&sales);
 }
