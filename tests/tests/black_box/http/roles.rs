@@ -392,6 +392,10 @@ fn the_roles_are_enough_for_their_commands() {
         .fails_naming(4, &["`feed` or `admin`", "has `events`"]);
     node.cli_with_token(&token("monitor"), &["order", "list"])
         .fails_naming(4, &["`support` or `admin`", "has `monitor`"]);
+
+    fs::write(&paid, rows.replace("o-1", "lost")).expect("a file");
+    let repair: Vec<&str> = compare.split(' ').chain(["--repair", "--yes"]).collect();
+    node.cli_with_token(&token("support"), &repair).fails_naming(4, &["needs the role `admin`"]);
 }
 
 #[test]

@@ -169,14 +169,8 @@ async fn check<'a>(
     differences: &mut Vec<Difference>,
     client: &Client,
 ) -> Result<(Vec<Lost<'a>>, Vec<Booking<'a>>), Failure> {
-    if !lost.is_empty()
-        && client.cluster(true).await?.protocol.is_none_or(|used| used < protocol::RECOVERY)
-    {
-        return Err(Failure::Refused(format!(
-            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
-             `qiang raft finalize-upgrade`",
-            protocol::RECOVERY
-        )));
+    if !lost.is_empty() {
+        require_booking(client).await?;
     }
 
     let orders: Vec<&PaidOrder> = lost.iter().map(|lost| lost.order).collect();
@@ -198,6 +192,26 @@ async fn check<'a>(
         }
     }
     Ok((bookable, bookings))
+}
+
+/// Fails if the cluster cannot book yet.
+async fn require_booking(client: &Client) -> Result<(), Failure> {
+    let cluster = client.cluster(true).await.map_err(|failure| match failure {
+        // The node names the roles that may read the cluster, but most of them cannot book.
+        Failure::Unauthorised(_) => {
+            Failure::Unauthorised("booking needs the role `admin`, so nothing was done".to_owned())
+        }
+        other => other,
+    })?;
+
+    if cluster.protocol.is_none_or(|used| used < protocol::RECOVERY) {
+        return Err(Failure::Refused(format!(
+            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
+             `qiang raft finalize-upgrade`",
+            protocol::RECOVERY
+        )));
+    }
+    Ok(())
 }
 
 /// Books what fits, after a confirmation, and returns how many orders are paid now. The others are
