@@ -395,7 +395,10 @@ fn the_roles_are_enough_for_their_commands() {
 
     fs::write(&paid, rows.replace("o-1", "lost")).expect("a file");
     let repair: Vec<&str> = compare.split(' ').chain(["--repair", "--yes"]).collect();
-    node.cli_with_token(&token("support"), &repair).fails_naming(4, &["needs the role `admin`"]);
+    for role in NAMED_ROLES.into_iter().filter(|role| *role != "admin") {
+        node.cli_with_token(&token(role), &repair).fails_naming(4, &["needs the role `admin`"]);
+    }
+    node.cli_with_token(&token("admin"), &repair).ok();
 }
 
 #[test]

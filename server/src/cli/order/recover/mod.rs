@@ -83,6 +83,9 @@ pub(crate) struct RecoverArgs {
 pub(super) async fn run(args: RecoverArgs, session: &mut Session) -> Result<(), Failure> {
     let mut file = args.read_file().map_err(|why| args.unreadable(&why))?;
     session.out.outlive_reader();
+    if args.repair {
+        require_admin(&session.client).await?;
+    }
 
     let sales = Sales::fetch(&file.orders, &session.client).await?;
     sales.check_sizes(&file.orders).map_err(|why| args.unreadable(&why))?;
@@ -158,6 +161,15 @@ impl RecoverArgs {
     }
 }
 
+/// Checks the token first. The refusal of a read would name roles that cannot book.
+async fn require_admin(client: &Client) -> Result<(), Failure> {
+    let token = client.get("/v1/token").await?.json()?;
+    if token["roles"].as_array().is_some_and(|roles| roles.contains(&json!("admin"))) {
+        return Ok(());
+    }
+    Err(Failure::Unauthorised("booking needs the role `admin`, so nothing was done".to_owned()))
+}
+
 fn only_in_shop(lost: Lost<'_>) -> Difference {
     Difference::of(&lost.order.order_id, Finding::OnlyInShop).with_contradiction(lost.contradiction)
 }
@@ -169,8 +181,14 @@ async fn check<'a>(
     differences: &mut Vec<Difference>,
     client: &Client,
 ) -> Result<(Vec<Lost<'a>>, Vec<Booking<'a>>), Failure> {
-    if !lost.is_empty() {
-        require_booking(client).await?;
+    if !lost.is_empty()
+        && client.cluster(true).await?.protocol.is_none_or(|used| used < protocol::RECOVERY)
+    {
+        return Err(Failure::Refused(format!(
+            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
+             `qiang raft finalize-upgrade`",
+            protocol::RECOVERY
+        )));
     }
 
     let orders: Vec<&PaidOrder> = lost.iter().map(|lost| lost.order).collect();
@@ -192,26 +210,6 @@ async fn check<'a>(
         }
     }
     Ok((bookable, bookings))
-}
-
-/// Fails if the cluster cannot book yet.
-async fn require_booking(client: &Client) -> Result<(), Failure> {
-    let cluster = client.cluster(true).await.map_err(|failure| match failure {
-        // The node names the roles that may read the cluster, but most of them cannot book.
-        Failure::Unauthorised(_) => {
-            Failure::Unauthorised("booking needs the role `admin`, so nothing was done".to_owned())
-        }
-        other => other,
-    })?;
-
-    if cluster.protocol.is_none_or(|used| used < protocol::RECOVERY) {
-        return Err(Failure::Refused(format!(
-            "booking needs peer protocol {}, so nothing was done: upgrade all nodes, and run \
-             `qiang raft finalize-upgrade`",
-            protocol::RECOVERY
-        )));
-    }
-    Ok(())
 }
 
 /// Books what fits, after a confirmation, and returns how many orders are paid now. The others are
