@@ -67,7 +67,7 @@ pub struct KindSummary {
 /// Order counts as the client saw them, including the warm-up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct OrderCounts {
-    /// All orders.
+    /// Orders whose grab was sent.
     pub begun: u64,
     /// Orders with an acknowledged grant.
     pub granted: u64,
@@ -231,7 +231,7 @@ fn kinds(result: &RunResult) -> Vec<KindSummary> {
 fn orders(result: &RunResult) -> OrderCounts {
     let mut orders = OrderCounts::default();
     for (_, entry) in result.load.ledger.orders() {
-        orders.begun += 1;
+        orders.begun += u64::from(entry.grab() != GrabResult::Unsent);
         match entry.grab() {
             GrabResult::Granted | GrabResult::Contradicted => orders.granted += 1,
             GrabResult::Refused => orders.refused += 1,

@@ -44,6 +44,14 @@ fn a_rush_reads_three_times_for_each_grab_in_both_protocols() {
 }
 
 #[test]
+fn a_buyer_who_has_only_read_when_a_rush_ends_has_begun_no_order() {
+    let arguments = ["--rate", "50", "--connections", "8", "--duration-s", "1"];
+    let run = TestNode::start().load("rush", &arguments).clean();
+    let count = |name| run.number(&format!("/orders/{name}"));
+    assert_eq!(count("begun"), count("granted") + count("refused") + count("unknown"));
+}
+
+#[test]
 fn every_granted_reserve_is_settled_alone_and_in_batches() {
     let node = TestNode::start();
     for (batch, requests) in [(&[][..], 200), (&["--batch", "16"], 14)] {
