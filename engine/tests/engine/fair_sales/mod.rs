@@ -24,6 +24,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use qiang_engine::limits::DEADLINE_BUCKET_MS_LOG2;
+use qiang_engine::order::SubOrder;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::{Decision, DecisionContext, Retention, ShardSet};
 use qiang_engine::{Answer, ChangeSet, Command, Refusal, Replica, Shard, UnixMs, early_refusal};
@@ -244,6 +245,8 @@ impl Scenario<'_> {
             for order in shard.orders() {
                 assert!(self.model.orders.contains_key(&order.order_id), "{order:?}");
             }
+            let first_orders = shard.orders().filter(SubOrder::is_first);
+            assert_eq!(shard.first_order_count(), first_orders.count());
             for (id, pin, units) in shard.pin_units() {
                 assert_eq!(u64::from(units), self.model.pin_units(&id, &pin), "{pin}");
             }

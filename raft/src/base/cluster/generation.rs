@@ -165,7 +165,7 @@ pub struct Side {
     pub generation: Generation,
     /// The id of its change feed.
     pub history: String,
-    /// The orders that it stored. An order with items on several shards counts on each.
+    /// The orders that it stored.
     pub orders: u64,
     pub node_id: u64,
     pub peer_address: String,

@@ -321,7 +321,7 @@ impl ShardGroup {
             if sequencer.pending() == 0 && !sequencer.is_unloaded() {
                 stats.publish_digest(index, shard.digest());
             }
-            let orders = shard.order_count() as u64;
+            let orders = shard.first_order_count() as u64;
             stats.orders.store(orders, Ordering::Relaxed);
             next_due_at = next_due_at.min(shard.next_due_at().map_or(u64::MAX, |at| at.0));
         }
@@ -401,7 +401,7 @@ impl ShardGroup {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The stored orders. An order with items on several shards counts on each.
+    /// The stored orders.
     pub fn orders(&self) -> u64 {
         self.shards.iter().map(|stats| stats.orders.load(Ordering::Relaxed)).sum()
     }

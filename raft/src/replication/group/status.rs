@@ -48,7 +48,7 @@ pub struct GroupStatus {
     pub pending_entries: usize,
     /// Commands queued in the mailbox, for all shards.
     pub mailbox_depth: usize,
-    /// Orders held in memory, in any state.
+    /// Orders held in memory, in any state. An order of several shards counts only on its first.
     pub orders: u64,
     /// A log index and the digest of the shard's counters at that index. Replicas have equal
     /// digests at equal indexes.

@@ -16,7 +16,7 @@ pub struct GenerationView {
     pub has_changes: bool,
     /// When it began. `None` for a cluster's first generation.
     pub began_at: Option<Time>,
-    /// The orders that it stores. An order with items on several shards counts on each.
+    /// The orders that it stores.
     pub orders: u64,
 }
 

@@ -120,7 +120,7 @@ impl NodeCollector {
         per_group("shard_queue_depth", help, &|group| group.mailbox_depth as u64)?;
         let help = "Batches proposed and not yet committed";
         per_group("shard_pending_entries", help, &|group| group.pending_entries as u64)?;
-        let help = "Orders in memory, in any state";
+        let help = "Orders in memory, in any state; an order counts on only one of its shards";
         per_group("shard_orders", help, &|group| group.orders)?;
 
         let help = "1 if this node has committed entries that the leader lacks: acknowledged writes are lost";

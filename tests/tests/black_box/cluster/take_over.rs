@@ -60,6 +60,21 @@ fn assert_changes_no_order(client: &Client) {
 }
 
 #[test]
+fn the_prompt_and_the_status_count_an_order_of_several_shards_once() {
+    let mut source = source();
+    source.promotion("B").quantity(10).create();
+    let shard_of = |id| source.get(&format!("/v1/promotions/{id}")).expect(200)["shard"].clone();
+    assert_ne!(shard_of("A"), shard_of("B"));
+    source.grab("bob", "bob").of("A", 1).of("B", 1).granted();
+
+    let node = restored(&mut source, "--replace", Node::builder());
+    node.cli(&["raft", "take-over"]).fails_naming(2, &["stores 2 orders"]);
+    let cluster = node.get("/v1/cluster").expect(200);
+    let shards = cluster["shards"].as_array().expect("a list").iter();
+    assert_eq!(shards.filter_map(|shard| shard["orders"].as_u64()).sum::<u64>(), 2);
+}
+
+#[test]
 fn no_protocol_changes_an_order_until_the_take_over_even_after_a_restart() {
     let address = format!("127.0.0.1:{}", free_port());
     let builder = Node::builder().env("QIANG_REDIS__LISTEN", &address);

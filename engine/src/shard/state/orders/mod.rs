@@ -63,6 +63,8 @@ pub(crate) struct Orders {
     more_lines: SlotMap<OrderSlot, Box<[Line]>>,
     /// The sub-order links of multi-shard orders.
     carts: SlotMap<OrderSlot, SubOrderLink>,
+    /// How many of the `carts` have their first sub-order on another shard.
+    later_sub_orders: usize,
     original_grants: OriginalGrants,
     extras: StoredExtras,
     refunds: SlotMap<OrderSlot, Refund>,
@@ -102,6 +104,7 @@ impl Orders {
             filters: TableFilters::NONE,
             more_lines: SlotMap::new(),
             carts: SlotMap::new(),
+            later_sub_orders: 0,
             original_grants: OriginalGrants::new(),
             extras: StoredExtras::new(),
             refunds: SlotMap::new(),
@@ -320,6 +323,7 @@ impl Orders {
         }
         if let Some(cart) = new.cart {
             self.carts.insert(slot, cart.clone());
+            self.later_sub_orders += usize::from(!cart.is_first());
         }
         if let Some(checkout) = new.checkout {
             self.checkouts.insert(slot, checkout);
@@ -339,7 +343,9 @@ impl Orders {
         self.grant_times.remove(slot, order.granted_at());
 
         self.more_lines.remove(slot);
-        self.carts.remove(slot);
+        if let Some(cart) = self.carts.remove(slot) {
+            self.later_sub_orders -= usize::from(!cart.is_first());
+        }
         self.checkouts.remove(slot);
         self.original_grants.remove(slot);
         self.refunds.remove(slot);
@@ -479,6 +485,11 @@ impl Orders {
 impl Orders {
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
+    }
+
+    /// The orders whose first or only sub-order is here.
+    pub(crate) fn first_count(&self) -> usize {
+        self.len() - self.later_sub_orders
     }
 
     /// Whether one more order fits.
