@@ -162,7 +162,7 @@ class TimeLapse:
         await eventually(is_purged, PURGED_WITHIN_S)
         for machine in self.machines:
             metrics = await self.metrics(machine)
-            assert metrics["qiang_shard_orders"] <= 4 * self.weeks + 1, f"{machine} keeps purged orders: {metrics}"
+            assert metrics["qiang_shard_orders"] <= 3 * self.weeks + 1, f"{machine} keeps purged orders: {metrics}"
 
     async def holiday(self) -> None:
         """Every machine is off for longer than the retention periods."""

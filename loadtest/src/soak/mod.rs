@@ -38,8 +38,9 @@ const SETTINGS: [(&str, &str); 3] = [
     ("QIANG_STORAGE__SNAPSHOT_ENTRIES", "500"),
 ];
 
-/// Keys per order that the Bloom filters may accumulate before they are rebuilt.
-const FILTER_KEYS_PER_ORDER: f64 = 6.0;
+/// Keys per order that the Bloom filters may accumulate before they are rebuilt. They allow six
+/// for each shard of an order, and this load's orders average one and a half shards.
+const FILTER_KEYS_PER_ORDER: f64 = 9.0;
 
 /// The name of each monitored resource, and how much growth counts as noise for it. The order
 /// matches the values from [`sample_usage`].
