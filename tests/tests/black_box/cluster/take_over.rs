@@ -62,10 +62,10 @@ fn assert_changes_no_order(client: &Client) {
 #[test]
 fn the_prompt_and_the_status_count_an_order_of_several_shards_once() {
     let mut source = source();
-    source.promotion("B").quantity(10).create();
+    source.promotion("tea").quantity(10).create();
     let shard_of = |id| source.get(&format!("/v1/promotions/{id}")).expect(200)["shard"].clone();
-    assert_ne!(shard_of("A"), shard_of("B"));
-    source.grab("bob", "bob").of("A", 1).of("B", 1).granted();
+    assert_ne!(shard_of("A"), shard_of("tea"));
+    source.grab("bob", "bob").of("A", 1).of("tea", 1).granted();
 
     let node = restored(&mut source, "--replace", Node::builder());
     node.cli(&["raft", "take-over"]).fails_naming(2, &["stores 2 orders"]);
