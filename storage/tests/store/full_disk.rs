@@ -4,7 +4,7 @@
 //! The tests mount a small tmpfs, which needs root. Without root, they print a notice and return.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
@@ -275,6 +275,40 @@ fn put_back(file: &Path) {
     fs::copy(descriptor.unwrap(), file).unwrap();
 }
 
+/// A new store whose flush has failed, with its older and its newer live file. `None` in the rare
+/// case that RocksDB fails to allocate the newer file in advance. The flush then has room.
+fn fail_flush(
+    disk: &SmallDisk,
+    dir: &Path,
+    options: &Options,
+) -> Option<(Store, PathBuf, PathBuf)> {
+    let store = Store::open(dir, &identity(), options).unwrap();
+    append_bytes(&store, 0, 4_000 << 10);
+    let older = newest_wal(dir);
+
+    // The next write starts a new file and a flush. Only the file has room.
+    let ballast = disk.path().join("ballast");
+    fs::write(&ballast, vec![1; 5 << 20]).unwrap();
+    fill(disk, "other");
+    fs::remove_file(ballast).unwrap();
+    append_bytes(&store, 1, 100);
+    let newer = newest_wal(dir);
+    assert_ne!(newer, older);
+
+    let started = Instant::now();
+    while save_vote(&log(&store, 1), "vote").is_ok() {
+        assert!(started.elapsed() < DEADLINE, "no write has failed");
+    }
+    fs::remove_file(disk.path().join("other")).unwrap();
+
+    if store.fault().unwrap().contains(".sst") && newest_wal(dir) == newer {
+        return Some((store, older, newer));
+    }
+    store.close();
+    fs::remove_dir_all(dir).unwrap();
+    None
+}
+
 #[test]
 fn after_a_failed_flush_the_loss_of_either_live_file_ends_the_advice_to_restart() {
     let Some(disk) = SmallDisk::mount(32 * MIB) else {
@@ -282,24 +316,8 @@ fn after_a_failed_flush_the_loss_of_either_live_file_ends_the_advice_to_restart(
     };
     let dir = disk.path().join("data");
     let options = Options { memtable_bytes: 4 << 20, ..small() };
-    let store = Store::open(&dir, &identity(), &options).unwrap();
-    append_bytes(&store, 0, 4_000 << 10);
-    let older = newest_wal(&dir);
-
-    // The next write starts a new file and a flush. Only the file has room.
-    let ballast = disk.path().join("ballast");
-    fs::write(&ballast, vec![1; 5 << 20]).unwrap();
-    fill(&disk, "other");
-    fs::remove_file(ballast).unwrap();
-    append_bytes(&store, 1, 100);
-    let newer = newest_wal(&dir);
-    assert_ne!(newer, older);
-
-    let started = Instant::now();
-    while save_vote(&log(&store, 1), "vote").is_ok() {
-        assert!(started.elapsed() < DEADLINE, "the flush has not failed");
-    }
-    fs::remove_file(disk.path().join("other")).unwrap();
+    let (store, older, newer) =
+        (0..5).find_map(|_| fail_flush(&disk, &dir, &options)).expect("a failed flush");
 
     let has_warning = || store.fault().unwrap().contains("keep it running");
     assert!(!has_warning());
