@@ -64,7 +64,7 @@ pub(crate) struct Orders {
     /// The sub-order links of multi-shard orders.
     carts: SlotMap<OrderSlot, SubOrderLink>,
     /// How many of the `carts` have their first sub-order on another shard.
-    later_sub_orders: usize,
+    later_cart_count: usize,
     original_grants: OriginalGrants,
     extras: StoredExtras,
     refunds: SlotMap<OrderSlot, Refund>,
@@ -104,7 +104,7 @@ impl Orders {
             filters: TableFilters::NONE,
             more_lines: SlotMap::new(),
             carts: SlotMap::new(),
-            later_sub_orders: 0,
+            later_cart_count: 0,
             original_grants: OriginalGrants::new(),
             extras: StoredExtras::new(),
             refunds: SlotMap::new(),
@@ -323,7 +323,7 @@ impl Orders {
         }
         if let Some(cart) = new.cart {
             self.carts.insert(slot, cart.clone());
-            self.later_sub_orders += usize::from(!cart.is_first());
+            self.later_cart_count += usize::from(!cart.is_first());
         }
         if let Some(checkout) = new.checkout {
             self.checkouts.insert(slot, checkout);
@@ -344,7 +344,7 @@ impl Orders {
 
         self.more_lines.remove(slot);
         if let Some(cart) = self.carts.remove(slot) {
-            self.later_sub_orders -= usize::from(!cart.is_first());
+            self.later_cart_count -= usize::from(!cart.is_first());
         }
         self.checkouts.remove(slot);
         self.original_grants.remove(slot);
@@ -489,7 +489,7 @@ impl Orders {
 
     /// The orders whose first or only sub-order is here.
     pub(crate) fn first_count(&self) -> usize {
-        self.len() - self.later_sub_orders
+        self.len() - self.later_cart_count
     }
 
     /// Whether one more order fits.
