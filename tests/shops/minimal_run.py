@@ -1,5 +1,8 @@
 """Drives `examples/minimal/minimal_shop.py` through its scenarios in a random order, with only `init`'s shop.token.
 
+It runs two processes of the shop. A race pauses at every SQL statement, so that two calls overlap. A crash kills a
+process at each statement in turn.
+
 Run it as `examples/python minimal tests/shops/minimal_run.py`.
 """
 

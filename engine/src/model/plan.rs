@@ -3,6 +3,9 @@
 //!
 //! Invariant: a promotion id has at most one statement, which may outlive the promotion.
 
+// A state file beside the sheet would be missing in the console, and wrong after a restore. A field
+// of the promotion would vanish with a discard, which the plan must remember.
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

@@ -7,6 +7,9 @@
 //! Invariant: the reserve does not grow into space that is claimed. The file may be deleted at any
 //! time, so its size is always read from the disk.
 
+// A reserve of fixed size would be too small for a large shop's snapshots, or too large for a small
+// disk.
+
 pub(crate) mod flush;
 
 use std::fs::{self, File};

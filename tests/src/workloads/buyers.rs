@@ -1,6 +1,7 @@
 //! Background load for a cluster. Like a well-written order service, each buyer fails over to the
 //! next node and retries a request until it gets a definite result. Most orders are reserved and
-//! then settled, and the others are plain grabs.
+//! then settled, and the others are plain grabs. Some payments have a unit less, a unit more or a
+//! cent too little, so each settle has one right list of sold and unsold lines.
 //!
 //! Invariant: a request counts as acknowledged, and is timestamped, only after its `200` response
 //! has been read completely.

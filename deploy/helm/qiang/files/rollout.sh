@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
 # Restarts the outdated pods of all data centres, one at a time. It runs in the chart's rollout Job.
 #
+# Kubernetes itself would update all StatefulSets at once, which stops half of the voters. With one StatefulSet for all
+# data centres, a pod could restart in the wrong one after losing its volume. A Kubernetes operator would be a second
+# program to secure and upgrade.
+#
 # A ready pod is evicted only after all pods have been ready for SETTLE_SECONDS. So if a new pod never becomes
 # ready, the rollout stops there, and the other nodes keep selling.
 #

@@ -8,6 +8,10 @@
 //! Invariants: the trail is a function of the committed log, and no decision depends on it. It
 //! never holds a buyer's pin or IP address.
 
+// The trail is replicated state. Searching the log would read gigabytes of grabs, and a local index
+// would differ between nodes and be missing in backups. It has no age limit, because one wrong
+// clock would then empty it.
+
 mod change;
 mod list;
 mod mark;

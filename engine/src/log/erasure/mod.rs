@@ -7,6 +7,10 @@
 //!
 //! Invariant: no client can send a placeholder, so an erased order never matches a request.
 
+// Redacting by order id would miss purged orders, and redacting by time fails after a clock
+// correction. Erased orders count towards no limit, because that needs a hash in each order, which
+// would still link it to the account.
+
 mod erased_pins;
 
 use std::net::IpAddr;

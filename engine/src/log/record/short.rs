@@ -14,6 +14,10 @@
 //! Invariant: a short record decodes to the record that was written, and is smaller than that
 //! record's long encoding.
 
+// Every replica copies, writes and reads each byte of the log several times. LZ4 for RocksDB's
+// table files would save only the last copy. Repeating fields across log entries would help single
+// requests, but an entry could then not be read by itself.
+
 use std::num::NonZeroU64;
 use std::ops::Range;
 

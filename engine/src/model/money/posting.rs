@@ -1,6 +1,9 @@
 //! Postings: the payments and refunds of one decision about an order. Also the refund totals that
 //! an order stores.
 
+// Revenue that an exchange moves has its own field, because a negative `paid_cents` would break
+// readers that expect an unsigned number.
+
 use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 

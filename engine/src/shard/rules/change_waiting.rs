@@ -3,6 +3,8 @@
 //! Invariant: an order whose quantity is reduced keeps its position in the list. A retry of its
 //! original grab is still recognised.
 
+// A move to any other position would renumber the orders ahead of it.
+
 use super::change_order::reduce_items;
 use super::checks::reject;
 use super::close_order::Closing;

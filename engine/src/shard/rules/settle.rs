@@ -6,6 +6,9 @@
 //! - A line is never sold for more than was paid for it.
 //! - A settle never reports the cancel of an earlier settle as the reason for an unsold line.
 
+// Building the response's order directly, without its sub-order, saves 2 % of the engine's
+// instructions for a purchase. That is too little for a second way to read an order.
+
 use super::rollback::Cancel;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;

@@ -3,6 +3,10 @@
 //!
 //! Invariant: the check follows every check of an early refusal, so that those keep their codes.
 
+// A shop's own check would rely on a view that may be stale. Held units are checked too, because
+// keeping a removed SKU would need the SKUs in every order and every reader. The check precedes
+// that of the totals, so a buyer is never offered the price of another product's sale.
+
 use super::shard_set::ShardSet;
 use crate::model::command::{Basis, Code, Grab, ItemSku, Rejection};
 

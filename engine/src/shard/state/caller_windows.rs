@@ -9,6 +9,9 @@
 //! - A caller is refused only because of its own attempts. If its bucket has no space, those
 //!   attempts are not counted.
 
+// An attacker can invent any number of callers. A count-min sketch would then lock out honest
+// buyers, and an LRU cache would forget the attackers' counts.
+
 use crate::ids::UnixMs;
 use crate::limits::CLOCK_PAUSE_MS_MAX;
 

@@ -51,7 +51,8 @@ const LINES_AHEAD: usize = 2;
 /// slots are below `u32::MAX`.
 const GAP: u64 = u64::MAX;
 
-/// Hashes client-chosen keys with a secret seed, to prevent hash flooding.
+/// Hashes client-chosen keys with a secret seed, to prevent hash flooding. It does not stop an
+/// attacker who can time single lookups. These hashes must never enter a record or a digest.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyHasher(SeedableRandomState);
 

@@ -6,6 +6,12 @@
 //! depend on them, so a missing or foreign segment, or a lack of disk space, only makes the feed
 //! start later.
 
+// Rejected alternatives:
+// - A sink that read the archive would need its own erasure and its own restore target.
+// - A snapshot of the orders would lose their events.
+// - Accepting the old history id would hide the restore from shops.
+// - If a partly kept entry had its old index, its last change would take the cursor of a lost one.
+
 use std::collections::VecDeque;
 use std::io;
 

@@ -3,6 +3,8 @@
 //! Invariant: the change sets are applied by the engine's own replay code. The state never includes
 //! only a part of a request.
 
+// Payment deadlines are not extended, because that would create a state that the cluster never had.
+
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;

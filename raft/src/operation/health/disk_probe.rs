@@ -3,6 +3,10 @@
 //!
 //! Invariant: the time in which the process was frozen does not count as a wait for the disk.
 
+// Raft's heartbeats do not touch the disk. A periodic log entry would, but it would grow the log
+// and wake every reader. A stalled node does not exit, because product pages would go down with a
+// storage system that all nodes share.
+
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 

@@ -5,6 +5,10 @@
 //! take-over. Nodes that know the same verdicts agree on the winner, in whichever order they have
 //! learned them.
 
+// An early take-over commits no verdict, because a replacement does not know the full ids of its
+// ancestors. Any node derives one of round 1 when it meets an ancestor, and older binaries obey it.
+// If the leader had to commit it first, a restarted old cluster would sell in the meantime.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,6 +3,15 @@
 //! Invariant: for the same facts, both sides name the same winner. Wrong clocks can change which
 //! one it is, but there always is one.
 
+// Rejected alternatives:
+// - The number of stored orders misses payments, and falls with retention.
+// - Quorum times in the log would make an idle cluster commit entries for ever.
+// - If work during a wait counted, one change on a test restore would stop an idle production.
+// - If a generation that waits always lost, an original could beat the restore of a cluster that
+//   has sold its units.
+// - If only the times decided, a mistaken recovery of stale nodes could beat the cluster that has
+//   the buyers.
+
 use qiang_engine::UnixMs;
 
 use super::quorum_times::QuorumTimes;

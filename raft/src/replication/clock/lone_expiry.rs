@@ -8,6 +8,8 @@
 //! Invariant: a contact is never dated later than it happened, and a forgotten one can only delay
 //! expiry. So a new leader starts without the grabs and confirms that the old one has seen.
 
+// Holding all expiry instead would keep a sale sold out for as long as the other site is down.
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -3,6 +3,9 @@
 //!
 //! The tracking uses only data from Raft's own messages, so the other nodes may run any version.
 
+// Readiness does not require that the cluster tolerates another failure. After one failure, the
+// load balancer would then drop every node.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -8,6 +8,12 @@
 //! Invariant: a message that breaks these rules never reaches Raft, so committed entries are never
 //! truncated.
 
+// A snapshot is checked too, because it would overwrite the evidence. Rejected alternatives:
+// - Terms that jump at random would avoid equal log ids. But they break older protocols, and do not
+//   help if a VM snapshot includes memory.
+// - If a diverged node could not be elected, a node that has just started could wait for it for
+//   ever.
+
 use std::cmp::Ordering;
 use std::{io, slice};
 

@@ -13,6 +13,10 @@
 //! They may free stock, but hardly ever do. They have no response yet, so the refusal is still
 //! linearizable.
 
+// Without overtaking, one false positive of a filter would send all later grabs to the sequencer.
+// That is also the reason for the exceptions: only a filter could tell a `replace` from a first
+// grab. Tracking grabs by pin and IP address would cost every grab two more hashes.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -6,6 +6,8 @@
 //! - The first pass reads and checks every entry. A later pass replays only the entries with its
 //!   shards, which gives those shards the same state.
 
+// Copying all shards at once would nearly halve the orders that fit into a memory budget.
+
 use std::io::{self, Write};
 use std::ops::Range;
 

@@ -10,6 +10,11 @@
 //! - Raising the format is atomic, and is the last step. After a crash before it, the next start
 //!   repeats the other steps.
 
+// Rejected alternatives:
+// - If a node migrated unasked, a rolling upgrade would stop sales halfway, with no way back.
+// - An offline command would need a pod for each volume on Kubernetes.
+// - A boolean setting that is left on would also allow a later upgrade's migration.
+
 use std::io;
 
 use qiang_engine::UnixMs;

@@ -5,6 +5,8 @@
 //!
 //! Invariant: after a halt, the data directory serves nothing until an operator intervenes.
 
+// Larger clusters have no such check, because a reused IP address would stop them.
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

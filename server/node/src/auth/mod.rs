@@ -4,6 +4,10 @@
 //! role has a fixed set of permissions. `frontend/authorization.rs` defines the permission that
 //! each operation requires.
 
+// Tokens are hashed with SHA-256. A slow password hash would let anyone keep the cores busy, and
+// random tokens need none. A cancel's role depends on its `refund` flag and not on the order's
+// state, because a payment could arrive after the check.
+
 mod caller;
 mod certificate;
 mod check;

@@ -17,6 +17,11 @@
 //! [`crate::frontend`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
 //! requests of one connection in order.
 
+// Rejected alternatives:
+// - Putting a batch's elements into the connection's pipeline would repeat the batch's rules.
+// - One submission per shard would let a connection's requests overtake each other.
+// - Delaying a confirm until its grab commits would allow a connection two requests per commit.
+
 // Spinning before a thread sleeps lowered the throughput by a third on a loaded machine.
 
 mod batch;

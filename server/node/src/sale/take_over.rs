@@ -4,6 +4,8 @@
 //!
 //! Invariant: a node that does not know yet whether its cluster waits changes no order.
 
+// The leader refuses buyers too, because a grab may have been in flight since before a recovery.
+
 use qiang_api::Problem;
 use qiang_api::request::RECOVERY_HEADER;
 use qiang_raft::{AWAITS_TAKE_OVER, TakeOver};

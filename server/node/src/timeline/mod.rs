@@ -6,6 +6,12 @@
 //!
 //! Invariant: no decision depends on these counts.
 
+// Rejected alternatives:
+// - Replicating the counts would need log writes for refused grabs, which far outnumber grants.
+// - Sampling the counters would give each node different results.
+// - Computing each query from the log would scan millions of flows.
+// - Prometheus can miss a whole sale between two scrapes.
+
 mod file;
 mod kind;
 mod merged;

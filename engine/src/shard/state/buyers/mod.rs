@@ -4,6 +4,10 @@
 //! Invariant: every count is derived from the orders and from the promotions' limits. An order is
 //! subtracted before it changes, and added again afterwards.
 
+// Orders are always indexed, which costs about 30 % of a grab's time, because an edit or a Redis
+// script call can add a limit at any time. While an index was built for it, a grab would have to
+// ignore the limit, stall all shards, or fail.
+
 mod abandoned;
 mod chains;
 mod limit_usage;

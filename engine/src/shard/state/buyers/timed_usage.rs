@@ -4,6 +4,9 @@
 //! time passes. So none is missing after a revert, after the period is made longer, or after the
 //! clock is set back.
 
+// Fixed windows would let a buyer get twice the limit around a boundary. A counter that decays
+// would change the state without a record.
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::{Entry, Range};
 

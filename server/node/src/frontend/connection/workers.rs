@@ -3,6 +3,9 @@
 //!
 //! Invariant: every worker has its own thread, so a stalled worker delays only its own connections.
 
+// Work stealing was about 12 % slower with 1,024 connections. One thread for all connections
+// lowered the refusal throughput by 25 %. Pinning threads and tuning the scheduler gained nothing.
+
 use std::time::Duration;
 
 use tokio::runtime::Handle;

@@ -6,6 +6,9 @@
 //! Invariant: the server never waits for a subscriber. A slow or reconnecting subscriber gets the
 //! latest change of each promotion.
 
+// Scanning adds no work to a grab. Recording each event would, and so would deriving events from
+// the flows.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

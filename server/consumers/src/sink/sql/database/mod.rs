@@ -152,7 +152,8 @@ pub(super) trait Database: Send {
         rows: Vec<RowParams>,
     ) -> Result<Vec<String>, DatabaseError>;
 
-    /// Tries to take the lock that excludes other sinks until this connection is closed.
+    /// Tries to take the lock that excludes other sinks until this connection is closed. With a
+    /// lease instead, a restarted sink would wait for the lease to expire.
     fn try_lock(&mut self) -> Result<bool, DatabaseError>;
 
     /// Whether a query returns the value 1.
