@@ -184,7 +184,8 @@ type Limits struct {
 	// Maximum units for each value of a key, for up to four keys. A grab must carry every limited key.
 	PerKey map[string]int64 `json:"per_key,omitempty"`
 
-	// If set, the limits per pin, ip and key count only the grants of this last period.
+	// If set, the limits per pin, ip and key count only the grants of this last period. If an order gets another
+	// value for a key, that value's period is counted back from the order's grant.
 	PeriodMs int64 `json:"period_ms,omitempty"`
 
 	// Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
@@ -203,7 +204,9 @@ type WaitingList struct {
 	Max int64 `json:"max"`
 
 	// Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
-	// shown only if true.
+	// shown only if true. Orders that exceed a pool's total quantity are skipped. After eight such orders of
+	// decreasing size, the list may keep up to the eighth one's quantity, so a grab may get `sold_out` although
+	// the pool has spare units.
 	Strict *bool `json:"strict,omitempty"`
 
 	// The payment timeout of a served order, in place of the promotion's. If it is set, a served order that stays
@@ -475,7 +478,7 @@ type Promotion struct {
 	// the pool no revenue.
 	Revenue []Revenue `json:"revenue"`
 
-	// Whether `revenue` may lack payments from before an upgrade.
+	// Whether `revenue` may lack payments from before an upgrade, or exceeds 2^63 - 1 cents.
 	RevenueIncomplete bool `json:"revenue_incomplete"`
 
 	PriceState string `json:"price_state"`

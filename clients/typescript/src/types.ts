@@ -231,7 +231,10 @@ export interface Limits {
   ipv6_prefix?: number | null;
   /** Maximum units for each value of a key, for up to four keys. A grab must carry every limited key. */
   per_key?: Record<string, number> | null;
-  /** If set, the limits per pin, ip and key count only the grants of this last period. */
+  /**
+   * If set, the limits per pin, ip and key count only the grants of this last period. If an order gets another
+   * value for a key, that value's period is counted back from the order's grant.
+   */
   period_ms?: number | null;
   /** Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`. */
   unpaid_counts_cancels?: boolean | null;
@@ -260,7 +263,9 @@ export interface WaitingList {
   max: number;
   /**
    * Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
-   * shown only if true.
+   * shown only if true. Orders that exceed a pool's total quantity are skipped. After eight such orders of
+   * decreasing size, the list may keep up to the eighth one's quantity, so a grab may get `sold_out` although
+   * the pool has spare units.
    */
   strict?: boolean | null;
   /**
@@ -476,7 +481,7 @@ export interface Promotion {
    * the pool no revenue.
    */
   revenue?: Revenue[];
-  /** Whether `revenue` may lack payments from before an upgrade. */
+  /** Whether `revenue` may lack payments from before an upgrade, or exceeds 2^63 - 1 cents. */
   revenue_incomplete?: boolean;
   price_state?: string;
   shard?: number;

@@ -28,7 +28,8 @@ class Limits(Model):
     ipv6_prefix: int | None = None
     #: Maximum units for each value of a key, for up to four keys. A grab must carry every limited key.
     per_key: Mapping[str, int] | None = None
-    #: If set, the limits per pin, ip and key count only the grants of this last period.
+    #: If set, the limits per pin, ip and key count only the grants of this last period. If an order gets
+    #: another value for a key, that value's period is counted back from the order's grant.
     period_ms: int | None = None
     #: Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
     unpaid_counts_cancels: bool | None = None
@@ -57,7 +58,9 @@ class WaitingList(Model):
     max: int
     _: dataclasses.KW_ONLY
     #: Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
-    #: shown only if true.
+    #: shown only if true. Orders that exceed a pool's total quantity are skipped. After eight such orders of
+    #: decreasing size, the list may keep up to the eighth one's quantity, so a grab may get `sold_out` although
+    #: the pool has spare units.
     strict: bool | None = None
     #: The payment timeout of a served order, in place of the promotion's. If it is set, a served order that
     #: stays unpaid does not count towards `unpaid_per_pin`.
@@ -269,7 +272,7 @@ class Promotion(Model):
     #: Payments and refunds at the prices paid, for each currency. The units that members take from a pool bring
     #: the pool no revenue.
     revenue: tuple[Revenue, ...] | None = dataclasses.field(default=None, compare=False)
-    #: Whether `revenue` may lack payments from before an upgrade.
+    #: Whether `revenue` may lack payments from before an upgrade, or exceeds 2^63 - 1 cents.
     revenue_incomplete: bool | None = dataclasses.field(default=None, compare=False)
     price_state: str | None = dataclasses.field(default=None, compare=False)
     shard: int | None = dataclasses.field(default=None, compare=False)

@@ -107,7 +107,10 @@ public final class Limits extends JsonView {
         return new Limits(json.with("per_key", value));
     }
 
-    /** If set, the limits per pin, ip and key count only the grants of this last period. */
+    /**
+     * If set, the limits per pin, ip and key count only the grants of this last period. If an order gets another
+     * value for a key, that value's period is counted back from the order's grant.
+     */
     public Long periodMs() {
         return json.longOrNull("period_ms");
     }

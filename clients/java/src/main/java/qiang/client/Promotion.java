@@ -198,7 +198,7 @@ public final class Promotion extends JsonView {
         return revenue();
     }
 
-    /** Whether <code>revenue</code> may lack payments from before an upgrade. */
+    /** Whether <code>revenue</code> may lack payments from before an upgrade, or exceeds 2^63 - 1 cents. */
     public Boolean revenueIncomplete() {
         return json.flagOrNull("revenue_incomplete");
     }

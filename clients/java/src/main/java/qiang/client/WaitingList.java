@@ -34,7 +34,9 @@ public final class WaitingList extends JsonView {
 
     /**
      * Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
-     * shown only if true.
+     * shown only if true. Orders that exceed a pool's total quantity are skipped. After eight such orders of
+     * decreasing size, the list may keep up to the eighth one's quantity, so a grab may get <code>sold_out</code>
+     * although the pool has spare units.
      */
     public Boolean strict() {
         return json.flagOrNull("strict");
