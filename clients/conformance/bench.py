@@ -245,7 +245,9 @@ class Bench:
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             for name in ids:
-                await asyncio.to_thread(self.cluster.post, f"/v1/promotions/{name}", {"add_quantity": 1}, "PATCH")
+                path = f"/v1/promotions/{name}"
+                change = {"add_quantity": 1, "expected_version": (await self.cluster.read(path))["version"]}
+                await asyncio.to_thread(self.cluster.post, path, change, "PATCH")
             await asyncio.sleep(0.25)
 
     async def view_costs(self, commands: list[list[str]], sales: list[Sale], is_changing: bool) -> list[str]:

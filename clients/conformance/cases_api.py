@@ -133,7 +133,7 @@ async def test_an_order_id_is_usable_after_a_refusal_until_it_is_abandoned(t: Fi
     c, order, early, paid = await t.client(), unique("o"), unique("o"), unique("o")
     p = await t.promotion(c, 0)
     expect(await c.grab(order, p), code="sold_out")
-    await c("merge_promotion", p, add_quantity=1)
+    await c("merge_promotion", p, add_quantity=1, expected_version=1)
     expect(await c.grab(order, p), granted=True)
     for abandoned in (order, early):
         expect(await c("abandon", abandoned, promotion_ids=[p, p]), order={"state": "returned", "reason": "downstream"})

@@ -50,7 +50,7 @@ def order(order_id: str) -> models.Grab:
 def manage_a_promotion(client: Client) -> None:
     created = create_promotion.sync(client=client, body=models.NewPromotion(promotion_id="tea", quantity=2))
     assert len(expect(models.Promotion, created).channels) == 4
-    change = models.PromotionChange(add_quantity=1, payment_timeout_ms=2_592_000_000, ends_at=None)
+    change = models.PromotionChange(add_quantity=1, expected_version=1, payment_timeout_ms=2_592_000_000, ends_at=None)
     changed = expect(models.Promotion, change_promotion.sync("tea", client=client, body=change))
     assert (changed.remaining, changed.payment_timeout_ms) == (3, 2_592_000_000)
     assert expect(models.Promotion, stop_promotion.sync("tea", client=client)).state == "stopped"

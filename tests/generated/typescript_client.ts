@@ -30,7 +30,7 @@ const order = (order_id: string): { path: { order_id: string } } => ({ path: { o
 async function manageAPromotion(): Promise<void> {
   const created = await ok(client.POST("/v1/promotions", { body: { promotion_id: "tea", quantity: 2 } }));
   assertEqual(created.channels.length, 4);
-  const body = { add_quantity: 1, ends_at: null };
+  const body = { add_quantity: 1, expected_version: created.version, ends_at: null };
   assertEqual((await ok(client.PATCH("/v1/promotions/{promotion_id}", { params: tea, body }))).remaining, 3);
   assertEqual((await ok(client.POST("/v1/promotions/{promotion_id}/stop", { params: tea }))).state, "stopped");
   assertEqual((await ok(client.POST("/v1/promotions/{promotion_id}/resume", { params: tea }))).state, "active");

@@ -134,6 +134,8 @@ class MinimalStage:
         await self.qiang.create_promotion(self.sale_id, quantity=units, **terms)
 
     async def change(self, **terms: Any) -> None:
+        if "add_quantity" in terms:
+            terms["expected_version"] = (await self.qiang.get_promotion(self.sale_id)).version
         await self.qiang.merge_promotion(self.sale_id, **terms)
 
     async def move_pay_by(self, order_id: str, ahead: timedelta) -> None:

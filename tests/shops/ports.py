@@ -165,6 +165,8 @@ class Sale:
         await self.shop.staff.create_promotion(self.id, quantity=units, sku_ids=[self.id], **terms)
 
     async def change(self, **patch: Any) -> None:
+        if "add_quantity" in patch:
+            patch["expected_version"] = (await self.shop.staff.get_promotion(self.id)).version
         await self.shop.staff.merge_promotion(self.id, **patch)
 
     async def end(self) -> None:

@@ -887,7 +887,7 @@ async def a_limit_names_the_products_of_its_sale_or_pool(s: Stage) -> None:
 async def the_last_unit_is_kept_for_the_first_on_a_waiting_list(s: Stage) -> None:
     sale, ann = await s.sale("mug", 1, waiting_list=WaitingList(max=5, strict=True)), s.buyer()
     await ann.choose(mug=1)
-    await s.qiang.merge_promotion(sale, add_quantity=1)
+    await s.qiang.merge_promotion(sale, add_quantity=1, expected_version=1)
     for order_id, units in ((f"{sale}-holds", 1), (f"{sale}-waits", 2)):
         await s.qiang.grab_or_wait(order_id=order_id, pin=order_id, ip="192.0.2.1", channel="web", items={sale: units})
     await s.shows("mug", MUG)

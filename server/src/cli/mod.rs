@@ -245,7 +245,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
         }
     };
 
-    let code = match dispatch(cli) {
+    let code = match dispatch(cli, &arguments) {
         Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Err(failure) => {
             let message = flag_names::message(&failure, Cli::command(), &arguments);
@@ -264,7 +264,7 @@ struct Session {
     out: Output,
 }
 
-fn dispatch(cli: Cli) -> Result<(), Failure> {
+fn dispatch(cli: Cli, arguments: &[OsString]) -> Result<(), Failure> {
     let GlobalArgs { server, token, ca, output, yes } = cli.global;
     let is_list = matches!(
         cli.command,
@@ -298,7 +298,9 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Demo(args) => block_on(demo::run(args, &mut out)),
         TopLevelCommand::Init(args) => init::run(&args, &mut out),
         TopLevelCommand::Check(args) => block_on(check::run(args, &mut session()?)),
-        TopLevelCommand::Promo(command) => block_on(promo::run(command, &mut session()?)),
+        TopLevelCommand::Promo(command) => {
+            block_on(promo::run(command, arguments, &mut session()?))
+        }
         TopLevelCommand::Grab { args, recovery } => {
             block_on(grab::run(args, &mut recovery.apply(session()?)))
         }

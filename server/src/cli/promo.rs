@@ -13,9 +13,12 @@ mod mapping_step;
 mod parts;
 mod plan;
 mod questions;
+mod restock;
 mod shown;
 mod terms;
 mod verify_draw;
+
+use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use qiang_consumers::client::url::url_encode;
@@ -108,20 +111,21 @@ pub(crate) struct PromotionArg {
     promotion: PromotionId,
 }
 
-/// The advice for an update whose outcome is unknown.
-const UPDATE_ADVICE: &str = "but check `added` with `promo get` before a second \
-    `promo update --add-quantity`, which counts twice";
-
-pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<(), Failure> {
+/// Runs `command`, which was parsed from `arguments`.
+pub(crate) async fn run(
+    command: PromoCommand,
+    arguments: &[OsString],
+    session: &mut Session,
+) -> Result<(), Failure> {
     let response = match command {
         PromoCommand::Create(args) => create(&args, session.prompt, &session.client).await?,
         PromoCommand::Get(arg) => session.client.get(&arg.path("")).await?,
         PromoCommand::List(args) => return list::run(&args, session).await,
         PromoCommand::Import(args) => return import::run(&args, session).await,
         PromoCommand::VerifyDraw(args) => return verify_draw::run(&args, session).await,
-        PromoCommand::Update(args) => update(&args, session.prompt, &session.client)
-            .await
-            .map_err(|failure| failure.with_outcome_advice(UPDATE_ADVICE))?,
+        PromoCommand::Update(args) => {
+            update(&args, arguments, session.prompt, &session.client).await?
+        }
         PromoCommand::Stop(arg) => session.client.post(&arg.path("/stop"), None).await?,
         PromoCommand::Resume(arg) => session.client.post(&arg.path("/resume"), None).await?,
         PromoCommand::CallOff(args) => {
@@ -172,6 +176,7 @@ async fn create(
 
 async fn update(
     args: &UpdateArgs,
+    arguments: &[OsString],
     prompt: Prompt,
     client: &Client,
 ) -> Result<ClientResponse, Failure> {
@@ -205,7 +210,14 @@ async fn update(
         change["price"] = args.terms.price(&current["price"])?.into();
     }
 
-    let changed = client.merge(&path, &change).await?;
+    let needs_version =
+        change.get("add_quantity").is_some() && change.get("expected_version").is_none();
+    let changed = if needs_version {
+        restock::send(client, &path, change.clone(), arguments).await?
+    } else {
+        client.merge(&path, &change).await?
+    };
+
     shown::print_warnings(&changed.json()?, change.get("ends_at").is_some());
     Ok(changed)
 }

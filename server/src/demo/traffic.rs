@@ -89,7 +89,8 @@ async fn restock(client: &Client) -> Result<(), Failure> {
     let promotion: PromotionJson<'_> = client.get(&path).await?.read()?;
     let missing = UNITS_PER_RUSH.saturating_sub(promotion.remaining);
     if missing > 0 {
-        client.patch(&path, &json!({"add_quantity": missing})).await?;
+        let change = json!({"add_quantity": missing, "expected_version": promotion.version});
+        client.patch(&path, &change).await?;
     }
     Ok(())
 }

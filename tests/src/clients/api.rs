@@ -264,13 +264,30 @@ impl PromotionHandle<'_> {
     /// Changes the given fields, with the content type of plain JSON.
     #[track_caller]
     pub fn patch(&self, change: &Value) -> Response {
-        self.client.patch(&self.path(), change)
+        self.send_change(change, |change| self.client.patch(&self.path(), change))
     }
 
     /// Like [`Self::patch`], with the content type of a merge patch.
     #[track_caller]
     pub fn merge(&self, change: &Value) -> Response {
-        self.client.merge(&self.path(), change)
+        self.send_change(change, |change| self.client.merge(&self.path(), change))
+    }
+
+    /// Gives an `add_quantity` the current version, unless the test has set one.
+    #[track_caller]
+    fn send_change(&self, change: &Value, send: impl Fn(&Value) -> Response) -> Response {
+        if change.get("add_quantity").is_none() || change.get("expected_version").is_some() {
+            return send(change);
+        }
+
+        let mut change = change.clone();
+        loop {
+            change["expected_version"] = self.number("version").into();
+            let response = send(&change);
+            if response.status != 409 || response.json()["code"] != "version_conflict" {
+                return response;
+            }
+        }
     }
 
     /// Moves the draw to now, waits until it has taken place, and returns its seed.

@@ -248,7 +248,12 @@ impl Customer {
                 self.send("POST", &format!("{path}/resume"), &json!({}));
                 return;
             }
-            1 => json!({"add_quantity": 7}),
+            1 => match self.client.try_get(&path) {
+                Ok(read) if read.status == 200 => {
+                    json!({"add_quantity": 7, "expected_version": read.json()["version"]})
+                }
+                _ => return,
+            },
             2 => json!({"limits": {"per_pin": 10 + self.random.below(20), "per_ip": 200}}),
             _ => json!({"price": price(1 + self.random.below(10_000))}),
         };

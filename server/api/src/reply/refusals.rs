@@ -256,7 +256,8 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         ),
         Code::VersionConflict { version } => {
             let detail = about(&format!(
-                "its version is {version}, not the expected version: read it again and retry"
+                "its version is {version}, not the expected version: read it again. Before you \
+                 repeat add_quantity, check `added`, because an earlier attempt may have succeeded"
             ));
             Problem::new(409, "version_conflict", "Version conflict", detail).at_version(version)
         }

@@ -94,6 +94,8 @@ pub(crate) struct UpdateArgs {
     #[arg(long, conflicts_with = "ends_at")]
     no_end: bool,
     /// Apply the change only if the promotion has this version, so a retry cannot apply it twice
+    ///
+    /// Without it, --add-quantity uses the current version.
     #[arg(long, value_name = "VERSION")]
     expected_version: Option<u64>,
     #[command(flatten)]

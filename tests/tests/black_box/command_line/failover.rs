@@ -12,6 +12,9 @@ use std::time::Duration;
 
 const WITHIN: Duration = Duration::from_mins(1);
 
+/// A write that is not idempotent. It has a version, so no read chooses the node before it.
+const RESTOCK: &str = "promo update A --add-quantity 2 --expected-version 1";
+
 fn command(servers: &[&str], line: &str) -> Command {
     let mut command = Command::new(binary());
     command.args(line.split(' '));
@@ -66,7 +69,7 @@ fn a_write_that_is_not_idempotent_skips_a_dead_node_and_a_frozen_node() {
     frozen.pause();
     let servers = [dead_address(), frozen.http_address(), node.http_address()];
     let servers = servers.each_ref().map(String::as_str);
-    qiang(&servers, "promo update A --add-quantity 2").ok();
+    qiang(&servers, RESTOCK).ok();
     frozen.resume();
     assert_eq!(promotions.map(|promotion| promotion.remaining()), [5, 7]);
 }
@@ -78,7 +81,7 @@ fn without_a_response_only_an_idempotent_write_is_sent_again() {
     let (silent, address) = (ready_server(""), node.http_address());
     let servers = [silent.as_str(), address.as_str()];
 
-    qiang(&servers, "promo update A --add-quantity 2").fails_naming(5, &["may have been done"]);
+    qiang(&servers, RESTOCK).fails_naming(5, &["may have been done"]);
     assert_eq!(promotion.remaining(), 5);
     qiang(&servers, &grab("o-1", "A:5")).ok();
     assert_eq!(promotion.remaining(), 0);
@@ -94,7 +97,7 @@ fn any_write_is_sent_again_after_a_node_reports_that_it_changed_nothing() {
     let unavailable = rejecting_server(&scripted_server::problem(503, "unavailable"));
     let address = node.http_address();
     let servers = [unavailable.as_str(), address.as_str()];
-    qiang(&servers, "promo update A --add-quantity 2").ok();
+    qiang(&servers, RESTOCK).ok();
     assert_eq!(promotion.remaining(), 7);
     qiang(&servers, &grab("o-1", "A:8")).fails_naming(1, &["sold_out"]);
 }
@@ -108,7 +111,7 @@ fn the_error_of_a_gateway_proves_neither_a_refusal_nor_that_nothing_was_done() {
         let gateway = rejecting_server(&(status, json!({"code": code})));
         let servers = [gateway.as_str(), address.as_str()];
         let unknown = ["not from a qiang node", "may have been done"];
-        qiang(&servers, "promo update A --add-quantity 2").fails_naming(5, &unknown);
+        qiang(&servers, RESTOCK).fails_naming(5, &unknown);
         qiang(&[&gateway], &grab("o-1", "A:1")).fails_naming(5, &unknown);
         qiang(&servers, &grab("o-1", "A:1")).ok();
         assert_eq!(promotion.remaining(), 4);

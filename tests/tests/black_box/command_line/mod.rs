@@ -16,6 +16,7 @@ mod production;
 mod prompts;
 mod readme;
 mod recover;
+mod restock;
 mod route_examples;
 mod scripted_server;
 mod signals;

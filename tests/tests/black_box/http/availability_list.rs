@@ -182,7 +182,7 @@ fn a_page_of_all_sales_is_not_sent_again_until_it_changes() {
         let again = || send(&node, &format!("GET {path}"), &header, "");
         assert_eq!(again().status, 304);
         assert!(again().header("qiang-server-time").is_some());
-        node.patch("/v1/promotions/now", &change).expect(200);
+        node.promotion_by_id("now").patch(&change).expect(200);
         assert_eq!(ids_in(&again().expect(200)).len(), 3);
     }
 }

@@ -2,9 +2,8 @@
 //! order keeps the price of its grab.
 
 use std::thread;
-use std::time::Duration;
 
-use qiang_tests::{Node, RawConnection, audit, id_on_another_shard, rfc3339};
+use qiang_tests::{Node, audit, id_on_another_shard, rfc3339};
 use serde_json::{Value, json};
 
 #[test]
@@ -77,24 +76,21 @@ fn a_change_with_an_expected_version_is_applied_once() {
 }
 
 #[test]
-fn a_restock_with_an_idempotency_key_needs_an_expected_version() {
+fn units_are_not_added_or_removed_without_an_expected_version() {
     let node = Node::start();
     let sale = node.promotion("A").create();
-    let send = |body: &str| {
-        let request = format!(
-            "PATCH /v1/promotions/A HTTP/1.1\r\nhost: test\r\nIdempotency-Key: restock-1\r\n\
-             content-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let mut connection = RawConnection::connect(&node.http_address());
-        connection.send(request).read(Duration::from_mins(1)).response()
-    };
+    let before = sale.view();
 
-    send(r#"{"add_quantity":50}"#).invalid_field("expected_version");
-    let restock = r#"{"add_quantity":50,"expected_version":1}"#;
-    assert_eq!([restock; 2].map(|body| send(body).status), [200, 409]);
-    assert_eq!(send(r#"{"title":"Tea"}"#).expect(200).get("warnings"), None);
-    assert_eq!(sale.remaining(), 150);
+    for change in [
+        json!({"add_quantity": 50}),
+        json!({"add_quantity": -50}),
+        json!({"add_quantity": 50, "expected_version": null}),
+        json!({"add_quantity": 50, "limits": {"per_pin": 1}}),
+    ] {
+        node.patch("/v1/promotions/A", &change).invalid_field("expected_version");
+    }
+
+    assert_eq!(sale.view(), before);
 }
 
 #[test]

@@ -53,10 +53,9 @@ fn shop(node: &Node, ids: &[String; 4], random: &mut Random, orders: std::ops::R
             4 => order.change(&json!({"take": target(random.below(3), 1 + random.below(2)), "keys": keys, "refund": true})),
             5 => order.change(&json!({"take": target(at, 1), "items": target(1 - at, 0), "keys": keys, "refund": true, "pin": pin})),
             6 => order.change(&json!({"items": target(at, random.below(2)), "refund": true, "restock": random.below(4) > 0})),
-            _ => node.patch(
-                &format!("/v1/promotions/{}", ids[random.below(3) as usize]),
-                &json!({"add_quantity": 1, "price": price(1 + number)}),
-            ),
+            _ => node
+                .promotion_by_id(&ids[random.below(3) as usize])
+                .patch(&json!({"add_quantity": 1, "price": price(1 + number)})),
         };
         assert!(response.status < 500, "{response}");
     }

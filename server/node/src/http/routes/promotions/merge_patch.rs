@@ -34,7 +34,7 @@ pub(super) async fn change(
     patch: &Value,
     by: Option<&str>,
 ) -> Result<(Option<PromotionView>, PromotionView), Problem> {
-    // A patch with nothing to merge, such as a restock, never conflicts with another change.
+    // A patch with nothing to merge, such as a new title, does not depend on the current terms.
     let must_read =
         MERGED_OBJECTS.iter().any(|name| patch[name].is_object()) || patch.get("limits").is_some();
     // If the client sent its own expected version, a conflict is not retried.

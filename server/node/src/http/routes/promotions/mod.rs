@@ -14,7 +14,6 @@ pub(crate) mod same_sku;
 pub(crate) mod sheets;
 mod warnings;
 
-use hyper::header::HeaderMap;
 use qiang_api::Problem;
 use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson, PromotionsPage};
@@ -161,7 +160,7 @@ pub(crate) async fn change(
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
     let patch = merge_patch::parse_patch(request.body)?;
-    check_idempotency_key(request.headers, &patch)?;
+    require_version_to_add(&patch)?;
 
     let (before, view) = merge_patch::change(context, &promotion_id, &patch, request.by()).await?;
 
@@ -176,16 +175,12 @@ pub(crate) async fn change(
     Ok(show_written(context, 200, &view, warnings).await)
 }
 
-/// A client that sends an `Idempotency-Key` expects that a retry is harmless. qiang does not store
-/// such keys, so only `expected_version` keeps a retry from adding the units again.
-fn check_idempotency_key(headers: &HeaderMap, patch: &Value) -> Result<(), Problem> {
-    if headers.contains_key("idempotency-key")
-        && patch.get("add_quantity").is_some()
-        && patch.get("expected_version").is_none()
-    {
-        let detail = "is missing, and an Idempotency-Key does not keep a retry of add_quantity \
-                      from counting twice: read the promotion, and send its version as \
-                      expected_version; nothing was changed";
+/// Only `expected_version` keeps a retry from adding the units again. The engine cannot require it,
+/// because older nodes forward changes without it.
+fn require_version_to_add(patch: &Value) -> Result<(), Problem> {
+    if patch.get("add_quantity").is_some() && patch["expected_version"].is_null() {
+        let detail = "is required with add_quantity, so that a retry cannot count twice: read the \
+                      promotion, and send its version; nothing was changed";
         return Err(Problem::invalid("expected_version", detail));
     }
     Ok(())
