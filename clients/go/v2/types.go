@@ -561,7 +561,8 @@ type Availability struct {
 	// All units of the sale, sold or not.
 	TotalQuantity *int64 `json:"total_quantity"`
 
-	// The most units for one buyer. Null if there is no such limit.
+	// The most units for one buyer: the lowest `per_pin` of the promotion and its pools. Null if there is no such
+	// limit.
 	LimitPerPin *int64 `json:"limit_per_pin"`
 
 	// True if the node has no leader, so the fields may be out of date. Only lists can be stale.

@@ -542,7 +542,10 @@ export interface Availability {
   price?: Price | null;
   /** All units of the sale, sold or not. */
   total_quantity?: number;
-  /** The most units for one buyer. Null if there is no such limit. */
+  /**
+   * The most units for one buyer: the lowest `per_pin` of the promotion and its pools. Null if there is no such
+   * limit.
+   */
   limit_per_pin?: number | null;
   /** True if the node has no leader, so the fields may be out of date. Only lists can be stale. */
   stale?: boolean;

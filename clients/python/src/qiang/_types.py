@@ -330,7 +330,8 @@ class Availability(Model):
     price: Price | None = dataclasses.field(default=None, compare=False)
     #: All units of the sale, sold or not.
     total_quantity: int | None = dataclasses.field(default=None, compare=False)
-    #: The most units for one buyer. Null if there is no such limit.
+    #: The most units for one buyer: the lowest `per_pin` of the promotion and its pools. Null if there is no
+    #: such limit.
     limit_per_pin: int | None = dataclasses.field(default=None, compare=False)
     #: True if the node has no leader, so the fields may be out of date. Only lists can be stale.
     stale: bool | None = dataclasses.field(default=None, compare=False)

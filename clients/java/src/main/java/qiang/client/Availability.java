@@ -160,7 +160,10 @@ public final class Availability extends JsonView {
         return totalQuantity();
     }
 
-    /** The most units for one buyer. Null if there is no such limit. */
+    /**
+     * The most units for one buyer: the lowest <code>per_pin</code> of the promotion and its pools. Null if there
+     * is no such limit.
+     */
     public Long limitPerPin() {
         return json.longOrNull("limit_per_pin");
     }
