@@ -2,21 +2,18 @@
 //!
 //! Invariant: two commands with the same target never write to the same temporary file.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use tempfile::{NamedTempFile, PersistError};
 
 use super::Failure;
 
-/// Owner-only access, because the files contain buyers' account ids and IP addresses.
-const FILE_MODE: u32 = 0o600;
-
 /// A file under a unique temporary name. It is removed on drop unless it was published.
-pub struct AtomicFile {
-    path: PathBuf,
-    file: File,
-}
+///
+/// `tempfile` gives only the owner access, which protects buyers' account ids and IP addresses.
+pub struct AtomicFile(NamedTempFile);
 
 impl AtomicFile {
     /// Creates the temporary file for `target`. Fails if `target` already exists.
@@ -34,55 +31,59 @@ impl AtomicFile {
             return Err(Failure::Usage(message.to_owned()));
         }
 
-        let mut name = target.as_os_str().to_owned();
-        name.push(format!(".{:08x}.part", rand::random::<u32>()));
-        let path = PathBuf::from(name);
-
-        let file =
-            OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path).map_err(
-                |error| Failure::Usage(format!("cannot create {}: {error}", path.display())),
-            )?;
-        Ok(AtomicFile { path, file })
+        let mut prefix = target.file_name().unwrap_or_default().to_owned();
+        prefix.push(".");
+        tempfile::Builder::new()
+            .prefix(&prefix)
+            .suffix(".part")
+            .tempfile_in(directory_of(target))
+            .map(AtomicFile)
+            .map_err(|error| Failure::Usage(format!("cannot create {}: {error}", target.display())))
     }
 
     pub fn file(&self) -> &File {
-        &self.file
+        self.0.as_file()
     }
 
     pub fn path(&self) -> &Path {
-        &self.path
+        self.0.path()
     }
 
     /// Publishes the file durably as `target`, replacing any existing file.
     pub fn replace(self, target: &Path) -> Result<(), Failure> {
-        self.publish(target, || fs::rename(&self.path, target))
+        self.publish(target, |file| file.persist(target))
     }
 
     /// Publishes the file durably as `target`. Fails if `target` exists.
     pub fn finish(self, target: &Path) -> Result<(), Failure> {
-        self.publish(target, || match fs::hard_link(&self.path, target) {
-            // Fall back to a rename on file systems without hard links.
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists && !target.exists() => {
-                fs::rename(&self.path, target)
+        self.publish(target, |file| match file.persist_noclobber(target) {
+            // Some file systems have neither hard links nor a rename that refuses to replace.
+            Err(PersistError { error, file })
+                if error.kind() != io::ErrorKind::AlreadyExists && !target.exists() =>
+            {
+                file.persist(target)
             }
-            linked => linked,
+            persisted => persisted,
         })
     }
 
     fn publish(
-        &self,
+        self,
         target: &Path,
-        give_name: impl FnOnce() -> io::Result<()>,
+        give_name: impl FnOnce(NamedTempFile) -> Result<File, PersistError>,
     ) -> Result<(), Failure> {
         let publish = || {
-            self.file.sync_all()?;
-            give_name()?;
-            let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
-            File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+            self.file().sync_all()?;
+            give_name(self.0)?;
+            File::open(directory_of(target))?.sync_all()
         };
         publish()
             .map_err(|error| Failure::Server(format!("cannot write {}: {error}", target.display())))
     }
+}
+
+fn directory_of(target: &Path) -> &Path {
+    target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Whether a file argument is `-`, which by convention is not the name of a file.
@@ -90,16 +91,11 @@ pub fn means_stdout(target: &Path) -> bool {
     target.as_os_str() == "-"
 }
 
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        // Best effort. The temporary name no longer exists if the file was renamed.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::io::Write;
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
@@ -107,9 +103,9 @@ mod tests {
     fn writers_with_the_same_target_do_not_interfere() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("backup");
-        let [mut first, mut second, third] = [(); 3].map(|()| AtomicFile::create(&target).unwrap());
-        first.file.write_all(b"first").unwrap();
-        second.file.write_all(b"second").unwrap();
+        let [first, second, third] = [(); 3].map(|()| AtomicFile::create(&target).unwrap());
+        first.file().write_all(b"first").unwrap();
+        second.file().write_all(b"second").unwrap();
         drop(third);
         first.finish(&target).unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"first");
@@ -119,5 +115,13 @@ mod tests {
         assert_eq!(fs::read(&target).unwrap(), b"second");
         let left = fs::read_dir(dir.path()).unwrap().count();
         assert_eq!(left, 1, "and nothing is left beside it");
+    }
+
+    #[test]
+    fn only_the_owner_can_read_a_published_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("backup");
+        AtomicFile::begin(&target).unwrap().finish(&target).unwrap();
+        assert_eq!(fs::metadata(&target).unwrap().permissions().mode() & 0o777, 0o600);
     }
 }
