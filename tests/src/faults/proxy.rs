@@ -43,6 +43,7 @@ struct State {
     /// The bandwidth limit per connection and direction, if any.
     bytes_per_second: Option<u32>,
     connections: Vec<Arc<Connection>>,
+    bytes_read: usize,
 }
 
 #[derive(Debug)]
@@ -96,6 +97,11 @@ impl TcpProxy {
     /// The address that the proxy listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The bytes that the proxy has read so far, in both directions.
+    pub fn bytes_read(&self) -> usize {
+        self.shared.state().bytes_read
     }
 
     /// Silently drops all further bytes in both directions, except those already being forwarded.
@@ -197,6 +203,7 @@ impl Shared {
         loop {
             let read = from.read(&mut chunk);
             let is_lost = self.must_drop(connection);
+            self.state().bytes_read += read.as_ref().unwrap_or(&0);
 
             let rate = self.state().bytes_per_second;
             if let (Ok(count), Some(rate)) = (&read, rate) {

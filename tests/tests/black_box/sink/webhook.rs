@@ -1,5 +1,6 @@
 //! The webhook sink, against a local HTTP service.
 
+mod backlog;
 mod lag;
 mod restored;
 

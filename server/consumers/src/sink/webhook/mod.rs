@@ -31,7 +31,7 @@ use tokio::time::{interval, sleep, timeout};
 
 use self::held_back::{HeldBack, Subject};
 use self::receiver::Receiver;
-use self::refresh::Refresher;
+use self::refresh::{Refresher, count_recent};
 use self::retry::FailedAttempt;
 use self::schedule::Verdict;
 use self::url::WebhookUrl;
@@ -160,6 +160,7 @@ async fn deliver(
             feed,
             wanted: state.wanted(&options.flows),
             types: options.flows.types.clone(),
+            senders: options.concurrency.unwrap_or(1),
         },
         cursors: Mutex::new(state.cursors.clone()),
         held_back: Mutex::new(HeldBack::new(options.give_up_after, keeps_order)),
@@ -236,12 +237,17 @@ impl Webhook {
                 self.is_wanted(flow) && !self.held_back().has_earlier(sender, flow)
             });
 
+            let mut begun_at = Vec::new();
             for next in 0..page.flows.len() {
                 if first_to_send == Some(next) {
                     self.held_back().on_new_changes(sender);
                 }
 
-                let flows = &mut page.flows[next..];
+                // A copy is soon stale again, so refresh only about one second's worth.
+                let end = page.flows.len().min(next + 1 + count_recent(&begun_at));
+                let flows = &mut page.flows[next..end];
+                begun_at.push(Instant::now());
+
                 let must_wait = |held_back: &HeldBack| {
                     held_back.blocks(sender) || held_back.is_paused(Instant::now())
                 };

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a line is replaced only by the node's current form of the same flow or change.
 
+// A node decodes a whole log entry for each request, however few changes it returns. So a sender
+// reads a second's worth at once. Reading each change alone would cost the node several times more.
+
 use std::time::{Duration, Instant};
 
 use crate::client::flow_reader::{FlowFilter, HttpFlowReader};
@@ -16,9 +19,14 @@ use crate::sink::resume::OTHER_HISTORY;
 /// Before a retry, it is always read again.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// The number of flows that one request reads. A fast receiver accepts about this many within
+/// The most flows that one request reads. A fast receiver accepts about this many within
 /// [`FRESH_FOR`].
-const PAGE_FLOWS: u64 = 1000;
+const PAGE_FLOWS_MAX: u64 = 1000;
+
+/// How many of the moments in `times`, which are in order, lie within the last [`FRESH_FOR`].
+pub(super) fn count_recent(times: &[Instant]) -> usize {
+    times.len() - times.partition_point(|time| time.elapsed() > FRESH_FOR)
+}
 
 /// Reads from the feed of one sink.
 pub(super) struct Refresher {
@@ -27,6 +35,8 @@ pub(super) struct Refresher {
     pub(super) wanted: FlowFilter,
     /// The types of change to read; all if empty.
     pub(super) types: Vec<String>,
+    /// The number of senders among which each page is divided.
+    pub(super) senders: u16,
 }
 
 impl Refresher {
@@ -38,15 +48,15 @@ impl Refresher {
         Ok(())
     }
 
-    /// Reads one page again, starting at `flows[0]`, and replaces each flow that the page contains.
-    /// `flows` must be consecutive. Waits until a node responds.
+    /// Reads the feed again from `flows[0]` to about the last of `flows`, and replaces each flow
+    /// that it finds. `flows` must be consecutive ones of one sender. Waits until a node responds.
     ///
     /// # Errors
     /// The cluster has another history. The sink must then read the flows from that one, because
     /// its copies may show an erased buyer or a lost order.
     pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) -> Result<(), Failure> {
         let first = &flows[0];
-        let limit = if flows.len() == 1 { 1 } else { PAGE_FLOWS };
+        let limit = PAGE_FLOWS_MAX.min(1 + (flows.len() as u64 - 1) * u64::from(self.senders));
         let page = match until_responds(|| self.read_from(first, limit)).await {
             Ok(page) => page,
             Err(failure) if failure.has_code(OTHER_HISTORY) => return Err(failure),
