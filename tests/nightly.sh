@@ -410,7 +410,8 @@ test_systemd() {
 check_incidents() {
     local runbook name
     for runbook in hold_expiry rehearsal salvage restore_until undo_call_off split_brain same_address same_address_of_the_archiver \
-        living_machine dead_archiver 'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
+        living_machine 'two_sinks sink webhook' 'two_sinks webhook sink' dead_archiver \
+        'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
         name=${runbook%%;*}
         check "incidents-$1-${name// /-}" test_incident "$1; $runbook"
     done

@@ -4,7 +4,7 @@
 # cluster that `production` or `three_zones` makes, and work in both layouts. stand-ins.sh and systemd.sh provide the machines.
 
 : "${repository:?}"
-machines='' archiver='' # admin.env sets them.
+machines='' archiver='' sql_sink='' webhook_sink='' # admin.env sets them.
 # What differs between the layouts. `second` is a node that neither leads at first nor runs the archiver.
 second=10.0.0.2 second_id=2 other_ids='2, 3, 4' voters='2 in a, 2 in b'
 orders=()
@@ -131,9 +131,10 @@ destroy() {
 
 is_dead() { ! ssh -o ConnectTimeout=2 "root@$1" true; }
 
-# Prometheus scrapes the nodes, the archiver and the sink, and has no other target.
+# Prometheus scrapes the nodes, the archiver and the sinks, and has no other target.
 scrapes_all() {
-    local count=$(($(wc -w <<<"$machines") + 2))
+    local count
+    count=$(wc -w <<<"$machines $archiver $sql_sink $webhook_sink")
     eventually prints "\"$count\"]" curl -s 'localhost:9090/api/v1/query?query=sum(up)'
     eventually prints "\"$count\"]" curl -s 'localhost:9090/api/v1/query?query=count(up)'
 }
@@ -296,7 +297,7 @@ recover_orders() {
 reinstallation() {
     local m
     for m in $machines; do
-        ssh "root@$m" 'systemctl disable --now qiang qiang-archive qiang-sink; find /etc/qiang /var/lib/qiang -mindepth 1 -delete'
+        ssh "root@$m" 'systemctl disable --now qiang qiang-archive qiang-sink qiang-sink2; find /etc/qiang /var/lib/qiang -mindepth 1 -delete'
     done
     page 'production#Start the nodes'
     cannot_found
@@ -354,11 +355,12 @@ retire() {
     fails grep -rwF --exclude-dir=replaced "$1" cluster
 }
 
-# The cluster is whole, and the archiver and the SQL sink have a new order.
+# The cluster is whole, and the archiver and the sinks have a new order.
 all_works() {
     sell
     await_archive
     eventually has_order "${orders[-1]}"
+    [[ ! $webhook_sink ]] || eventually has_received "${orders[-1]}"
     scrapes_all
     eventually is_whole
     eventually is_healthy
@@ -416,8 +418,8 @@ class Service(BaseHTTPRequestHandler):
 
 HTTPServer(("", 8080), Service).serve_forever()
 EOF
-    page '../guides/sinks#Run as a systemd service' "s|--sink .*|--sink webhook|
-        s|^editor|sed -i 's,^#.*SECRET=,QIANG_WEBHOOK_SECRET=$secret,; /^SINK_FLAGS=/s,=,=http://$(own_address):8080 ,'|"
+    page '../guides/sinks#Run as a systemd service' \
+        "s|^editor|sed -i 's,^#.*SECRET=,QIANG_WEBHOOK_SECRET=$secret,; /^SINK_FLAGS=/s,=,=http://$(own_address):8080 ,'|" 2
 }
 
 has_received() { grep -q "order.confirmed.*\"$1\"" received; }
@@ -435,7 +437,7 @@ same_address_of_the_archiver() {
     sell
     cursor=$(tail -n 1 received | grep -oE '[0-9]{20}' | head -n 1)
     first=$(grep -c '"o-0"' received)
-    page "membership#Keep a webhook's position" "s|^editor|sed -i '/^SINK_FLAGS=/s/\$/ --from $cursor/'|"
+    page "membership#Keep a webhook's position" "s|^editor|sed -i '/^SINK_FLAGS=/s/\$/ --from $cursor/'|" 2
     replace_machine "$archiver"
     eventually has_received "${orders[-1]}"
     (($(grep -c '"o-0"' received) == first)) || die "the sink has sent every change again"
@@ -461,6 +463,30 @@ living_machine() {
     ssh "root@$former" '! systemctl is-active qiang-archive && ! systemctl is-active qiang-sink && ! ls /etc/qiang/{archive,sink}.*'
     [[ $archiver == 10.0.0.1 ]]
     all_works
+}
+
+# Usage: two_sinks FIRST SECOND, which are `sink` and `webhook`. Both keep working, and the webhook repeats nothing, through
+# new tokens, a restart and a move.
+two_sinks() {
+    local former=$archiver name
+    "$1"
+    "$2"
+    all_works
+    eventually qiang check --sink "$database" --sink "webhook $(own_address) (webhook.state)"
+
+    for name in "$sql_sink" "$webhook_sink"; do rotate "$name" "$name.token"; done
+    page 'restart#Restart a cluster without downtime'
+    all_works
+
+    page "membership#Keep a webhook's position" '' 1
+    page 'membership#Move the archiver and the sink'
+    ssh "root@$former" '! systemctl is-active qiang-sink && ! systemctl is-active qiang-sink2 && ! ls /etc/qiang/sink*'
+    all_works
+    (($(grep -c 'order.confirmed.*"o-0"' received) == 1)) || die "the webhook has lost its position"
+
+    # Prometheus tells the two apart.
+    ssh "root@$archiver" systemctl stop qiang-sink2
+    eventually prints "\"$archiver:7411\"" curl -s localhost:9090/api/v1/query --data-urlencode 'query=up{job=~"sink.*"} == 0'
 }
 
 dead_archiver() {
@@ -782,14 +808,14 @@ sink() {
     sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf
     systemctl restart mariadb
     mariadb -e "CREATE DATABASE qiang; GRANT ALL ON qiang.* TO qiang@'%' IDENTIFIED BY 'secret'"
-    page '../guides/sinks#Run as a systemd service' "s/db.example/$own/; s|^editor|sed -i 's/^#.*PASSWORD=/QIANG_DATABASE_PASSWORD=secret/'|"
+    page '../guides/sinks#Run as a systemd service' "s/db.example/$own/; s|^editor|sed -i 's/^#.*PASSWORD=/QIANG_DATABASE_PASSWORD=secret/'|" 1
     database=mysql://qiang@$own/qiang
     eventually has_order "${orders[-1]}"
 }
 
 sql() {
     sink
-    rotate sink sink.token
+    rotate "$sql_sink" "$sql_sink.token"
     page 'backup#Single backup'
     qiang grab --order lost --pin bob --ip 203.0.113.9 phone:1
     eventually has_order lost

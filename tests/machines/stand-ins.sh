@@ -125,6 +125,7 @@ control() {
             mariadbd --user=mysql --skip-name-resolve --innodb-flush-method=fsync &>>"$home/mariadb.log" &
             until mariadb-admin --silent ping; do kill -0 $! && sleep 0.2 || return; done
             ;;
+        cat*) cat "$package_files/$2.service" ;;
         is-enabled*) test -e "/etc/enabled-units/$2" ;;
         is-active*) is_running "$2" ;;
         is-failed*) test -e "/run/$2.pid" && ! is_running "$2" ;;
@@ -145,7 +146,7 @@ systemctl() {
     if [ "$1" = poweroff ]; then
         ip link set cable down
         touch ../dead
-        set -- kill qiang qiang-archive qiang-sink
+        set -- kill qiang qiang-archive qiang-sink qiang-sink2
     fi
     for word in "$@"; do
         case $word in

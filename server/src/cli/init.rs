@@ -10,7 +10,7 @@ use qiang_raft::WITNESS_DC;
 use serde_json::json;
 
 use super::output::Output;
-use crate::init::{self, Host, Machine};
+use crate::init::{self, Host, Machine, Sink};
 
 const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"];
 
@@ -22,6 +22,7 @@ const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"]
     after_help = "Example:\n  qiang init cluster --node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1 --node b=10.1.0.2\n  \
     qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1\n  \
     qiang init cluster --add-node b=10.1.0.3 --copy-settings\n  qiang init cluster --remove-node 10.1.0.1\n  \
+    qiang init cluster --sink mysql://qiang@db.example/qiang --sink webhook\n  \
     qiang init cluster --archiver 10.0.0.1\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
     Offline. The directory gets one folder for each machine, and the script install.sh, which installs them. \
     A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the \
@@ -36,14 +37,14 @@ pub(crate) struct InitArgs {
     /// centre of a third site is `witness`
     #[arg(long, value_name = "DC=HOST", group = "action")]
     node: Vec<Machine>,
-    /// The machine that runs the archiver and the sink; defaults to that of the last node that is
+    /// The machine that runs the archiver and the sinks; defaults to that of the last node that is
     /// not a witness. Without --node, move them there
     #[arg(long, value_name = "HOST", conflicts_with_all = OTHER_CHANGES)]
     archiver: Option<Host>,
     /// Also write the settings of a sink that copies the orders to this database, or of a sink for
-    /// a `webhook`. Without --node, add it to the existing cluster
-    #[arg(long, value_name = "DATABASE", value_parser = destination, conflicts_with_all = OTHER_CHANGES)]
-    sink: Option<String>,
+    /// a `webhook`. Repeat it to have both. Without --node, add it to the existing cluster
+    #[arg(long, value_name = "DATABASE|webhook", value_parser = destination, conflicts_with_all = OTHER_CHANGES)]
+    sink: Vec<String>,
     /// Write the folder of one more node, which joins the running cluster
     #[arg(long, value_name = "DC=HOST", group = "action")]
     add_node: Option<Machine>,
@@ -76,18 +77,14 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     let dir = &args.dir;
     let install = dir.join(init::INSTALL).display().to_string();
     let with_package = format!("{install} --package qiang_*.deb");
-    let complete_sink = match args.sink.as_deref() {
-        Some(init::WEBHOOK) => "Put the webhook's URL and secret into sink.env. ",
-        Some(_) => "Put the database password into sink.env. ",
-        None => "",
-    };
+    let advice_for = |sinks: &[Sink]| sinks.iter().map(Sink::advice).collect::<String>();
 
     if let Some(last) = args.node.last() {
         // A witness cannot restore an archive.
         let last_data_node = args.node.iter().rfind(|node| node.dc != WITNESS_DC).unwrap_or(last);
         let readers = args.archiver.as_ref().unwrap_or(&last_data_node.host);
-        let written = init::create(dir, &args.node, readers, args.sink.as_deref())?;
-        let next = format!("{complete_sink}Run `{with_package}` to start the cluster.");
+        let (written, sinks) = init::create(dir, &args.node, readers, &args.sink)?;
+        let next = format!("{}Run `{with_package}` to start the cluster.", advice_for(&sinks));
         return Ok((written, next));
     }
 
@@ -106,11 +103,14 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     }
 
     let mut written = Vec::new();
+    let mut advice = String::new();
     if let Some(host) = &args.archiver {
         written.extend(init::move_readers(dir, host)?);
     }
-    if let Some(destination) = &args.sink {
-        written.extend(init::add_sink(dir, destination)?);
+    if !args.sink.is_empty() {
+        let (files, sinks) = init::add_sinks(dir, &args.sink)?;
+        written.extend(files);
+        advice = advice_for(&sinks);
     }
     if args.renew {
         written.extend(init::renew(dir)?);
@@ -118,7 +118,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     if args.refresh {
         written.extend(init::refresh(dir)?);
     }
-    Ok((written, format!("{complete_sink}Run `{install}`.")))
+    Ok((written, format!("{advice}Run `{install}`.")))
 }
 
 pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {

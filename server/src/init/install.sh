@@ -10,7 +10,7 @@ Makes /etc/qiang on each machine equal to its folder. It starts the units that a
 moved away. Tokens and certificates take effect at once. Without HOST, it covers all machines.
 
   --package FILE  First install this Debian package
-  --restart       Then restart the archiver, the sink, and the nodes one at a time
+  --restart       Then restart the archiver, the sinks, and the nodes one at a time
   --overwrite     Discard changes that were made on a machine itself
 
 It needs SSH access as root. The exit code is 1 if a machine was skipped, or if a step has failed."
@@ -19,6 +19,8 @@ dir=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # The exit codes after which the other machines are still installed.
 CHANGED_THERE=90 UNREACHABLE=255
 FOUNDING_SECONDS_MAX=120
+# The units that read from the nodes.
+READERS=(qiang-archive qiang-sink qiang-sink2)
 
 say() { echo "$*" >&2; }
 die() { say "error: $*" && exit 1; }
@@ -42,7 +44,7 @@ checksum() { sed -E '/^ *(expect|peers|QIANG_SERVER) *=/d' "$1" | sha256sum | cu
 # Prints the name of the file that configures a unit.
 file_of() { if [[ $1 == qiang ]]; then echo node.toml; else echo "${1#qiang-}.env"; fi; }
 
-is_in_use() { systemctl --quiet is-enabled "$1" || systemctl --quiet is-active "$1"; }
+is_in_use() { systemctl --quiet is-enabled "$1" 2>/dev/null || systemctl --quiet is-active "$1"; }
 
 # Prints the files that were changed on this machine, and that the folder would replace or remove.
 changed_here() {
@@ -124,7 +126,7 @@ replace_files() {
 
 # Reads the folder from stdin. The record has the checksums of the last installation, so later changes are noticed.
 install_files() {
-    local record=/etc/qiang/.installed units=(qiang qiang-archive qiang-sink) installed=() failed=() files changed unit
+    local record=/etc/qiang/.installed units=(qiang "${READERS[@]}") installed=() failed=() files changed unit
     local -A actions
     getent passwd qiang >/dev/null || die "$host has no qiang yet: pass --package FILE"
     work=$(mktemp -d)
@@ -142,7 +144,12 @@ install_files() {
         exit "$CHANGED_THERE"
     fi
     check_node_files
-    for unit in "${units[@]}"; do actions[$unit]=$(action_for "$unit"); done
+    for unit in "${units[@]}"; do
+        actions[$unit]=$(action_for "$unit")
+        # A unit is enabled only when its file is new, so that file must not arrive before the unit.
+        [[ ${actions[$unit]} != enable ]] || systemctl cat "$unit" &>/dev/null ||
+            die "$host has an older package without the unit $unit: pass --package FILE"
+    done
     if [[ ${actions[qiang]} == reload && ! $restart && $(checksum "$new/node.toml") != "$(checksum /etc/qiang/node.toml)" ]]; then
         say "$host: its new node.toml takes effect at the next restart, for example with --restart"
     fi
@@ -169,7 +176,7 @@ on() { ssh -o ConnectTimeout=10 -o ServerAliveInterval=10 "root@$1" "$2"; }
 call() {
     local host=$1
     on "$host" "set -euo pipefail
-        $(declare -p host overwrite restart CHANGED_THERE)
+        $(declare -p host overwrite restart CHANGED_THERE READERS)
         $(declare -f say die install_package checksum file_of is_in_use changed_here)
         $(declare -f check_node_files action_for require_archive_mount replace_files install_files)
         $2"
@@ -181,7 +188,7 @@ hosts_with() {
     for file in "$dir"/*/"$1"; do basename "$(dirname "$file")"; done
 }
 
-# Prints all machines. That of the archiver and the sink comes last, so that the nodes know their tokens.
+# Prints all machines. That of the archiver and the sinks comes last, so that the nodes know their tokens.
 all_hosts() {
     local host
     for host in $(hosts_with authority.pem); do [[ -f $dir/$host/archive.env ]] || echo "$host"; done
@@ -218,7 +225,7 @@ update_prometheus() {
     for file in "$to"/qiang-{node-*,archiver,sink}.yml; do [[ -f $from/${file##*/} ]] || rm -f "$file"; done
     [[ -z $is_changed ]] || systemctl try-reload-or-restart prometheus
     grep -qs qiang-archiver.yml $to/prometheus.yml ||
-        say "warning: Prometheus does not follow the archiver and the sink. Copy their jobs from $from/prometheus.yml to $to"
+        say "warning: Prometheus does not follow the archiver and the sinks. Copy their jobs from $from/prometheus.yml to $to"
 }
 
 may_found() { grep -qs '^ *expect *=' /dev/null "$dir"/*/node.toml; }
@@ -257,11 +264,13 @@ finish_founding() {
 
 # An old archiver cannot read what upgraded nodes write, so it goes first.
 restart_all() {
-    local host
+    local host unit
     # shellcheck disable=SC1091
     source "$dir/admin.env"
     for host in "${hosts[@]}"; do
-        [[ ! -f $dir/$host/archive.env ]] || on "$host" 'systemctl try-restart qiang-archive qiang-sink' </dev/null
+        for unit in "${READERS[@]}"; do
+            [[ ! -f $dir/$host/$(file_of "$unit") ]] || on "$host" "systemctl try-restart $unit" </dev/null
+        done
     done
     for host in "${hosts[@]}"; do
         [[ -f $dir/$host/node.toml ]] || continue

@@ -25,6 +25,7 @@ mod machine;
 mod prometheus;
 mod readers;
 mod settings;
+mod sinks;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,10 +41,11 @@ use self::authority::{Authority, generate_key};
 use self::files::{NewFiles, REPLACED, read, replaced_now, unwritable};
 use self::folders::{common_settings, id_for, read_machines, read_nodes, subfolders};
 pub(crate) use self::machine::{Host, Machine};
-use self::readers::{ARCHIVER_SETTINGS, SINK_SETTINGS};
-pub(crate) use self::readers::{add_sink, move_to as move_readers};
+use self::readers::ARCHIVER_SETTINGS;
+pub(crate) use self::readers::{add_sinks, move_to as move_readers};
 use self::settings::Start;
-pub(crate) use self::settings::WEBHOOK;
+use self::sinks::read_sinks;
+pub(crate) use self::sinks::{Sink, WEBHOOK};
 
 const AUTHORITY_KEY: &str = "authority.key";
 const AUTHORITY_CERTIFICATE: &str = "authority.pem";
@@ -60,13 +62,14 @@ struct Credentials {
     authority_certificate: String,
 }
 
-/// Writes the files of a new cluster. The archiver and the optional sink run on `readers`.
+/// Writes the files of a new cluster. The archiver and a sink for each of `destinations` run on
+/// `readers`. Returns the files, and the sinks.
 pub(crate) fn create(
     dir: &Path,
     nodes: &[Machine],
     readers: &Host,
-    database: Option<&str>,
-) -> Result<Vec<PathBuf>, Failure> {
+    destinations: &[String],
+) -> Result<(Vec<PathBuf>, Vec<Sink>), Failure> {
     if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::Usage(format!(
             "{} is not empty, so nothing was written. To change its cluster, use --add-node, --remove-node, --archiver, --sink, --renew or --refresh without --node",
@@ -75,6 +78,7 @@ pub(crate) fn create(
     }
     check_layout(nodes)?;
     check_folder_name(readers)?;
+    let sinks = sinks::place(dir, readers, &[], destinations)?;
 
     let mut files = NewFiles::default();
     let key = generate_key()?;
@@ -82,7 +86,7 @@ pub(crate) fn create(
     let authority = Authority::new(key);
     let credentials = Credentials { authority_certificate: authority.certificate()?, authority };
 
-    let tokens = add_tokens(&mut files, readers, database.is_some())?;
+    let tokens = add_tokens(&mut files, readers, &sinks)?;
     files.add(TOKENS, tokens);
     for path in [
         AUTHORITY_CERTIFICATE.to_owned(),
@@ -98,21 +102,26 @@ pub(crate) fn create(
     }
 
     files.add(format!("{readers}/{ARCHIVER_SETTINGS}"), settings::archiver(readers, nodes));
-    if let Some(database) = database {
-        files.add(format!("{readers}/{SINK_SETTINGS}"), settings::sink(readers, nodes, database));
+    for sink in &sinks {
+        let path = format!("{readers}/{}", sink.slot.settings_file());
+        files.add(path, settings::sink(readers, nodes, sink));
     }
 
     prometheus::add_configuration(&mut files);
-    prometheus::add_readers(&mut files, readers, database.is_some());
+    prometheus::add_readers(&mut files, readers, &sinks);
     add_files_of_this_version(&mut files);
 
     let absolute = std::path::absolute(dir).map_err(|error| unwritable(dir, &error))?;
-    files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes, readers));
-    files.write(dir)
+    files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes, readers, &sinks));
+    Ok((files.write(dir)?, sinks))
+}
+
+fn add_script(files: &mut NewFiles) {
+    files.add(INSTALL, include_str!("install.sh"));
 }
 
 fn add_files_of_this_version(files: &mut NewFiles) {
-    files.add(INSTALL, include_str!("install.sh"));
+    add_script(files);
     prometheus::add_alerts(files);
 }
 
@@ -126,7 +135,7 @@ pub(crate) fn refresh(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 
     if let [home] = &readers::homes(dir)?[..] {
         prometheus::convert(&mut files, dir, home)?;
-        prometheus::add_readers(&mut files, home, readers::has_sink(dir, home));
+        prometheus::add_readers(&mut files, home, &read_sinks(dir, home)?);
     }
     files.update(dir, &[])
 }
@@ -142,15 +151,15 @@ fn changed_lists(
     if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
         let mut text = settings::with_machines(&change(&text), nodes);
         if let [home] = &readers::homes(dir)?[..] {
-            text = settings::with_archiver(&text, home);
+            text = settings::with_readers(&text, home, &read_sinks(dir, home)?);
         }
         files.add(ADMIN_SETTINGS, text);
     }
 
     for folder in subfolders(dir)? {
-        for file in ["node.toml", ARCHIVER_SETTINGS, SINK_SETTINGS] {
-            let name = Path::new(folder.file_name().unwrap_or_default()).join(file);
-            if folder.join(file).exists() && !gone.contains(&name) {
+        for file in readers::settings_files().map(|(file, _)| file).chain(["node.toml".into()]) {
+            let name = Path::new(folder.file_name().unwrap_or_default()).join(&file);
+            if folder.join(&file).exists() && !gone.contains(&name) {
                 files.add(name, change(&read(&folder.join(file))?));
             }
         }
@@ -274,18 +283,20 @@ pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Adds each token's own file. Returns the content of the nodes' token file.
-fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<String, Failure> {
+fn add_tokens(files: &mut NewFiles, readers: &Host, sinks: &[Sink]) -> Result<String, Failure> {
     let always = [
         ("admin", Role::Admin, "admin.token".to_owned()),
         ("shop", Role::Checkout, "shop.token".to_owned()),
         ("prometheus", Role::Monitor, format!("{PROMETHEUS}/qiang.token")),
         ("archiver", Role::Feed, format!("{readers}/archive.token")),
     ];
-    let sink = has_sink.then(|| ("sink", Role::Events, format!("{readers}/sink.token")));
 
     let mut lines = String::new();
-    for (name, role, path) in always.into_iter().chain(sink) {
+    for (name, role, path) in always {
         lines += &add_token(files, name, role, path)?;
+    }
+    for sink in sinks {
+        readers::add_sink_token(files, &mut lines, readers, sink)?;
     }
     Ok(lines)
 }

@@ -1,7 +1,7 @@
 //! The folder `prometheus`.
 //!
-//! Invariant: each process has a target file of its own. So `prometheus.yml`, which the operator
-//! may have merged into another file, stays the same when a machine changes.
+//! Invariant: every address is in a target file. So `prometheus.yml`, which the operator may have
+//! merged into another file, stays the same when a machine changes or a sink is added.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,8 @@ use qiang_consumers::program::terminal::print_stderr;
 
 use super::files::{NewFiles, read};
 use super::machine::Host;
-use super::settings::{ARCHIVER_METRICS_PORT, HTTP_PORT, SINK_METRICS_PORT};
+use super::settings::{ARCHIVER_METRICS_PORT, HTTP_PORT};
+use super::sinks::{SLOTS, Sink};
 
 pub(super) const FOLDER: &str = "prometheus";
 
@@ -65,13 +66,14 @@ pub(super) fn add_node(files: &mut NewFiles, node: &Host) {
     files.add(node_file(node), target(&node.with_port(HTTP_PORT)));
 }
 
-/// Adds the targets of the archiver and the optional sink on `host`.
-pub(super) fn add_readers(files: &mut NewFiles, host: &Host, has_sink: bool) {
+/// Adds the targets of the archiver and the sinks on `host`.
+pub(super) fn add_readers(files: &mut NewFiles, host: &Host, sinks: &[Sink]) {
     let archiver = target(&host.with_port(ARCHIVER_METRICS_PORT));
     files.add(format!("{FOLDER}/qiang-archiver.yml"), archiver);
-    if has_sink {
-        let sink = target(&host.with_port(SINK_METRICS_PORT));
-        files.add(format!("{FOLDER}/qiang-sink.yml"), sink);
+
+    if !sinks.is_empty() {
+        let targets = sinks.iter().map(|sink| target(&host.with_port(sink.slot.metrics_port)));
+        files.add(format!("{FOLDER}/qiang-sink.yml"), targets.collect::<String>());
     }
 }
 
@@ -84,7 +86,7 @@ pub(super) fn convert(files: &mut NewFiles, dir: &Path, host: &Host) -> Result<(
     }
 
     let archiver = static_job("archiver", &host.with_port(ARCHIVER_METRICS_PORT));
-    let sink = static_job("sink", &host.with_port(SINK_METRICS_PORT));
+    let sink = static_job("sink", &host.with_port(SLOTS[0].metrics_port));
     let text = read(&path)?.replace(&sink, &job("sink"));
     let mut jobs = job("archiver");
     if !text.contains("job_name: sink\n") {

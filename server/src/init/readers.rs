@@ -1,4 +1,4 @@
-//! The archiver and the sink, which run on one machine.
+//! The archiver and the sinks, which run on one machine.
 //!
 //! Invariant: their settings are the last to leave a folder, so an interrupted move can be
 //! repeated.
@@ -13,20 +13,25 @@ use qiang_node::auth::Role;
 use super::files::{NewFiles, read};
 use super::folders::{read_machines, subfolders};
 use super::machine::Host;
-use super::settings::{self, ARCHIVER_METRICS_PORT, SINK_METRICS_PORT};
+use super::settings::{self, ARCHIVER_METRICS_PORT};
+use super::sinks::{SLOTS, Sink, place, read_sinks};
 use super::{
-    ADMIN_SETTINGS, AUTHORITY_CERTIFICATE, TOKENS, add_token, check_folder_name, prometheus,
+    ADMIN_SETTINGS, AUTHORITY_CERTIFICATE, TOKENS, add_script, add_token, check_folder_name,
+    prometheus,
 };
 
 pub(super) const ARCHIVER_SETTINGS: &str = "archive.env";
-pub(super) const SINK_SETTINGS: &str = "sink.env";
+
+/// The name of each reader's settings file, with the port of its metrics.
+pub(super) fn settings_files() -> impl Iterator<Item = (String, u16)> {
+    let sinks = SLOTS.into_iter().map(|slot| (slot.settings_file(), slot.metrics_port));
+    sinks.chain([(ARCHIVER_SETTINGS.to_owned(), ARCHIVER_METRICS_PORT)])
+}
 
 /// The machines whose folders have the settings of an archiver or a sink.
 pub(super) fn homes(dir: &Path) -> Result<Vec<Host>, Failure> {
     let mut folders = subfolders(dir)?;
-    folders.retain(|folder| {
-        folder.join(ARCHIVER_SETTINGS).exists() || folder.join(SINK_SETTINGS).exists()
-    });
+    folders.retain(|folder| settings_files().any(|(name, _)| folder.join(name).exists()));
     let host = |folder: &PathBuf| folder.file_name()?.to_str()?.parse().ok();
     Ok(folders.iter().filter_map(host).collect())
 }
@@ -44,8 +49,12 @@ fn only(dir: &Path, homes: &[Host]) -> Result<Host, Failure> {
     }
 }
 
-pub(super) fn has_sink(dir: &Path, host: &Host) -> bool {
-    dir.join(format!("{host}/{SINK_SETTINGS}")).exists()
+/// Points Prometheus and `admin.env` to the archiver and the `sinks` on `host`.
+fn add_pointers(files: &mut NewFiles, dir: &Path, host: &Host, sinks: &[Sink]) {
+    prometheus::add_readers(files, host, sinks);
+    if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
+        files.add(ADMIN_SETTINGS, settings::with_readers(&text, host, sinks));
+    }
 }
 
 /// The names of the files in `/etc/qiang` that a settings file uses, such as a password's.
@@ -54,7 +63,7 @@ fn files_named_in(text: &str) -> impl Iterator<Item = &str> {
     text.split("/etc/qiang/").skip(1).filter_map(move |tail| tail.split(is_end).next())
 }
 
-/// Gives the files of the archiver and the sink to `to`. Returns the changed files.
+/// Gives the files of the archiver and the sinks to `to`. Returns the changed files.
 pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     check_folder_name(to)?;
     let certificate = read(&dir.join(AUTHORITY_CERTIFICATE))?;
@@ -70,17 +79,15 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     let mut files = NewFiles::default();
     let mut used = BTreeSet::new();
     let mut old_settings = Vec::new();
-    for (name, port) in
-        [(SINK_SETTINGS, SINK_METRICS_PORT), (ARCHIVER_SETTINGS, ARCHIVER_METRICS_PORT)]
-    {
-        if dir.join(old(name)).exists() {
-            let text = read(&dir.join(old(name)))?;
+    for (name, port) in settings_files() {
+        if dir.join(old(&name)).exists() {
+            let text = read(&dir.join(old(&name)))?;
             used.extend(files_named_in(&text).map(str::to_owned));
             let text = text
                 .replace(&from.wildcard(port), &to.wildcard(port))
                 .replace(&from.with_port(port), &to.with_port(port));
             files.add(format!("{to}/{name}"), text);
-            old_settings.push(old(name));
+            old_settings.push(old(&name));
         }
     }
 
@@ -97,10 +104,7 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
 
     let mut targets = NewFiles::default();
     prometheus::convert(&mut targets, dir, &from)?;
-    prometheus::add_readers(&mut targets, to, has_sink(dir, to));
-    if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
-        targets.add(ADMIN_SETTINGS, settings::with_archiver(&text, to));
-    }
+    add_pointers(&mut targets, dir, to, &read_sinks(dir, to)?);
 
     // Remove the old files, except those that a node on the old machine still needs.
     used.insert(AUTHORITY_CERTIFICATE.to_owned());
@@ -116,41 +120,58 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     Ok(written)
 }
 
-/// Gives the archiver's machine a sink, with a token of its own. Returns the changed files.
-pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Failure> {
+/// Gives the archiver's machine a sink for each destination. Returns the changed files, and the new
+/// sinks.
+pub(crate) fn add_sinks(
+    dir: &Path,
+    destinations: &[String],
+) -> Result<(Vec<PathBuf>, Vec<Sink>), Failure> {
     let mut tokens = read(&dir.join(TOKENS))?;
     let host = only(dir, &homes(dir)?)?;
-    if has_sink(dir, &host) {
-        return Err(Failure::Usage(format!(
-            "the cluster has a sink already. To change it, edit {}/{host}/{SINK_SETTINGS}",
-            dir.display()
-        )));
-    }
+    let present = read_sinks(dir, &host)?;
+    let added = place(dir, &host, &present, destinations)?;
 
+    let nodes = read_machines(dir)?;
+    let mut files = NewFiles::default();
+    let mut new_settings = NewFiles::default();
+    for sink in &added {
+        add_sink_token(&mut files, &mut tokens, &host, sink)?;
+        let path = format!("{host}/{}", sink.slot.settings_file());
+        new_settings.add(path, settings::sink(&host, &nodes, sink));
+    }
+    files.add(TOKENS, tokens);
+
+    prometheus::convert(&mut files, dir, &host)?;
+    add_pointers(&mut files, dir, &host, &[present, added.clone()].concat());
+    // The script of an older version would not start every sink.
+    add_script(&mut files);
+
+    // The settings mark a sink as added. Write them last, so that an interrupted run can be
+    // repeated.
+    let mut written = files.update(dir, &[])?;
+    written.extend(new_settings.write(dir)?);
+    Ok((written, added))
+}
+
+/// Adds the token file of a new sink, and appends that token to `tokens` under an unused name.
+pub(super) fn add_sink_token(
+    files: &mut NewFiles,
+    tokens: &mut String,
+    host: &Host,
+    sink: &Sink,
+) -> Result<(), Failure> {
     let names: Vec<&str> =
         tokens.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    let numbered = (2..=names.len() + 1).map(|number| format!("sink-{number}"));
-    let name = std::iter::once("sink".to_owned())
+    let numbered = (2..=names.len() + 1).map(|number| format!("{}-{number}", sink.slot.name));
+    let name = std::iter::once(sink.slot.name.to_owned())
         .chain(numbered)
         .find(|name| !names.contains(&name.as_str()))
         .expect("there are more candidates than names");
 
-    let mut files = NewFiles::default();
     if !tokens.is_empty() && !tokens.ends_with('\n') {
         tokens.push('\n');
     }
-    tokens += &add_token(&mut files, &name, Role::Events, format!("{host}/sink.token"))?;
-    files.add(TOKENS, tokens);
-
-    prometheus::convert(&mut files, dir, &host)?;
-    prometheus::add_readers(&mut files, &host, true);
-
-    // The settings mark the sink as added. Write them last, so that an interrupted run can be
-    // repeated.
-    let text = settings::sink(&host, &read_machines(dir)?, destination);
-    let mut written = files.update(dir, &[])?;
-    let mut last = NewFiles::default();
-    last.add(format!("{host}/{SINK_SETTINGS}"), text);
-    written.extend(last.write(dir)?);
-    Ok(written)
+    let path = format!("{host}/{}", sink.slot.token_file());
+    *tokens += &add_token(files, &name, Role::Events, path)?;
+    Ok(())
 }

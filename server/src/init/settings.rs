@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::machine::{Host, Machine};
+use super::sinks::{Kind, Sink};
 
 pub(super) const HTTP_PORT: u16 = 7400;
-pub(super) const SINK_METRICS_PORT: u16 = 7410;
 pub(super) const ARCHIVER_METRICS_PORT: u16 = 7420;
 pub(super) const PEER_PORT: u16 = 7500;
-
-/// The value of `--sink` for a webhook, whose URL the operator adds to the flags.
-pub(crate) const WEBHOOK: &str = "webhook";
 
 /// How a node gets its cluster.
 #[derive(Debug, Clone, Copy)]
@@ -165,15 +162,26 @@ pub(super) fn with_machines(text: &str, nodes: &[Machine]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Sets the variable `archiver` in `admin.env`, to the host of the archiver and the sink. The
-/// manual's commands use it.
-pub(super) fn with_archiver(text: &str, host: &Host) -> String {
-    let archiver = format!("archiver={}", quoted(&host.to_string()));
-    let others = text.lines().filter(|line| !line.starts_with("archiver="));
+/// Sets the variables in `admin.env` by which the manual's commands find the archiver's host, and
+/// the name of each kind of sink. That name is empty if there is no such sink.
+pub(super) fn with_readers(text: &str, host: &Host, sinks: &[Sink]) -> String {
+    let name_of = |kind| {
+        let sink = sinks.iter().find(|sink| sink.kind() == Some(kind));
+        sink.map_or("", |sink| sink.slot.name)
+    };
+    let host = host.to_string();
+    let variables = [
+        ("sql_sink=", name_of(Kind::Database)),
+        ("webhook_sink=", name_of(Kind::Webhook)),
+        ("archiver=", host.as_str()),
+    ];
+    let assignments = variables.map(|(start, value)| format!("{start}{}", quoted(value)));
+
+    let is_other = |line: &&str| variables.iter().all(|(start, _)| !line.starts_with(start));
     let (machines, mut lines): (Vec<&str>, Vec<&str>) =
-        others.partition(|line| line.starts_with("machines="));
+        text.lines().filter(is_other).partition(|line| line.starts_with("machines="));
     // `with_machines` puts its line last, so this order leaves the file unchanged by either.
-    lines.push(&archiver);
+    lines.extend(assignments.iter().map(String::as_str));
     lines.extend(machines);
     lines.join("\n") + "\n"
 }
@@ -189,22 +197,23 @@ pub(super) fn archiver(host: &Host, nodes: &[Machine]) -> String {
     )
 }
 
-/// `sink.env`, for a sink on `host`.
-pub(super) fn sink(host: &Host, nodes: &[Machine], destination: &str) -> String {
-    let (secret, flags) = if destination == WEBHOOK {
+/// The settings of a sink on `host`.
+pub(super) fn sink(host: &Host, nodes: &[Machine], sink: &Sink) -> String {
+    let (secret, flags) = if sink.kind() == Some(Kind::Webhook) {
         ("QIANG_WEBHOOK_SECRET", "--feed changes --state webhook.state")
     } else {
         ("QIANG_DATABASE_PASSWORD", "--create-tables")
     };
 
     format!(
-        "# Settings of the systemd unit qiang-sink.\n{}\
+        "# Settings of the systemd unit qiang-{}.\n{}\
          #{secret}=\n\
          SINK_DESTINATION={}\n\
          SINK_FLAGS={flags} --metrics {}\n",
-        connection(nodes, "sink.token"),
-        quoted(destination),
-        host.wildcard(SINK_METRICS_PORT)
+        sink.slot.name,
+        connection(nodes, &sink.slot.token_file()),
+        quoted(&sink.destination),
+        host.wildcard(sink.slot.metrics_port)
     )
 }
 
@@ -216,7 +225,7 @@ fn connection(nodes: &[Machine], token_file: &str) -> String {
 }
 
 /// `admin.env`, which connects the command line in a shell. `dir` is an absolute path.
-pub(super) fn admin(dir: &Path, nodes: &[Machine], archiver: &Host) -> String {
+pub(super) fn admin(dir: &Path, nodes: &[Machine], archiver: &Host, sinks: &[Sink]) -> String {
     let file = |name| quoted(&dir.join(name).to_string_lossy());
     let connection = format!(
         "export QIANG_SERVER={}\nexport QIANG_TOKEN=@{}\nexport QIANG_CA={}\n",
@@ -224,7 +233,7 @@ pub(super) fn admin(dir: &Path, nodes: &[Machine], archiver: &Host) -> String {
         file("admin.token"),
         file("authority.pem"),
     );
-    with_machines(&with_archiver(&connection, archiver), nodes)
+    with_machines(&with_readers(&connection, archiver, sinks), nodes)
 }
 
 fn servers(nodes: &[Machine]) -> String {

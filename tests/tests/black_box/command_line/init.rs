@@ -24,6 +24,8 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
         ("--renew --copy-settings", "--copy-settings"),
         ("--node a=10.0.0.1:7400", "without a port"),
         ("--node a=one --sink oracle://db", "--sink"),
+        ("--node a=one --sink webhook --sink webhook", "at most once"),
+        ("--node a=one --sink mysql://q@db/q --sink postgres://q@db/q", "at most once"),
         ("--node a=nodes.qiang.invalid", "share this name"),
         ("--renew", "authority.key"),
     ] {
@@ -110,11 +112,11 @@ fn a_removed_machine_is_only_in_the_replaced_files() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let dir = home.path().join("cluster");
     let nodes = "--node a=10.0.0.1 --node b=110.0.0.1";
-    init(&dir, &format!("{nodes} --sink mysql://q@db/q")).ok();
+    init(&dir, &format!("{nodes} --sink mysql://q@db/q --sink webhook")).ok();
     add(&dir, "a", "10.0.0.11");
     init(&dir, "--remove-node 10.0.0.1").ok();
     assert_eq!(naming(&dir, "10.0.0.1"), "");
-    for file in ["admin.env", "archive.env", "sink.env", "110.0.0.1/node.toml"] {
+    for file in ["admin.env", "archive.env", "sink.env", "sink2.env", "110.0.0.1/node.toml"] {
         assert!(naming(&dir, "10.0.0.11").contains(file), "{file}");
     }
     assert!(!dir.join("10.0.0.1").exists());
@@ -140,17 +142,20 @@ fn naming(dir: &Path, word: &str) -> String {
 }
 
 #[test]
-fn the_archiver_and_the_sink_move_with_their_secrets() {
+fn the_archiver_and_the_sinks_move_with_their_secrets() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let dir = home.path().join("cluster");
     init(&dir, "--node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1").ok();
     init(&dir, "--sink mysql://q@db/q").ok();
-    init(&dir, "--sink webhook").fails_naming(2, &["has a sink already"]);
+    init(&dir, "--sink postgres://q@db/q").fails_naming(2, &["already", "10.1.0.1/sink.env"]);
+    init(&dir, "--sink webhook").ok();
+    init(&dir, "--sink webhook").fails_naming(2, &["already", "10.1.0.1/sink2.env"]);
     assert!(text(&dir, "tokens").contains("\nsink events "));
     let flag = "/^SINK_FLAGS/s|$| --password-file /etc/qiang/db.password|";
     edit(&dir, flag, "10.1.0.1/sink.env");
     fs::write(dir.join("10.1.0.1/db.password"), "secret").expect("a file");
-    let names = ["archive.token", "sink.token", "db.password", "sink.env"];
+    let names =
+        ["archive.token", "sink.token", "sink2.token", "db.password", "sink.env", "sink2.env"];
     let files = |host: &str| names.map(|name| text(&dir, &format!("{host}/{name}")));
     let before = files("10.1.0.1");
     assert!(text(&dir, "admin.env").contains("\narchiver='10.1.0.1'\n"));
@@ -165,11 +170,74 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
     assert_eq!(naming(&dir, "10.0.0.2"), "");
     assert!(!dir.join("10.0.0.2").exists());
     assert!(text(&dir, "admin.env").contains("\narchiver='fd00::9'\n"));
-    assert_eq!(files("fd00::9")[..3], before[..3]);
+    assert_eq!(files("fd00::9")[..4], before[..4]);
     assert_eq!(text(&dir, "fd00::9/authority.pem"), text(&dir, "authority.pem"));
     assert!(text(&dir, "fd00::9/archive.env").contains("--metrics [::]:7420"));
     assert!(text(&dir, "prometheus/qiang-archiver.yml").contains("[fd00::9]:7420"));
-    assert!(text(&dir, "prometheus/qiang-sink.yml").contains("[fd00::9]:7410"));
+    assert!(text(&dir, "fd00::9/sink2.env").contains("--metrics [::]:7411"));
+    let targets = text(&dir, "prometheus/qiang-sink.yml");
+    assert!(targets.contains("[fd00::9]:7410") && targets.contains("[fd00::9]:7411"), "{targets}");
+    assert_eq!(sink_names(&dir), "sink,sink2");
+}
+
+/// The names of the SQL sink and of the webhook, as a shell gets them from `admin.env`.
+fn sink_names(dir: &Path) -> String {
+    let script = r#". "$0/admin.env"; printf %s "$sql_sink,$webhook_sink""#;
+    run(Command::new("bash").args(["-uc", script]).arg(dir)).ok().to_owned()
+}
+
+#[test]
+fn two_sinks_share_no_token_port_or_unit() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    let created = init(&dir, "--node a=one --sink webhook --sink mysql://q@db/q");
+    created.ok();
+    let advice = "password into sink.env. Put the webhook's URL and secret into sink2.env.";
+    assert!(created.stderr.contains(advice), "{created}");
+    assert_eq!(sink_names(&dir), "sink,sink2");
+
+    assert_ne!(text(&dir, "one/sink.token"), text(&dir, "one/sink2.token"));
+    for (name, port) in [("sink", 7410), ("sink2", 7411)] {
+        assert!(text(&dir, "tokens").contains(&format!("\n{name} events ")));
+        let settings = text(&dir, &format!("one/{name}.env"));
+        assert!(settings.contains(&format!("@/etc/qiang/{name}.token\n")), "{settings}");
+        assert!(settings.contains(&format!("--metrics 0.0.0.0:{port}\n")), "{settings}");
+    }
+
+    // The second unit is the first one with its own settings and working directory.
+    let package = super::manual::root().join("server/package");
+    let second = text(&package, "qiang-sink2.service");
+    assert_eq!(second.replace("sink2", "sink"), text(&package, "qiang-sink.service"));
+    for path in ["=/etc/qiang/sink2.env\n", "=qiang-sink2\n", "=/var/lib/qiang-sink2\n"] {
+        assert!(second.contains(path), "{path}");
+    }
+}
+
+#[test]
+fn a_released_folder_s_webhook_keeps_its_files_when_a_sql_sink_is_added() {
+    // The operator may have quoted the destination in another way.
+    for destination in ["'webhook'", "webhook", "\"webhook\" "] {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let dir = home.path().join("cluster");
+        init(&dir, "--node a=10.0.0.1 --node b=10.1.0.2 --sink webhook").ok();
+        add(&dir, "b", "10.1.0.3");
+        let old = format!("{}/data/init/0.9.0-0.11.0/.", env!("CARGO_MANIFEST_DIR"));
+        run(Command::new("cp").args(["-r", &old]).arg(&dir)).ok();
+        edit(&dir, &format!("$a SINK_DESTINATION={destination}"), "10.1.0.2/sink.env");
+
+        let kept = ["10.1.0.2/sink.env", "10.1.0.2/sink.token", "prometheus/prometheus.yml"];
+        let before = kept.map(|file| text(&dir, file));
+        init(&dir, "--sink webhook").fails_naming(2, &["already", "/sink.env"]);
+        let added = init(&dir, "--sink mysql://q@db/q");
+        added.ok();
+        assert!(added.stderr.contains("database password into sink2.env"), "{added}");
+        assert_eq!(sink_names(&dir), "sink2,sink");
+        assert!(text(&dir, "install.sh").contains("qiang-sink2"));
+
+        init(&dir, "--refresh").ok();
+        assert_eq!(sink_names(&dir), "sink2,sink");
+        assert_eq!(kept.map(|file| text(&dir, file)), before);
+    }
 }
 
 #[test]
@@ -283,6 +351,7 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         assert_eq!(generated.map(|file| text(&dir, file)), fresh);
         let variables = "archiver='10.1.0.2'\nmachines='10.0.0.1 10.1.0.2 10.1.0.3'\n";
         assert!(text(&dir, "admin.env").ends_with(variables));
+        assert_eq!(sink_names(&dir), "sink,");
         run(Command::new(dir.join("install.sh")).arg("--help")).ok();
         run(Command::new("grep").args(["-r", "old alerts"]).arg(dir.join("replaced"))).ok();
         assert_eq!(init(&dir, "--refresh").ok(), "");
@@ -302,7 +371,7 @@ fn a_unit_that_fails_does_not_keep_the_script_from_starting_the_next() {
     let script = r#"
         export root=$1/machine
         ssh() { bash -c "${6//\/etc\//$root/}"; }
-        systemctl() { [[ $1 == daemon-reload || $2 == enable && $4 != qiang-archive ]]; }
+        systemctl() { [[ $1 == daemon-reload || $1 == cat || $2 == enable && $4 != qiang-archive ]]; }
         install() { if [[ $1 == -g ]]; then shift 2; fi; command install "$@"; }
         getent() { :; }
         sync() { :; }
@@ -319,6 +388,33 @@ fn a_unit_that_fails_does_not_keep_the_script_from_starting_the_next() {
     for line in ["spare: enable qiang-sink", "failed: enable qiang-archive"] {
         assert!(done.stderr.contains(line), "{done}");
     }
+}
+
+#[test]
+fn a_sink_that_an_older_package_cannot_run_is_started_after_the_upgrade() {
+    // The machine is the folder `$root`, and its package lacks the unit `$missing`.
+    let script = r#"
+        export root=$1/machine missing=$2
+        ssh() { bash -c "${6//\/etc\//$root/}"; }
+        systemctl() { [[ $* != *is-* && $* != *$missing ]]; }
+        install() { if [[ $1 == -g ]]; then shift 2; fi; command install "$@"; }
+        getent() { :; }
+        sync() { :; }
+        export -f ssh systemctl install getent sync
+        mkdir -p "$root/qiang" && "$1/cluster/install.sh" spare
+    "#;
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    init(&dir, "--node a=one --archiver spare --sink mysql://q@db/q --sink webhook").ok();
+    edit(&dir, "/^expect/d", "one/node.toml");
+    let install_without = |unit: &str| {
+        run(Command::new("bash").args(["-c", script, "bash"]).arg(home.path()).arg(unit))
+    };
+
+    install_without("qiang-sink2").fails_naming(1, &["without the unit qiang-sink2", "--package"]);
+    let upgraded = install_without("nothing");
+    upgraded.ok();
+    assert!(upgraded.stderr.contains("spare: enable qiang-sink2"), "{upgraded}");
 }
 
 #[test]

@@ -122,7 +122,11 @@ fn the_chinese_pages_show_only_tested_examples() {
         ("docs/zh-CN/checkout-refunds.md", &["docs/guides/checkout-refunds.md"], &["sh", "json"]),
         (
             "docs/zh-CN/production.md",
-            &["docs/operations/production.md", "docs/operations/membership.md"],
+            &[
+                "docs/operations/production.md",
+                "docs/operations/membership.md",
+                "docs/guides/sinks.md",
+            ],
             &["sh"],
         ),
         ("docs/zh-CN/from-redis.md", &["docs/guides/from-redis.md"], &["sh", "python"]),

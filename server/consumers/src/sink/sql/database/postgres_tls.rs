@@ -105,7 +105,8 @@ impl TlsPolicy {
 }
 
 impl CertificateCheck {
-    /// The driver's TLS connector that makes this check.
+    /// The driver's TLS connector that makes this check. It binds the password login to the
+    /// connection, unless the certificate is signed with RSA-PSS, or with ECDSA and SHA-512.
     pub(super) fn connector(&self) -> Result<MakeRustlsConnect, String> {
         let any_name = |file: Option<&Path>| {
             let mut config = trust::no_roots();
