@@ -58,6 +58,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// While nothing changes, the archiver writes an idle mark once in this many intervals. Marks stay
 /// until they are pruned, because a copy tool fails if a file that it has listed disappears.
+/// They hold no data, but a copy without them ends at the last change or base backup.
 const INTERVALS_PER_IDLE_MARK: u32 = 10;
 
 /// How often the archiver asks whether a waiting cluster has taken over.
