@@ -329,30 +329,29 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let manual = read("docs/operations/upgrade.md") + &read("docs/reference/older-releases.md");
 
-    // Releases with the same settings share the file of the first one.
-    let same_settings: [&[&str]; 7] = [
-        &["b78fc2d"],
-        &["5f2d23d"],
-        &["29ca5d2"],
-        &["66c8744"],
-        &[
-            "3429df9", "e18f3b3", "05fbf36", "54e2d21", "ae94f2d", "413a682", "62132d6", "ea86465",
-            "a024ef1",
-        ],
-        &["5ed098e"],
-        &["30a682a"],
+    // The first and the last of the releases with the same settings, newest first. The first one
+    // has the file, and the last one has the row.
+    let same_settings = [
+        ("30a682a", "30a682a"),
+        ("5ed098e", "5ed098e"),
+        ("3429df9", "a024ef1"),
+        ("66c8744", "66c8744"),
+        ("29ca5d2", "29ca5d2"),
+        ("5f2d23d", "5f2d23d"),
+        ("b78fc2d", "b78fc2d"),
     ];
-    for releases in same_settings {
-        let released = read(&format!("tests/upgrade/settings-{}.toml", releases[0]));
+
+    // A row also applies to all earlier releases.
+    let mut listed = BTreeSet::new();
+    for (first, last) in same_settings {
+        let released = read(&format!("tests/upgrade/settings-{first}.toml"));
         load(&released, &[], &[]).expect("released settings still work");
         let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
 
-        for release in releases {
-            let cell = format!("| {release} | ");
-            let row = manual.lines().rfind(|line| line.contains(&cell));
-            let listed = row.expect("a row").split('`').skip(1).step_by(2);
-            assert_eq!(listed.map(str::to_owned).collect::<BTreeSet<_>>(), newer, "{release}");
-        }
+        let cell = format!("| {last} | ");
+        let row = manual.lines().rfind(|line| line.contains(&cell));
+        listed.extend(row.expect("a row").split('`').skip(1).step_by(2).map(str::to_owned));
+        assert_eq!(listed, newer, "{last}");
     }
 }
 
