@@ -8,7 +8,9 @@
 //!   So the repair creates an empty file for each name that RocksDB may still recycle.
 //!
 //! RocksDB starts or renames a file only when the writer's thread begins a flush, and the writer
-//! asks the guard before that. So at most one name is unknown: that of the newest file.
+//! asks the guard before that. So at most one name is unknown: that of the newest file. If
+//! that one is deleted just as RocksDB switches to it, the repair can fail. A file that is emptied
+//! in place keeps its inode, so the guard does not notice that.
 //!
 //! Invariant: an empty file never takes the name of a live one, because it would hide the loss. If
 //! the process ends before the repair does, the next start therefore refuses the directory.

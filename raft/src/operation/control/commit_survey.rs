@@ -4,6 +4,14 @@
 //!
 //! Invariant: the guard waits only for a node that responds, is a voter, and is not known to have
 //! diverged. Any other node could never be elected, and would stop the sales for ever.
+//!
+//! So these orders are not protected from a rollback:
+//!
+//! - Those of a voter that the rolled-back log lacks, or has at an old address.
+//! - Those that the voter does not know to be committed. It stores its commit index up to 50 ms
+//!   late, so after a crash only its vote protects the last ones.
+//! - All, if the snapshot includes the machine's memory. The process continues without a start.
+//! - All, if a former leader reaches the rolled-back nodes first. It needs no election.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Compares the digests in the nodes' reports. Replicas that have applied the same log entries have
-//! the same digests, so a difference exposes a wrong replica, whatever its cause.
+//! the same digests, so a difference exposes a wrong replica, whatever its cause. The digests
+//! cover the sales, and not the cluster's configuration.
 //!
 //! Invariant: the comparison only reports. It marks no node, because digests do not show which
 //! replica is right.

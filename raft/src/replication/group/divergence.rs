@@ -180,7 +180,8 @@ impl Groups {
 
     /// Returns the error for a rejected leader or candidate, and logs the first rejection of that
     /// node. The log line does not say which node to repair, because one message cannot show which
-    /// node the quorum agrees with.
+    /// node the quorum agrees with. This node may also have entries that a forced recovery has
+    /// discarded.
     fn log_rejection(&self, group: GroupId, node: u64) -> String {
         let name = name(group);
         let number = node_number(node);

@@ -479,6 +479,8 @@ fn raft_config(options: &NodeOptions) -> Config {
         enable_leader_restore: Some(false),
         // A follower restored from an older copy has lost entries, and the leader must resend them.
         // Otherwise the follower would vote and look healthy, but never count towards a commit.
+        // openraft's warning `follower log is reverted` proves no loss, because a healthy node that
+        // catches up also asks for entries again, to compare them with its own.
         allow_log_reversion: Some(true),
         ..Config::default()
     }

@@ -1,5 +1,6 @@
 //! Turns a panic in a request's handler into `500 internal`, so that the client gets a response and
-//! other requests are not affected. The panic hook has already logged the cause.
+//! other requests are not affected. The panic hook has already logged the cause, although
+//! perhaps without the request's id, which a message shortly after it has.
 //!
 //! Unwinding is safe here, because handlers do not own the state of sales. A panic in a shard actor
 //! is not caught, and stops the shards on this node.
