@@ -3,6 +3,7 @@
 //! Invariant: a replica is a function of the log alone. `replay` applies the log's entries, and
 //! `snapshot` saves and loads the result.
 
+mod new_seeds;
 mod replay;
 mod snapshot;
 

@@ -17,6 +17,8 @@ mod list;
 mod mark;
 mod order;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 pub use change::{
@@ -26,8 +28,10 @@ pub use list::{AuditEntry, Direction, EntryList, EntryResult, merge};
 pub(crate) use mark::{AuditMark, MarkContent};
 pub use order::{AuditedItem, AuditedOrder, AuditedWaitingOrder};
 
+use crate::codec::DecodeError;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::log::sites::{SiteMode, SiteSwitch};
+use crate::model::promotion::Terms;
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
 /// audit records, so that many routine changes of orders cannot push out a refund or a price
@@ -109,6 +113,22 @@ impl AuditTrail {
 
         let change = AuditedChange::Sites { dc: lone.dc.clone(), is_alone };
         self.push(switch.at, switch.by.clone(), change);
+    }
+
+    /// Calls `edit` with the old and the new terms of every audited change of a promotion.
+    pub(crate) fn edit_terms(&mut self, edit: impl Fn(&mut Arc<Terms>)) -> Result<(), DecodeError> {
+        let mut edited = EntryList::default();
+        for entry in self.promotions.entries(0, Direction::OldestFirst) {
+            let mut entry = entry?;
+            if let AuditedChange::Promotion(change) = &mut entry.change {
+                let values = change.before.iter_mut().chain([&mut change.after]);
+                values.filter_map(|values| values.terms.as_mut()).for_each(&edit);
+            }
+            edited.push(&entry, usize::MAX);
+        }
+
+        self.promotions = edited;
+        Ok(())
     }
 
     fn push(&mut self, at: UnixMs, by: Option<String>, change: AuditedChange) {

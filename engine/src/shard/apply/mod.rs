@@ -7,6 +7,7 @@ mod erasure;
 pub(super) mod error;
 mod grab;
 mod money;
+mod new_seeds;
 mod orders;
 mod plans;
 mod promotions;

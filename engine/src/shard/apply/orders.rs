@@ -172,7 +172,7 @@ impl Shard {
 
     /// Adds a waiting sub-order to the lists, or removes it. The first line of the first sub-order
     /// is the requested item. All other lines belong to that item's pools.
-    fn index_waiting(&mut self, slot: OrderSlot, ticket: Ticket, add: bool) {
+    pub(super) fn index_waiting(&mut self, slot: OrderSlot, ticket: Ticket, add: bool) {
         let order = *self.orders.get(slot);
         let other_shard_of = match self.orders.cart(slot).map(|cart| &cart.role) {
             Some(CartRole::Other { first_promotion }) => Some(first_promotion.clone()),

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -17,6 +17,7 @@ use openraft::{EntryPayload, Membership};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::{Replica, codec, protocol};
 use qiang_storage::{Identity, OpenError, Options, SnapshotWriter, Store};
+use rand::RngExt;
 
 use super::format::{BackupError, Cut, Header, Reader};
 use super::segment::Segment;
@@ -29,7 +30,7 @@ use crate::base::cluster::history::{EarlierHistory, HistoryChange};
 use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::base::cluster::placement::{Placement, plan};
 use crate::base::cluster::state::MetaState;
-use crate::base::runtime::random_u64;
+use crate::base::runtime::{Random, random_u64};
 use crate::replication::flows::cursor::cursors_of;
 use crate::replication::legacy::old_logs::joined;
 use crate::replication::log::group_id::{META_GROUP, SALES_GROUP, name};
@@ -56,7 +57,8 @@ pub enum RestorePurpose {
     /// It takes the source's place, even if the source still runs without buyers. It lacks the
     /// newest orders, so it sells nothing until an operator has taken over.
     Replacement,
-    /// It starts a lineage of its own, and so may sell beside its source.
+    /// It starts a lineage of its own, and so may sell beside its source. Its pending draws get
+    /// new seeds, because holding one would otherwise publish the source's seed.
     Copy,
 }
 
@@ -294,12 +296,14 @@ fn fill_store(
         let to_error = |error| write_error(&cut, error);
         if group == META_GROUP {
             write_meta(store, &source, &cut, options)?;
+        } else if contents.logs() == 1 && options.is_copy() {
+            let mut replica = load(&mut reader).map_err(to_error)?;
+            write_shards(store, &mut replica, &cut, options)?;
         } else if contents.logs() == 1 {
             let copy = |out: &mut SnapshotWriter| io::copy(&mut reader, out).map(drop);
             GroupStart::new(&cut, options).write(store, copy).map_err(to_error)?;
         } else {
-            let replica = Replica::load(&mut reader, random_u64(), &SingleThread);
-            legacy_replicas.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
+            legacy_replicas.push(load(&mut reader).map_err(to_error)?);
             if legacy_replicas.len() == usize::from(contents.logs()) {
                 // The shards now share one log, which continues after all legacy logs.
                 let mut joined = joined(std::mem::take(&mut legacy_replicas)).map_err(to_error)?;
@@ -308,6 +312,10 @@ fn fill_store(
         }
     }
     Ok(())
+}
+
+fn load(shards: &mut impl Read) -> io::Result<Replica> {
+    Replica::load(shards, random_u64(), &SingleThread).map_err(io::Error::other)
 }
 
 fn source_of(contents: &Contents) -> Source<'_> {
@@ -336,6 +344,12 @@ fn write_shards(
     cut: &Cut,
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
+    if options.is_copy() {
+        replica
+            .reseed_pending_draws(|| Random.random())
+            .map_err(|error| write_error(cut, io::Error::other(error)))?;
+    }
+
     GroupStart::new(cut, options)
         .write(store, |out| replica.save(out, &SingleThread))
         .map_err(|source| write_error(cut, source))

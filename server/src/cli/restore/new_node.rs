@@ -44,7 +44,8 @@ struct PurposeArgs {
     /// Take the original's place after a disaster. Sales begin with `qiang raft take-over`
     #[arg(long)]
     replace: bool,
-    /// Create an independent copy, for staging or a drill, which may sell beside the original
+    /// Create an independent copy, for staging or a drill, which may sell beside the original.
+    /// Its pending draws get new seeds
     #[arg(long)]
     copy: bool,
 }

@@ -52,9 +52,7 @@ impl Copies {
             let copy = sale.start_copy(&self.0.path().join(name));
             let mut found = snapshot::read(&copy);
             report.compare(name, "config", &config, &copy.get("/v1/config").json());
-            if name == REBUILT {
-                keep_pending_commitments(&original.promotions, &mut found.promotions);
-            }
+            keep_pending_commitments(&original.promotions, &mut found.promotions);
             report.compare_all(name, "promotions", &original.promotions, &found.promotions);
             report.compare_all(name, "orders", &original.orders, &found.orders);
             // The probes come early, because a copy must be complete from its first decision.
@@ -70,7 +68,7 @@ impl Copies {
     }
 }
 
-/// The tables never hold the seed of a pending draw, so a rebuild commits to a new one.
+/// A copy commits to a new seed for each pending draw.
 fn keep_pending_commitments(original: &ById, rebuilt: &mut ById) {
     for (id, promotion) in rebuilt {
         for path in ["/draw", "/created_terms/draw"] {

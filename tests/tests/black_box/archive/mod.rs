@@ -3,6 +3,7 @@
 mod archiver;
 mod attempts;
 mod damage;
+mod draws;
 mod generations;
 mod idle;
 mod loss;
