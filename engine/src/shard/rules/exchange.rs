@@ -324,7 +324,7 @@ impl ShardSet<'_> {
         let timeout_of =
             |id: &PromotionId| Some(self.shard_of(id).promotion(id)?.terms.payment_timeout_ms);
         let held = order.items.iter().filter(|item| item.quantity > 0);
-        let held_ms = held.filter_map(|item| timeout_of(&item.promotion_id)).min();
+        let held_ms = held.filter_map(|item| self.held_timeout_ms(order, &item.promotion_id)).min();
         let gained_ms = grown.iter().filter_map(|item| timeout_of(&item.promotion_id)).min();
 
         match gained_ms {
@@ -332,6 +332,22 @@ impl ShardSet<'_> {
                 order.pay_by.min(now.max(order.granted_at).plus_ms(gained_ms))
             }
             _ => order.pay_by,
+        }
+    }
+
+    /// The payment timeout with which an order got one of its items, if that is known. A waiting
+    /// list serves only an order's first line, and may have a timeout of its own.
+    fn held_timeout_ms(&self, order: &Order, id: &PromotionId) -> Option<u64> {
+        let terms = &self.shard_of(id).promotion(id)?.terms;
+        let is_served = order.extras().listing.is_some_and(|listing| listing.served);
+        if !is_served || *id != order.lines()[0].promotion_id {
+            return Some(terms.payment_timeout_ms);
+        }
+
+        match terms.waiting_list.and_then(|list| list.payment_timeout_ms) {
+            // The list, or its timeout, has been removed since the offer.
+            None if order.extras().is_offer() => None,
+            list_ms => Some(list_ms.unwrap_or(terms.payment_timeout_ms)),
         }
     }
 

@@ -163,7 +163,7 @@ impl Model {
                 refusals.extend(closed.filter_map(Result::err));
 
                 let timeout_ms = sale.terms.payment_timeout_ms;
-                let is_longer = |id| self.sales[id].terms.payment_timeout_ms > timeout_ms;
+                let is_longer = |id| self.held_timeout_ms(&order, id) > timeout_ms;
                 let held = requested(&order);
                 if open(&order) && change.pay_by.is_none() && held.keys().all(is_longer) {
                     let latest = now.max(order.granted_at).plus_ms(timeout_ms);
@@ -231,6 +231,21 @@ impl Model {
             sale.version += 1;
         }
         Ok(self.order_answer(&change.order_id))
+    }
+
+    /// An item that a list has served has the list's timeout. That of an offer is unlimited once
+    /// the list no longer has one.
+    fn held_timeout_ms(&self, order: &SubOrder, id: &PromotionId) -> u64 {
+        let terms = &self.sales[id].terms;
+        let first_items = order.as_granted.as_ref().map_or(&order.items, |first| &first.items);
+        let listing = order.extras.as_ref().and_then(|extras| extras.listing);
+        let list_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
+
+        match listing.filter(|listing| listing.served && first_items[0].promotion_id == *id) {
+            Some(listing) if listing.is_offer => list_ms.unwrap_or(u64::MAX),
+            Some(_) => list_ms.unwrap_or(terms.payment_timeout_ms),
+            None => terms.payment_timeout_ms,
+        }
     }
 
     /// Returns the reasons against the new deadline and the new owner.

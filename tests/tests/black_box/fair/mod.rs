@@ -6,6 +6,7 @@ mod interfaces;
 mod limits;
 mod missing_stock;
 mod pools;
+mod served_deadlines;
 mod strict_lists;
 mod waiting_list;
 
