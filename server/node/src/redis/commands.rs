@@ -298,10 +298,14 @@ async fn exec(
 /// Whether a client chooses its node by the reply to this command.
 ///
 /// `HELLO` counts, because a cluster client whose connection has closed first reconnects to the
-/// same node. It asks for the topology again only if that fails.
+/// same node. It asks for the topology again only if that fails. `PING` is the health check of load
+/// balancers. `INFO` does not count, so that monitoring can still read it.
 fn selects_node(name: CommandName) -> bool {
     use TopologyName::{Cluster, Role, Sentinel};
-    matches!(name, CommandName::Hello | Topology(Cluster | Sentinel | Role | Subscribe(_)))
+    matches!(
+        name,
+        CommandName::Hello | CommandName::Ping | Topology(Cluster | Sentinel | Role | Subscribe(_))
+    )
 }
 
 /// Executes a command that needs only the session and this node's own state.

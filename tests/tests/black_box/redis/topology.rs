@@ -134,16 +134,19 @@ fn a_node_without_a_leader_closes_its_connections_once_and_names_no_master_until
     assert_eq!([busy.read(), idle.read()], ["closed"; 2]);
 
     let mut later = connect(port);
-    let commands = ["HELLO 2", "CLUSTER SLOTS", "SENTINEL MASTERS", "ROLE", "SUBSCRIBE +slave"];
+    let commands =
+        ["PING", "HELLO 2", "CLUSTER SLOTS", "SENTINEL MASTERS", "ROLE", "SUBSCRIBE +slave"];
     for reply in later.pipeline(&commands) {
         assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
     }
+    assert!(later.call("INFO").contains("qiang_version:"));
 
     others().for_each(Node::resume);
     wait_until(WITHIN, "the node names a master on the same connection", || {
         let reply = later.call("CLUSTER SLOTS");
         reply.starts_with("[[0, 16383, ").then_some(()).ok_or(reply)
     });
+    wait_for_reply(port, "PING", |reply| reply == "PONG");
 }
 
 #[test]
