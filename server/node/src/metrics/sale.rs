@@ -18,6 +18,46 @@ const OPERATIONS: [&str; 5] = ["grab", "confirm", "cancel", "settle", "change"];
 /// the first burst.
 const FAILURES: [&str; 3] = ["overloaded", "unavailable", "outcome_unknown"];
 
+/// All other results of a grab, which are exported from the start for the same reason.
+const GRAB_RESULTS: &[&str] = &[
+    "granted",
+    "replayed",
+    "waiting",
+    "sold_out",
+    "rate_limited",
+    "promotion_not_found",
+    "not_started",
+    "ended",
+    "stopped",
+    "deleted",
+    "channel_closed",
+    "draw_pending",
+    "waiting_list_full",
+    "order_limit",
+    "pin_limit",
+    "ip_limit",
+    "key_limit",
+    "unpaid_limit",
+    "sku_mismatch",
+    "price_changed",
+    "stale_revision",
+    "order_mismatch",
+    "order_returned",
+    "order_confirmed",
+    "order_waiting",
+    "ambiguous_order",
+    "memory_full",
+    "disk_full",
+    "invalid_request",
+    "body_too_large",
+    "request_timeout",
+    "unauthorised",
+    "forbidden",
+    "foreign_page",
+    "proxied_request",
+    "internal",
+];
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct GrabLabels {
     result: Label,
@@ -58,9 +98,10 @@ impl Default for SaleMetrics {
 
 impl SaleMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let grab_results = ["granted", "sold_out", "memory_full", "disk_full"];
-        for result in grab_results.into_iter().chain(FAILURES) {
-            self.with_count(Operation::Grab, result, |_| {});
+        // The family creates these, so that results which never occur do not slow down a lookup.
+        let grabs = self.grabs.family();
+        for result in GRAB_RESULTS.iter().chain(&FAILURES) {
+            grabs.get_or_create_owned(&GrabLabels { result: Label(result) });
         }
         for result in ["ok"].into_iter().chain(FAILURES) {
             self.with_count(Operation::Confirm, result, |_| {});
@@ -72,7 +113,7 @@ impl SaleMetrics {
         }
 
         let help = "Grabs completed, by result; each grab of a batch counts";
-        registry.register("grabs", help, self.grabs.family());
+        registry.register("grabs", help, grabs);
         let help = "Confirms, settles, cancels and changes of orders, by result; each one of a batch counts";
         registry.register("order_updates", help, self.updates.family());
         let help = "Settles that left a paid line unsold, by reason; a settle counts once for each of its reasons";

@@ -101,6 +101,30 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
     found
 }
 
+/// A new error code must either be listed here or be exported.
+const NEVER_OF_A_GRAB: &str = "not_found order_not_found version_not_found node_not_found \
+    shard_not_found method_not_allowed tls_required promotion_exists promotion_in_use pools_fixed \
+    already_started insufficient_remaining version_conflict open_orders orders_moved not_held \
+    cluster_refused recovery_refused snapshot_refused recovery_interrupted not_ready \
+    other_history flows_forgotten file_empty file_of_other_kind file_damaged file_too_large \
+    headings_missing heading_twice time_zone_needed sheet_needed mapping_needed";
+
+#[test]
+fn every_result_of_a_grab_is_exported_as_zero_before_it_occurs() {
+    let node = Node::start();
+    let api = node.get("/openapi.json").expect(200);
+    let codes = &api["components"]["schemas"]["Problem"]["properties"]["code"]["x-extensible-enum"];
+    let codes = codes.as_array().expect("the error codes").iter().filter_map(Value::as_str);
+
+    let page = node.get("/metrics").text;
+    let missing: Vec<&str> = codes
+        .filter(|code| !NEVER_OF_A_GRAB.split(' ').any(|other| other == *code))
+        .chain(["granted", "replayed", "waiting"])
+        .filter(|result| !page.contains(&format!("qiang_grabs_total{{result={result:?}}} 0\n")))
+        .collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
 #[test]
 fn metrics_count_granted_and_rejected_grabs() {
     let node = Node::start();
