@@ -10,6 +10,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Parser, Subcommand, ValueEnum};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -53,7 +54,9 @@ pub(crate) enum OutputFormat {
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match LoadCli::try_parse_from(arguments) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            hide_password(&mut error);
+
             // clap prints help and version to stdout (code 0), and usage errors to stderr (code 2).
             let code = u8::try_from(error.exit_code()).unwrap_or(error::USAGE);
             return match error.print() {
@@ -76,6 +79,19 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+/// Hides the password of a URL that `error` quotes: everything after its first colon.
+fn hide_password(error: &mut clap::Error) {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
+    {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && let Some((start, rest)) = text.split_once(':')
+            && rest.contains('@')
+        {
+            error.insert(kind, ContextValue::String(format!("{start}:***")));
         }
     }
 }

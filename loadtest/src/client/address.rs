@@ -26,6 +26,11 @@ impl TargetAddress {
     }
 
     fn parse(text: &str, is_redis: bool) -> Result<Self, String> {
+        // This check comes first, because the other errors quote the text.
+        if text.contains('@') {
+            return Err("an address cannot contain a password: use --token".to_owned());
+        }
+
         let plain = if is_redis { "redis" } else { "http" };
         let (scheme, bare) = text.split_once("://").unwrap_or((plain, text));
         let is_tls = scheme.strip_suffix('s') == Some(plain);
@@ -38,9 +43,6 @@ impl TargetAddress {
         let bare = bare.trim_suffix('/');
         let authority: Authority =
             bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
-        if bare.contains('@') {
-            return Err("an address cannot contain a password: use --token".to_owned());
-        }
         if authority.port_u16().is_none() || authority.host().is_empty() {
             return Err(format!("{text:?} has no port: use host:port, such as 127.0.0.1:7400"));
         }

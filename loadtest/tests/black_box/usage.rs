@@ -30,6 +30,18 @@ fn usage_errors_name_the_argument() {
 }
 
 #[test]
+fn a_usage_error_shows_no_password() {
+    for url in ["http://ann:hidden@127.0.0.1:1", "redis://:hidden/hidden@127.0.0.1:1"] {
+        for flag in ["--target", "--redis", "--clean-up"] {
+            let output = qiang_load(&["run", "hot", flag, url]);
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(2), "{flag} {url}: {errors}");
+            assert!(!errors.contains("hidden"), "{flag} {url}: {errors}");
+        }
+    }
+}
+
+#[test]
 fn tigerbeetle_needs_both_its_files() {
     let (server, client, file) = ("--tigerbeetle", "--tigerbeetle-client", "Cargo.toml");
     assert_refused(&["compare", server, file], 2, "--tigerbeetle-client <PATH>");

@@ -1,6 +1,7 @@
 //! The types of the public API: routes, requests, responses and errors. The node, the programs and
 //! the command line share them. Nothing here reads a node's state.
 
+pub mod address;
 pub mod cluster_config;
 pub mod fields;
 pub mod hex;

@@ -41,7 +41,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use output::{Format, Output};
 use qiang_api::tokens::TokenSource;
 use qiang_consumers::client::Client;
-use qiang_consumers::client::address::ServerAddress;
+use qiang_consumers::client::address::ServerList;
 use qiang_consumers::program::terminal::print_stderr;
 use qiang_consumers::program::url_secrets;
 use qiang_consumers::program::{Failure, exit_on_signal_as_init, failure};
@@ -82,10 +82,9 @@ struct GlobalArgs {
         global = true,
         env = "QIANG_SERVER",
         hide_env_values = true,
-        value_name = "ADDRESS",
-        value_delimiter = ','
+        value_name = "ADDRESS"
     )]
-    server: Vec<ServerAddress>,
+    server: Vec<ServerList>,
     /// Access token, if the node requires one; @FILE uses the first token in a file, which hides it
     /// from other users of this machine
     #[arg(long, global = true, env = "QIANG_TOKEN", hide_env_values = true, value_name = "TOKEN")]
@@ -283,9 +282,10 @@ fn dispatch(cli: Cli, arguments: &[OsString]) -> Result<(), Failure> {
     let prompt = Prompt { yes };
     let mut out = Output::stdout(output);
     let is_copy = matches!(&cli.command, TopLevelCommand::Restore(args) if args.is_copy());
+    let servers: Vec<_> = server.into_iter().flat_map(|list| list.0).collect();
     let client = || {
         let local = if is_copy { NodeConfig::default() } else { machine::settings()? };
-        machine::client(&local, &server, token.as_ref(), ca.as_deref())
+        machine::client(&local, &servers, token.as_ref(), ca.as_deref())
     };
     let session = || {
         let client = client()?;

@@ -1,8 +1,11 @@
-//! A node's address. Invariant: it has a host and a port, and is validated before any request.
+//! A node's address. Invariant: it has a host, a port and no password, and is validated before any
+//! request.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
+
+use qiang_api::address::check_no_password;
 
 /// Where a node listens: `host:port`, with or without `http://`, or `https://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +18,8 @@ impl FromStr for ServerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        check_no_password(text)?;
+
         // A list may have a space after each comma.
         let text = text.trim();
         let after_https = text.strip_prefix("https://");
@@ -28,6 +33,22 @@ impl FromStr for ServerAddress {
         }
 
         Ok(Self { authority: bare.to_owned(), uses_tls: after_https.is_some() })
+    }
+}
+
+/// Addresses with commas between them.
+#[derive(Debug, Clone)]
+pub struct ServerList(pub Vec<ServerAddress>);
+
+impl FromStr for ServerList {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // A password may have a comma, so this check precedes the split.
+        check_no_password(text)
+            .map_err(|why| format!("{why}: give a token with --token or QIANG_TOKEN"))?;
+
+        text.split(',').map(str::parse).collect::<Result<_, _>>().map(ServerList)
     }
 }
 

@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use clap::builder::TypedValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use qiang_api::address::{check_no_password, without_secrets};
 
 /// A URL without a password: `SCHEME://USER@HOSTS/PATH?QUERY`. Nothing is percent-decoded.
 #[derive(Debug, PartialEq, Eq)]
@@ -113,19 +114,19 @@ impl<T: FromStr<Err = String> + Clone + Send + Sync + 'static> TypedValueParser 
 pub fn hide_in(error: &mut clap::Error) {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
     {
-        if let Some(ContextValue::String(text)) = error.get(kind)
-            && let Some((start, rest)) = text.split_once(':')
-            && (rest.contains('@') || has_path_or_query(rest))
-        {
-            let hidden = format!("{start}:***");
-            error.insert(kind, ContextValue::String(hidden));
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(without_secrets(text)));
         }
     }
 }
 
-/// `rest` is what follows the colon of a URL's scheme.
-fn has_path_or_query(rest: &str) -> bool {
-    rest.strip_prefix("//").is_some_and(|address| address.contains(['/', '?']))
+/// Parses a flag whose addresses another program or a node checks.
+///
+/// # Errors
+/// The text may have a password, which that program's errors would repeat.
+pub fn address_without_password(text: &str) -> Result<String, String> {
+    check_no_password(text)?;
+    Ok(text.to_owned())
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use super::resume::ResumeOptions;
 use super::state::{SinkState, StateFile};
 use crate::client::Client;
 use crate::program::Failure;
+use crate::program::url_secrets::address_without_password;
 
 const PROGRAM: &str = "qiang-sink-kafka";
 
@@ -37,7 +38,7 @@ pub struct KafkaOptions {
     /// The topic
     pub topic: String,
     /// The bootstrap brokers
-    #[arg(long, value_name = "HOST:PORT,…")]
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = address_without_password)]
     pub brokers: String,
     /// The checkpoint file, which stores the delivery position
     #[arg(long, value_name = "FILE")]

@@ -3,6 +3,7 @@
 //! Invariant: every entry is `*` or has the format of a browser's `Origin` header. Any other entry
 //! could never match, and is rejected.
 
+use qiang_api::address::check_no_password;
 use serde::{Deserialize, Serialize};
 
 /// The entry that allows every origin.
@@ -47,6 +48,7 @@ impl TryFrom<UnparsedOrigins> for Origins {
             UnparsedOrigins::String(text) => text,
             UnparsedOrigins::List(list) => list.join(","),
         };
+        check_no_password(&text)?;
 
         text.split(',')
             .map(str::trim)

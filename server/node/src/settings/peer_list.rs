@@ -5,6 +5,7 @@
 
 use std::str::FromStr;
 
+use qiang_api::address::check_no_password;
 use serde::{Deserialize, Serialize};
 
 /// The longest host name in bytes (RFC 1035), plus brackets and a port.
@@ -26,6 +27,8 @@ impl FromStr for PeerList {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        check_no_password(text)?;
+
         text.split(',')
             .map(str::trim)
             .filter(|entry| !entry.is_empty())

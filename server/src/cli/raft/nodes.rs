@@ -6,6 +6,7 @@ use qiang_consumers::client::Client;
 use qiang_consumers::client::url::{url_encode, with_query};
 use qiang_consumers::program::Failure;
 use qiang_consumers::program::terminal::printable;
+use qiang_consumers::program::url_secrets::address_without_password;
 use serde_json::json;
 
 use super::node_choice::NodeChoice;
@@ -22,7 +23,7 @@ pub(crate) struct AddArgs {
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     /// Its peer address
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address_without_password)]
     address: String,
     /// The data centre it was started with
     #[arg(long, value_name = "NAME")]

@@ -10,6 +10,7 @@ mod new_node;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use qiang_api::address::without_secrets;
 use qiang_api::units;
 use qiang_consumers::client::Client;
 use qiang_consumers::program::Failure;
@@ -81,7 +82,7 @@ impl Source {
             None if source.try_exists().is_ok_and(|exists| !exists) => {
                 Err(Failure::Usage(format!(
                     "{} is not an archive or a backup file: it does not exist",
-                    source.display()
+                    without_secrets(&source.to_string_lossy())
                 )))
             }
             // Opening it reports why it cannot be read.

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use qiang_api::address::check_no_password;
 use qiang_consumers::program::terminal::{print_stderr, shell_quoted};
 use qiang_consumers::program::{AtomicFile, Failure};
 use qiang_node::auth::{Role, generate_token};
@@ -98,6 +99,7 @@ impl NewNodeArgs {
         let mut config = if self.is_copy() { NodeConfig::default() } else { machine::identity()? };
         config.node.id = self.node_id.unwrap_or(config.node.id);
         let peer = self.peer.clone().unwrap_or_else(|| config.peer_address());
+        check_no_password(&peer).map_err(|why| Failure::Usage(format!("--peer: {why}")))?;
         if !names_port(&peer) {
             return Err(Failure::Usage(format!(
                 "--peer {peer:?} is not an address: give host:port"

@@ -12,6 +12,7 @@ mod links;
 mod manual;
 mod order_list;
 mod output;
+mod passwords;
 mod production;
 mod prompts;
 mod readme;

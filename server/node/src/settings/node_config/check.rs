@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 
+use qiang_api::address::{check_no_password, without_secrets};
 use qiang_engine::routing::SHARDS;
 use qiang_raft::NODES_MAX;
 
@@ -63,7 +64,7 @@ impl EffectiveConfig {
         Ok(())
     }
 
-    /// Checks that the listen addresses differ, and that `redis.advertise` is well formed.
+    /// Checks that the listen addresses differ, and that the advertised ones are well formed.
     fn check_addresses(&self) -> Result<(), NodeConfigError> {
         let NodeConfig { http, redis, peer, .. } = &self.config;
 
@@ -78,6 +79,12 @@ impl EffectiveConfig {
         {
             let detail = "http.listen or peer.listen is the same: give each its own port";
             return Err(self.invalid("redis.listen", &listen, detail));
+        }
+
+        let advertised =
+            [("peer.advertise", &peer.advertise), ("redis.advertise", &redis.advertise)];
+        for (key, address) in advertised {
+            check_no_password(address).map_err(|why| self.invalid(key, address, &why))?;
         }
 
         if let Some(advertised) = self.config.redis_address()
@@ -230,7 +237,7 @@ impl EffectiveConfig {
     fn invalid(&self, key: &'static str, value: &dyn Display, detail: &str) -> NodeConfigError {
         NodeConfigError::Setting {
             key,
-            value: value.to_string(),
+            value: without_secrets(&value.to_string()),
             origin: self.source(key),
             detail: detail.to_owned(),
         }

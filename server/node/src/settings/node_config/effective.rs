@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use qiang_api::address::without_secrets;
 use qiang_api::{tokens, units};
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
@@ -332,7 +333,7 @@ fn set(
 ) -> Result<(), NodeConfigError> {
     let invalid_value = |detail: String| NodeConfigError::Value {
         origin: origin.clone(),
-        value: text.to_owned(),
+        value: without_secrets(text),
         detail,
     };
 
