@@ -1,7 +1,7 @@
 <?php
-// A shop on phpredis, as in docs/reference/redis.md. Arguments: LIBRARY MODE PORT...
+// A shop on phpredis, with the function `grab` of docs/reference/redis.md. Arguments: LIBRARY MODE PORT...
 //
-// For each line of input, it grabs and prints its server's role. It retries a failed grab, as a shop does.
+// For each line of input, it grabs and prints its server's role, or the error code of a refusal.
 
 declare(strict_types=1);
 
@@ -9,15 +9,18 @@ ini_set('redis.clusters.cache_slots', '0');
 // phpredis also warns about each seed that is down.
 error_reporting(E_ALL & ~E_WARNING & ~E_NOTICE);
 
+const PATIENCE_S = 40;
+
+$manual = file_get_contents(__DIR__ . '/../../../../docs/reference/redis.md');
+preg_match('/```php\n(.*?function grab.*?)```/s', $manual, $recipe) or exit("the manual has no function grab\n");
+eval($recipe[1]);
+
 /** @param list<string> $seeds */
-function grab(array $seeds, string $orderId): string
+function role(array $seeds): string
 {
-    for ($deadline = time() + 40; time() < $deadline; usleep(50_000)) {
+    for ($deadline = time() + PATIENCE_S; time() < $deadline; usleep(50_000)) {
         try {
-            $qiang = new RedisCluster(null, $seeds, 1, 1, true);
-            if ($qiang->rawCommand($orderId, 'GRAB', $orderId, 'p', '203.0.113.9', 'app', 'A', 1) !== false) {
-                return $qiang->info($orderId)['role'];
-            }
+            return (new RedisCluster(null, $seeds, 1, 1, true))->info('A')['role'];
         } catch (RedisClusterException | RedisException) {
             continue;
         }
@@ -27,5 +30,6 @@ function grab(array $seeds, string $orderId): string
 
 $seeds = array_map(fn (string $port): string => "127.0.0.1:$port", array_slice($argv, 3));
 for ($step = 0; fgets(STDIN) !== false; $step++) {
-    echo grab($seeds, getmypid() . "-$step"), "\n";
+    $result = grab($seeds, getmypid() . "-$step", ['p', '203.0.113.9', 'app', 'A', 1], PATIENCE_S);
+    echo $result === 'granted' ? role($seeds) : $result, "\n";
 }

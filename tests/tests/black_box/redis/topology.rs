@@ -4,7 +4,7 @@ use super::clients::{HOME, install_node_clients, install_redis_py};
 use super::serving;
 use qiang_tests::{
     Cluster, Network, Node, NodeBuilder, RedisClient, TcpProxy, free_port, skip, skip_missing,
-    wait_until,
+    succeeds, wait_until,
 };
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -193,6 +193,28 @@ fn the_topology_needs_a_token_and_shows_the_advertised_address() {
 struct Shop(Child);
 
 impl Shop {
+    fn start(interpreter: &Path, library: &str, mode: &str, ports: [u16; 4]) -> Self {
+        let (program, file) = match library {
+            "redis-py" => (interpreter, "failover_client.py"),
+            "phpredis" => (interpreter, "failover_client.php"),
+            _ => ("node".as_ref(), "failover_client.cjs"),
+        };
+        let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/black_box/redis");
+
+        let mut command = Command::new(program);
+        command.arg(here.join(file)).args([library, mode]);
+        command
+            .args(ports.map(|port| port.to_string()))
+            .env("NODE_PATH", Path::new(HOME).join("node_modules"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        Shop(command.spawn().expect("the client starts"))
+    }
+
+    fn begin_grab(&mut self) {
+        writeln!(self.0.stdin.as_mut().expect("a pipe")).expect("the client is running");
+    }
+
     /// Waits until the client has grabbed. Returns the role of its server.
     fn role(&mut self) -> String {
         let output = self.0.stdout.as_mut().expect("a pipe");
@@ -221,31 +243,17 @@ fn shops_survive(
     cluster.any().promotion("A").quantity(100).create();
     // The worst case: a client asks the failed node first.
     ports.swap(0, leader - 1);
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/black_box/redis");
     let mut shops = Vec::new();
     for library in libraries {
         for mode in ["cluster", "sentinel"] {
-            let (program, file) = match *library {
-                "redis-py" => (interpreter, "failover_client.py"),
-                "phpredis" if mode == "sentinel" => continue,
-                "phpredis" => (interpreter, "failover_client.php"),
-                _ => ("node".as_ref(), "failover_client.cjs"),
-            };
-            let mut command = Command::new(program);
-            command.arg(here.join(file)).args([library, mode]);
-            command
-                .args(ports.map(|port| port.to_string()))
-                .env("NODE_PATH", Path::new(HOME).join("node_modules"))
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped());
-            shops.push(Shop(command.spawn().expect("the client starts")));
+            if *library != "phpredis" || mode == "cluster" {
+                shops.push(Shop::start(interpreter, library, mode, ports));
+            }
         }
     }
     let masters = vec!["master"; shops.len()];
     let mut roles_after_a_grab = || {
-        for Shop(child) in &mut shops {
-            writeln!(child.stdin.as_mut().expect("a pipe")).expect("the client is running");
-        }
+        shops.iter_mut().for_each(Shop::begin_grab);
         shops.iter_mut().map(Shop::role).collect::<Vec<_>>()
     };
     assert_eq!(roles_after_a_grab(), masters);
@@ -327,12 +335,53 @@ fn clients_leave_a_leader_that_was_removed_and_still_runs() {
     shops_survive((cluster, ports, leader), &python, &LIBRARIES, remove);
 }
 
+/// Whether phpredis is installed. If not, marks the test as skipped.
+fn has_phpredis() -> bool {
+    let is_installed = succeeds("php", &["--ri", "redis"]);
+    if !is_installed {
+        skip_missing("php-redis");
+    }
+    is_installed
+}
+
 #[test]
 fn phpredis_with_the_documented_options_survives_a_killed_and_a_frozen_leader() {
-    let extension = Command::new("php").args(["--ri", "redis"]).output();
-    if !extension.is_ok_and(|output| output.status.success()) {
-        return skip_missing("php-redis");
+    if has_phpredis() {
+        shops_follow("php".as_ref(), &["phpredis"; 4], kill);
+        shops_follow("php".as_ref(), &["phpredis"; 4], freeze);
     }
-    shops_follow("php".as_ref(), &["phpredis"; 4], kill);
-    shops_follow("php".as_ref(), &["phpredis"; 4], freeze);
+}
+
+#[test]
+fn the_php_recipe_retries_during_an_outage_and_reports_a_sell_out() {
+    if !has_phpredis() {
+        return;
+    }
+
+    // A grab fails before the client's timeout, so phpredis gets an error reply and throws nothing.
+    let ports = [(); 4].map(|()| free_port());
+    let node = |port| on_port(Node::builder(), port).env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "500");
+    let (cluster, ports, leader) = form_cluster(ports.map(node), ports);
+    let others = || cluster.running().filter(|node| node.id() != leader as u64);
+    wait_until(WITHIN, "the promotion is created", || {
+        let response = cluster.any().promotion("A").quantity(1).response();
+        (response.status < 300).then_some(()).ok_or_else(|| response.to_string())
+    });
+
+    let mut shop = Shop::start("php".as_ref(), "phpredis", "cluster", [ports[leader - 1]; 4]);
+    others().for_each(Node::pause);
+    shop.begin_grab();
+    wait_until(WITHIN, "the failed grab is retried", || {
+        let node = cluster.node(leader as u64);
+        let count = |result| node.metric(&format!("qiang_grabs_total{{result={result:?}}}"));
+        let failures = count("unavailable") + count("outcome_unknown");
+        (failures >= 2.0).then_some(()).ok_or(format!("{failures} failures"))
+    });
+
+    others().for_each(Node::resume);
+    let role = shop.role();
+    assert!(["master", "slave"].contains(&role.as_str()), "the grab is not granted: {role}");
+
+    shop.begin_grab();
+    assert_eq!(shop.role(), "SOLD_OUT");
 }
