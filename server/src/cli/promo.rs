@@ -77,7 +77,8 @@ pub(crate) enum PromoCommand {
     #[command(after_help = "Example:\n  qiang promo verify-draw A\n  \
         qiang promo verify-draw A --commitment 9f86d0…\n\n\
         The command ranks all entries in the change feed by the published seed, and checks that they were \
-        served in that order. The exit code is 6 if the check fails, and 1 before the draw.")]
+        served in that order: none before the draw, and none ahead of a better-ranked order of equal or smaller \
+        quantity. It lists the orders that were moved to the front. The exit code is 6 if the check fails, and 1 before the draw.")]
     VerifyDraw(verify_draw::VerifyDrawArgs),
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(

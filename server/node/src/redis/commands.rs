@@ -1,7 +1,7 @@
 //! The command table and the dispatcher.
 //!
 //! Invariant: the fast path pipelines the commands that [`parse_pipelined`] accepts. Every other
-//! command is executed here.
+//! command is executed here. It waits for the earlier commands, and holds up the later ones.
 
 use std::time::Instant;
 
