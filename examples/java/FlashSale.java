@@ -27,6 +27,7 @@ import qiang.client.Grant;
 import qiang.client.Line;
 import qiang.client.Order;
 import qiang.client.OrderChange;
+import qiang.client.OrderResult;
 import qiang.client.Problem;
 import qiang.client.Promotion;
 import qiang.client.QiangClient;
@@ -288,19 +289,27 @@ public final class FlashSale {
      */
     public boolean cancelIfExpired(String pin, String orderId) throws SQLException {
         // The order's age says nothing, because Pay and a hold of expiry both move its deadline.
-        try {
-            Order order = qiang.getOrder(orderId);
+        Order order = findOrder(orderId);
+        if (order != null) {
             boolean isReturned = order.state().equals("returned");
             if (!isReturned || clock.instant().isBefore(order.closedAt().plus(NOTICE_DELAY_MAX))) {
                 return false;
             }
-        } catch (ApiException error) {
-            if (!error.code().equals(Codes.ORDER_NOT_FOUND)) {
-                throw error;
-            }
         }
 
         return cancel(pin, orderId, Cancel.Reason.DOWNSTREAM);
+    }
+
+    /** Returns null if qiang does not know the order. */
+    private Order findOrder(String orderId) {
+        try {
+            return qiang.getOrder(orderId);
+        } catch (ApiException error) {
+            if (error.code().equals(Codes.ORDER_NOT_FOUND)) {
+                return null;
+            }
+            throw error;
+        }
     }
 
     private ShopOrder unpaidOrder(String pin, String orderId) throws SQLException {
@@ -362,7 +371,7 @@ public final class FlashSale {
     private boolean useUp(String orderId, String pin, Form form, int number, boolean storesOrder) throws SQLException {
         String start = "INSERT INTO order_counters VALUES (?, ?, 1)";
         String raise = "UPDATE order_counters SET used = used + 1 WHERE pin = ? AND sale_id = ? AND used = ?";
-        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0)";
+        String insert = "INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0, NULL)";
         return db.unlessDuplicate(tx -> {
             boolean isFirst =
                     number == 0 ? tx.update(start, pin, form.saleId()) : tx.update(raise, pin, form.saleId(), number);
@@ -383,11 +392,11 @@ public final class FlashSale {
      * notice would be refunded.
      */
     public void recordPayment(String orderId, String paymentId, long cents) throws SQLException {
-        String pay = "UPDATE orders SET state = 'paid', payment_id = ?"
+        String pay = "UPDATE orders SET state = 'paid', payment_id = ?, paid_at = ?"
                 + " WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ?";
         db.unlessDuplicate(tx -> {
             tx.update("INSERT INTO payments VALUES (?)", paymentId);
-            if (tx.update(pay, paymentId, orderId, cents)) {
+            if (tx.update(pay, paymentId, clock.instant().toString(), orderId, cents)) {
                 return true;
             }
 
@@ -505,6 +514,25 @@ public final class FlashSale {
         });
     }
 
+    /**
+     * Only a person calls this, for a `paid` order that `qiang order recover` has refused to book. It
+     * cancels the order in qiang, so the next settle sells nothing, and refunds her. Returns null then.
+     */
+    public Refused refundUnbooked(String orderId) throws SQLException {
+        List<ShopOrder> paid =
+                db.query("SELECT * FROM orders WHERE order_id = ? AND state = 'paid'", ShopOrder::of, orderId);
+        if (paid.isEmpty()) {
+            return new Refused("not_paid");
+        }
+        if (findOrder(orderId) != null) {
+            return new Refused("will_be_settled");
+        }
+
+        // If the order was booked meanwhile, qiang refuses this, and she gets her units.
+        OrderResult result = qiang.abandon(orderId, List.of(paid.get(0).form().saleId()));
+        return result.ok() ? null : new Refused(result.code());
+    }
+
     /** Call it before you create the sale in qiang, and before you add units there. */
     public void setAside(String saleId, String sku, int units) throws SQLException {
         String start = "INSERT INTO sales VALUES (?, ?, ?)";
@@ -586,15 +614,11 @@ public final class FlashSale {
      * role {@code support}. Run it again until it no longer throws.
      */
     public void resell(String orderId, String promotionId, long kept) {
-        Order order;
-        try {
-            order = qiang.getOrder(orderId);
-        } catch (ApiException error) {
-            if (error.code().equals(Codes.ORDER_NOT_FOUND)) {
-                return;
-            }
-            throw error;
+        Order order = findOrder(orderId);
+        if (order == null) {
+            return;
         }
+
         boolean hasMore =
                 order.items().stream().anyMatch(it -> it.promotionId().equals(promotionId) && it.quantity() > kept);
         if (hasMore && order.state().equals("confirmed")) {

@@ -24,6 +24,7 @@ CREATE TABLE order_counters (
 
 -- An order is `unpaid`, `paid`, and then `settled`. Only in that state, ship its `kept` units.
 -- The other states are `cancelled`, `returned` and `charged_back`.
+-- `paid_at` is RFC 3339, with its zone. It is text, because MySQL exports its time types without one.
 CREATE TABLE orders (
     order_id VARCHAR(32) PRIMARY KEY,
     pin VARCHAR(128) NOT NULL,
@@ -33,7 +34,8 @@ CREATE TABLE orders (
     unit_cents BIGINT NOT NULL,
     state VARCHAR(16) NOT NULL,
     payment_id VARCHAR(128) UNIQUE,
-    kept INT NOT NULL
+    kept INT NOT NULL,
+    paid_at VARCHAR(32)
 );
 CREATE INDEX orders_by_state ON orders (state, sale_id, pin);
 

@@ -358,7 +358,7 @@ function use_up(array $order, int $number, bool $storesOrder): bool
         $isFirst = $count->rowCount() > 0;
 
         if ($isFirst && $storesOrder) {
-            sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0)", ...array_values($order));
+            sql("INSERT INTO orders VALUES (?, ?, ?, ?, ?, ?, 'unpaid', NULL, 0, NULL)", ...array_values($order));
         }
         return $isFirst;
     });
@@ -407,9 +407,9 @@ function record_payment(string $orderId, string $paymentId, int $cents): void
     transaction(function () use ($orderId, $paymentId, $cents): void {
         // A repeated notice stops here.
         sql('INSERT INTO payments VALUES (?)', $paymentId);
-        $pay = "UPDATE orders SET state = 'paid', payment_id = ?
+        $pay = "UPDATE orders SET state = 'paid', payment_id = ?, paid_at = ?
             WHERE order_id = ? AND state = 'unpaid' AND quantity * unit_cents = ?";
-        if (sql($pay, $paymentId, $orderId, $cents)->rowCount()) {
+        if (sql($pay, $paymentId, gmdate(DATE_RFC3339, time()), $orderId, $cents)->rowCount()) {
             return;
         }
 
@@ -473,6 +473,28 @@ function queue_refund(string $paymentId, int $cents, string $reason): void
     if ($cents > 0) {
         sql('INSERT INTO refunds VALUES (?, ?, ?, ?, 0)', $paymentId, $paymentId, $cents, $reason);
     }
+}
+
+/**
+ * Only a person calls this, for a `paid` order that `qiang order recover` has refused to book. It cancels the order in
+ * qiang, so the next `settle` sells nothing, and step 9 refunds her. Returns null then, or else a `code`.
+ */
+function refund_unbooked(string $orderId): ?array
+{
+    $saleId = sql("SELECT sale_id FROM orders WHERE order_id = ? AND state = 'paid'", $orderId)->fetchColumn();
+    if ($saleId === false) {
+        return ['code' => 'not_paid'];
+    }
+
+    $path = '/v1/orders/' . rawurlencode($orderId);
+    $code = qiang($path, null, 6000)['code'] ?? 'will_be_settled';
+    if ($code !== 'order_not_found') {
+        return ['code' => $code];
+    }
+
+    // If the order was booked meanwhile, qiang refuses this, and she gets her units.
+    $result = qiang("$path/cancel", ['reason' => 'downstream', 'promotion_ids' => [$saleId]], 6000);
+    return isset($result['code']) ? $result : null;
 }
 
 /** Step 10. Call it once a minute for each row of `sales`. Returns true once the sale is closed. */

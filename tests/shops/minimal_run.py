@@ -39,7 +39,7 @@ async def main(arguments: argparse.Namespace) -> None:
         url, qiang = await start_node_with_tokens(stack, folder, arguments.port)
         command = ["env", f"QIANG_TOKEN={token_in(folder, 'shop')}", sys.executable, SITE]
         command += [f"--qiang={await network.route_to(url)}", f"--database={arguments.database or f'{folder}/shop.db'}"]
-        stage = MinimalStage(command, arguments.port + 1, folder, qiang, network)
+        stage = MinimalStage(command, arguments.port + 1, folder, url, qiang, network)
         stack.push_async_callback(stage.close)
         await stage.start()
 

@@ -5,8 +5,10 @@ Each scenario has its own product and its own sale. Jobs run only when it asks, 
 
 import asyncio
 import contextlib
+import csv
 import dataclasses
 import itertools
+import os
 import random
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -31,6 +33,11 @@ RACE_PAUSE_S = 0.01
 
 def price(cents: int, currency: str = CURRENCY) -> Price:
     return Price(original_cents=5 * PRICE, promotion_cents=cents, currency=currency)
+
+
+def write_csv(path: str, rows: list[Row]) -> None:
+    with Path(path).open("w") as file:
+        csv.writer(file).writerows([rows[0].keys(), *(it.values() for it in rows)])
 
 
 class Process:
@@ -77,8 +84,11 @@ class Buyer:
 
 
 class MinimalStage:
-    def __init__(self, command: list[str], port: int, folder: str, qiang: AsyncClient, network: Network) -> None:
+    def __init__(
+        self, command: list[str], port: int, folder: str, url: str, qiang: AsyncClient, network: Network
+    ) -> None:
         self.qiang, self.network = qiang, network
+        self._folder, self._url = folder, url
         self._payments, self._log = f"{folder}/payments.db", Path(f"{folder}/shop.log")
         self._provider = Provider(self._payments)
 
@@ -160,6 +170,20 @@ class MinimalStage:
 
         await self.change(ends_at=datetime.now(UTC))
         await eventually(has_ended)
+
+    async def book_paid_orders(self) -> str:
+        """Exports the sale's `paid` orders, and books them as after a restore. Returns the command's findings."""
+        export = """SELECT order_id, pin, '0.0.0.0' AS ip, 'web' AS channel, sale_id AS promotion_id, quantity,
+            quantity * unit_cents AS total_cents, 'CNY' AS currency, paid_at
+            FROM orders WHERE state = 'paid' AND sale_id = ? ORDER BY paid_at"""
+        path = f"{self._folder}/paid.csv"
+        write_csv(path, await self.sql(export, self.sale_id))
+
+        command = [os.environ["QIANG_BINARY"], "order", "recover", path, "--repair", "--yes"]
+        command += [f"--server={self._url}", f"--token=@{self._folder}/cluster/admin.token"]
+        process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+        findings, _ = await process.communicate()
+        return findings.decode()
 
     async def try_to_close(self) -> bool:
         is_closed: bool = await self.ask(self.first, "close_sale", self.sale_id)

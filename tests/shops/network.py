@@ -16,6 +16,8 @@ class Network:
         self.loses_polls = False
         # Runs once, after qiang has granted a grab and before the shop learns of it.
         self.after_next_grant: Callable[[], Awaitable[None]] | None = None
+        # Runs once, after qiang has responded `order_not_found` and before the shop learns of it.
+        self.after_next_unknown_order: Callable[[], Awaitable[None]] | None = None
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def route_to(self, node: str, tls: ssl.SSLContext | None = None) -> str:
@@ -46,6 +48,9 @@ class Network:
                     return
                 if self.after_next_grant and b'"outcome":"granted"' in data:
                     action, self.after_next_grant = self.after_next_grant, None
+                    await action()
+                if self.after_next_unknown_order and b'"code":"order_not_found"' in data:
+                    action, self.after_next_unknown_order = self.after_next_unknown_order, None
                     await action()
                 if not (self.loses_responses and writer in self._writers):
                     writer.write(data)

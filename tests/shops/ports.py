@@ -227,7 +227,7 @@ class Sale:
 
     async def store(self, order_id: str, state: str, pin: str = "ann") -> None:
         """Stores an order for one unit, without a request to qiang."""
-        row = f"'{order_id}', '{pin}', '{self.id}', '{self.id}', 1, {PRICE}, '{state}', NULL, 0"
+        row = f"'{order_id}', '{pin}', '{self.id}', '{self.id}', 1, {PRICE}, '{state}', NULL, 0, NULL"
         await self.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
 
     async def set_counter(self, used: int) -> None:
@@ -701,9 +701,65 @@ async def an_order_that_qiang_has_lost_needs_a_person_or_can_be_cancelled(sale: 
     await sale.ends_with(Books(kept=2))
 
 
+async def lose_paid_order(sale: Sale) -> str:
+    """Stores Ann's paid order for one unit, which qiang does not know, as after a restore."""
+    await sale.set_counter(1)
+    await sale.store(order_id := sale.order_number(0), "unpaid")
+    await sale.pay({"order_id": order_id, "cents": PRICE})
+    return order_id
+
+
+async def a_person_refunds_an_order_that_cannot_be_booked(sale: Sale) -> None:
+    await sale.open()
+    order_id = await lose_paid_order(sale)
+    held = await sale.buy("bob")
+    check((await sale.shop.call("refund_unbooked", held["order_id"]))["code"], "not_paid")
+    await sale.pay(held)
+    check((await sale.shop.call("refund_unbooked", held["order_id"]))["code"], "will_be_settled")
+
+    await sale.shop.attempt("settle_payments")
+    check(await sale.refunds("cents"), [])
+    check(await sale.shop.call("refund_unbooked", order_id), None)
+    check((await sale.shop.call("refund_unbooked", order_id))["code"], "will_be_settled")
+    await sale.ends_with(Books(kept=2, refunded_cents=PRICE))
+
+    # The cancelled number does not block her next order.
+    await sale.pay(await sale.buy())
+    await sale.ends_with(Books(kept=4, refunded_cents=PRICE))
+
+
+async def a_sale_that_overtakes_the_refund_of_an_unbooked_order_is_shipped(sale: Sale) -> None:
+    await sale.open()
+    order_id = await lose_paid_order(sale)
+
+    async def sell() -> None:
+        await sale.hold_without_rows(number=0, quantity=1)
+        await sale.shop.staff.settle(order_id, {sale.id: 1})
+
+    # On a busy machine, the shop's first attempt may time out meanwhile.
+    sale.shop.network.after_next_unknown_order = sell
+    check((await sale.shop.call("refund_unbooked", order_id))["code"], "order_confirmed", "will_be_settled")
+    await sale.ends_with(Books(kept=1))
+
+
+async def the_first_notice_stores_the_time_of_the_payment_with_its_zone(sale: Sale) -> None:
+    await sale.open()
+    page = await sale.buy()
+    paid_at = f"SELECT paid_at FROM orders WHERE sale_id = '{sale.id}'"
+
+    before = datetime.now(UTC).replace(microsecond=0)
+    await sale.pay(page)
+    (first,) = await sale.shop.column(paid_at)
+    assert before <= datetime.fromisoformat(first) <= datetime.now(UTC), first
+
+    await sale.shop.call(*sale.notice(page, "b"), later_s=60)
+    check(await sale.shop.column(paid_at), [first])
+    await sale.ends_with(Books(kept=2, refunded_cents=200))
+
+
 async def a_settle_that_qiang_rejects_needs_a_person(sale: Sale) -> None:
     # An empty id gets the status 400.
-    row = f"'rejected', 'bob', '', '{sale.id}', 1, {PRICE}, 'paid', 'rejected', 0"
+    row = f"'rejected', 'bob', '', '{sale.id}', 1, {PRICE}, 'paid', 'rejected', 0, NULL"
     await sale.shop.call("execute", f"INSERT INTO orders VALUES ({row})")
     await sale.shop.call("execute", f"INSERT INTO sales VALUES ('', '{sale.id}', 1)")
 
@@ -1149,6 +1205,9 @@ SCENARIOS: list[Scenario] = [
     a_settle_survives_a_crash,
     a_close_survives_a_crash,
     an_order_that_qiang_has_lost_needs_a_person_or_can_be_cancelled,
+    a_person_refunds_an_order_that_cannot_be_booked,
+    a_sale_that_overtakes_the_refund_of_an_unbooked_order_is_shipped,
+    the_first_notice_stores_the_time_of_the_payment_with_its_zone,
     a_settle_that_qiang_rejects_needs_a_person,
     a_late_payment_is_sold_while_units_are_free,
     a_late_payment_gets_only_the_units_that_a_punctual_buyer_leaves,

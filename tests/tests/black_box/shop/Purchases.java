@@ -197,6 +197,7 @@ public final class Purchases {
             case "cancel" -> shop.cancel(call.text(0), call.text(1), Cancel.Reason.USER);
             case "cancel_if_expired" -> shop.cancelIfExpired(call.text(0), call.text(1));
             case "take_back" -> shop.takeBack(call.text(0));
+            case "refund_unbooked" -> shop.refundUnbooked(call.text(0));
             case "close_sale" -> shop.closeSale(call.text(0));
             case "send_refunds" -> sendRefunds(call.number(0) == 1);
             default -> {
