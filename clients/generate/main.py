@@ -1,7 +1,7 @@
 """Writes the clients' data types and error codes. With --check, fails if a file is outdated.
 
-A field that released.toml lists keeps its declaration from there. Any other field follows the rules below, which
-make it optional. So a new field in openapi.json breaks no program.
+The rules below declare each field, unless released.toml has another declaration. They make a field that it does not
+list optional. So a new field in openapi.json breaks no program.
 """
 
 import re
@@ -14,7 +14,6 @@ from model import (
     CODES,
     HERE,
     NOTICE,
-    RELEASED,
     REQUESTS,
     RESPONSES,
     SCHEMAS,
@@ -22,9 +21,11 @@ from model import (
     Field,
     block_comment,
     comment,
+    declarations_of,
     doc_of,
     fields_of,
     pascal_case,
+    released_names,
 )
 
 Lines = Iterator[str]
@@ -54,9 +55,8 @@ def go() -> Lines:
     for schema in (name for name in REQUESTS + SETTINGS + RESPONSES if name != "Rate"):
         name, fields, embedded = GO_TYPES.get(schema, schema), fields_of(schema), GO_EMBEDS.get(schema)
         inherited = fields_of(embedded) if embedded else {}
-        declarations = dict(RELEASED["go"].get(name, {}))
-        for key in (key for key in fields if key not in inherited):
-            declarations.setdefault(key, go_declaration(fields[key], schema not in RESPONSES))
+        derived = {key: go_declaration(fields[key], schema not in RESPONSES) for key in fields if key not in inherited}
+        declarations = declarations_of("go", name, derived)
         members = ["\t_ extensible", *([f"\t{embedded}"] if embedded else [])]
         for key, declaration in declarations.items():
             go_type, _, option = declaration.partition(" ")
@@ -98,6 +98,17 @@ def not_compared(declaration: str) -> str:
     return f"{annotation} = dataclasses.field(default={default}, compare=False)"
 
 
+def dataclass_members(name: str, derived: dict[str, str]) -> dict[str, str]:
+    """A field that released.toml lacks in `fields` is keyword-only, and not compared if the response is released."""
+    keyword_only = {"_": "dataclasses.KW_ONLY"}
+    declarations = declarations_of("python", name, derived | keyword_only)
+    released = {key: declarations[key] for key in released_names("python", name)}
+    later = {key: it for key, it in declarations.items() if key in derived and key not in released}
+    if released and name in RESPONSES:
+        later = {key: not_compared(declaration) for key, declaration in later.items()}
+    return released | keyword_only | later if later else released
+
+
 def python() -> Lines:
     yield f'# {NOTICE}\n"""The values of the API. States and codes are strings, because a newer server may add some."""'
     yield "\nfrom __future__ import annotations\n\nimport dataclasses\nfrom collections.abc import Mapping, Sequence"
@@ -105,19 +116,15 @@ def python() -> Lines:
     yield "\nfrom ._base import ChangeBase, Json, Model, PriceBase, ProblemBase"
     for schema in [*SETTINGS, *RESPONSES, "Terms"]:
         name, fields = {"Terms": "PromotionTerms"}.get(schema, schema), fields_of(schema)
-        released = RELEASED["python"].get(name, {})
-        added = {key: python_declaration(fields[key], schema not in RESPONSES) for key in fields if key not in released}
+        derived = {key: python_declaration(fields[key], schema not in RESPONSES) for key in fields}
         yield from ("\n", *comment(doc_of(schema), "# "))
         if schema == "Terms":
             yield f"class {name}(TypedDict, total=False):"
-            added = {key: declaration.partition(" = ")[0] for key, declaration in added.items()}
+            members = declarations_of("python", name, {key: it.partition(" = ")[0] for key, it in derived.items()})
         else:
             yield f"@dataclasses.dataclass(frozen=True, slots=True)\nclass {name}({PYTHON_BASES.get(name, 'Model')}):"
-            if released and schema in RESPONSES:
-                added = {key: not_compared(declaration) for key, declaration in added.items()}
-            # A new field is keyword-only.
-            added = {"_": "dataclasses.KW_ONLY"} | added if added else {}
-        for key, declaration in (released | added).items():
+            members = dataclass_members(name, derived)
+        for key, declaration in members.items():
             yield from comment(fields[key].doc if key in fields else "", "    #: ")
             yield f"    {key}: {declaration}"
 
@@ -167,9 +174,9 @@ def typescript() -> Lines:
     for schema in REQUESTS + SETTINGS + RESPONSES:
         name, fields, base = TS_TYPES.get(schema, schema), fields_of(schema), TS_EXTENDS.get(schema)
         inherited = fields_of(base) if base else {}
-        declarations = dict(RELEASED["typescript"].get(name, {}))
-        for key in (key for key in fields if key not in inherited):
-            declarations.setdefault(key, typescript_declaration(fields[key], schema in REQUESTS))
+        own = (key for key in fields if key not in inherited)
+        derived = {key: typescript_declaration(fields[key], schema in REQUESTS) for key in own}
+        declarations = declarations_of("typescript", name, derived)
         yield from ("", *block_comment(doc_of(schema), ""))
         yield f"export interface {name}" + (f" extends {TS_TYPES[base]} {{" if base else " {")
         for key, declaration in declarations.items():

@@ -76,9 +76,23 @@ def resolve(schema: Json) -> Json:
     return schema | {"type": "time"} if schema.get("format") == "date-time" else schema
 
 
+def released_names(language: str, name: str, group: str = "fields") -> list[str]:
+    return RELEASED[language].get(name, {}).get(group, "").split()
+
+
+def declarations_of(language: str, name: str, derived: dict[str, str]) -> dict[str, str]:
+    """The released fields in their order and with their released declarations, followed by the new ones."""
+    released = RELEASED[language].get(name, {})
+    names = released_names(language, name) + released_names(language, name, "not_compared")
+    keys = [key.removesuffix("?") for key in names] + list(derived)
+    if unknown := [key for key in keys if key not in released and key not in derived]:
+        raise SystemExit(f"{name}.{unknown[0]} was released, but openapi.json lacks it")
+    return {key: released.get(key) or derived[key] for key in keys}
+
+
 def fields_of(name: str) -> dict[str, Field]:
-    # Only TypeScript has recorded which fields the released nodes always send.
-    released = RELEASED["typescript"].get(name)
+    # Only TypeScript has recorded which fields the released nodes always send. The others have a `?`.
+    released = released_names("typescript", name)
     fields = {}
     for key, schema in SCHEMAS[name]["properties"].items():
         if key in OMITTED.get(name, "").split():
@@ -96,7 +110,7 @@ def fields_of(name: str) -> dict[str, Field]:
             element=element["type"],
             container=container,
             required=required,
-            always=required and (released is None or not released.get(key, "?").startswith("?")),
+            always=required and (not released or key in released),
             nullable=value.get("nullable", False),
             minimum=value.get("minimum", 0),
         )
