@@ -56,6 +56,8 @@ class Buyer(ABC):
         self.deadline: datetime | None = None
         # What her last checkout has told her about the refused products.
         self.messages: list[str] = []
+        # The total on her last payment page, as the shop's form has it. Pay sends it.
+        self.shown_total: object = 0
         jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
         self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
 
@@ -193,6 +195,7 @@ class ShopBuyer(Buyer):
         refusal = None if response.ok else str(reply["code"])
         self.messages = [f"{PRODUCTS[sku].title}: {note}" for sku, note in reply.get("notes", {}).items()]
         self.deadline = None if refusal else datetime.fromisoformat(reply["pay_by"])
+        self.shown_total = reply.get("total_cents", self.shown_total)
         self._key += refusal in ("order_returned", "stock_taken")
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
@@ -205,16 +208,16 @@ class ShopBuyer(Buyer):
         return refusal
 
     async def pay(self, card: str = "") -> str | None:
-        return await self._act("POST", f"/pay?card={card}")
+        return await self._act("POST", f"/pay?card={card}", {"total_cents": self.shown_total})
 
     async def press_pay(self) -> None:
         await self.pay()
 
     async def pay_on_delivery(self) -> str | None:
-        return await self._act("POST", "/pay-on-delivery")
+        return await self._act("POST", "/pay-on-delivery", {"total_cents": self.shown_total})
 
     async def pay_without_notice(self) -> None:
-        assert await self._act("POST", "/pay?notice=later") is None
+        assert await self._act("POST", "/pay?notice=later", {"total_cents": self.shown_total}) is None
 
     async def deliver_notice(self) -> None:
         assert await self._act("POST", "/notice") is None
@@ -346,6 +349,7 @@ class OscarBuyer(Buyer):
     async def check_out(self) -> str | None:
         page = await self._get("/checkout/preview/")
         self.messages = [html.unescape(it).strip() for it in re.findall(REFUSAL_TEXT, page, re.DOTALL)]
+        self._note_total(page)
         shown = re.search(r"place your order by ([\d :-]+) UTC", page)
         self.deadline = datetime.fromisoformat(f"{shown[1]}Z") if shown else None
         if re.search(r"no longer available to buy \((no stock|a maximum)", page):
@@ -361,13 +365,14 @@ class OscarBuyer(Buyer):
         return await self._place_order({"card": card or self.name})
 
     async def press_pay(self) -> None:
-        await self._post("/checkout/preview/", {"action": "place_order", "card": self.name})
+        await self._post("/checkout/preview/", {"action": "place_order", "total": self.shown_total, "card": self.name})
 
     async def pay_on_delivery(self) -> str | None:
         return await self._place_order({"on_delivery": "yes"})
 
     async def _place_order(self, payment: dict[str, str]) -> str | None:
-        page = await self._post("/checkout/preview/", {"action": "place_order", **payment})
+        page = await self._post("/checkout/preview/", {"action": "place_order", "total": self.shown_total, **payment})
+        self._note_total(page)
         if "card was declined" in page:
             return "declined"
         if "alert-refusal-" in page:
@@ -378,6 +383,10 @@ class OscarBuyer(Buyer):
             return "out_of_stock"
         self.note_order(find(r"Order (\d+)", page))
         return None
+
+    def _note_total(self, page: str) -> None:
+        if total := re.search(r'name="total" value="(.*?)"', page):
+            self.shown_total = total[1]
 
     def note_order(self, number: str) -> None:
         """Her cart has become the order with this number."""

@@ -16,7 +16,7 @@ OF_OTHER_REQUESTS = {"waiting_list_full", "not_held", "open_orders", "ambiguous_
 OF_OTHER_SECTIONS = {"promotion_not_found", "order_not_found", "rate_limited", "unavailable"}
 SHOP_REFUSALS = {
     *("missing_key", "not_on_sale", "out_of_stock", "stock_taken"),
-    *("cart_too_large", "invalid_cart", "declined"),
+    *("cart_too_large", "invalid_cart", "declined", "total_changed"),
 }
 SHOP_REFUNDS = {"out_of_stock", "taken_back", "cancelled_by_staff"}
 

@@ -1260,6 +1260,23 @@ async def a_buyer_pays_for_the_last_real_unit_while_her_other_tab_checks_out(s: 
 
 
 @scenario
+async def a_stalled_payment_arrives_after_the_checkout_of_a_larger_cart(s: Stage) -> None:
+    await s.sale("mug", 1)
+    ann = await s.reserves(mug=1)
+    first_total = ann.shown_total
+    await s.reserves(ann, cable=1)
+    second_total = ann.shown_total
+
+    for pay in (ann.pay, ann.pay_on_delivery):
+        ann.shown_total = first_total
+        assert await pay() in ("total_changed", "shown_again")
+    await s.gets(ann, 0)
+
+    ann.shown_total = second_total
+    await s.pays(ann, SALE + CABLE, mug=1, cable=1)
+
+
+@scenario
 async def a_buyer_wants_two_units_and_the_warehouse_has_one(s: Stage) -> None:
     sale, ann = await s.sale("earbuds", 2), s.buyer()
     await ann.choose(earbuds=2)
@@ -1579,5 +1596,6 @@ QUICK_SCENARIOS: list[Scenario] = [
     an_order_is_paid_on_delivery_and_its_parcel_is_refused,
     the_limit_per_address_counts_buyers_and_not_the_proxy,
     a_buyer_pays_for_the_last_real_unit_while_her_other_tab_checks_out,
+    a_stalled_payment_arrives_after_the_checkout_of_a_larger_cart,
     a_shop_is_started_with_an_old_database,
 ]

@@ -173,6 +173,12 @@ class PreviewView(CardPaymentView):
             messages.error(request, "Your voucher has been used up. Please check the new total.")
             return redirect("checkout:preview")
 
+        submission = self.build_submission()
+        if request.POST.get("total") != str(submission["order_total"].incl_tax):
+            # The request was stalled or comes from another tab, and she has changed her basket since.
+            messages.error(request, refusal_sentence("total_changed"))
+            return redirect("checkout:preview")
+
         is_late = items and cart.deadline <= timezone.now()
         if is_late and (refusal := self.reserve_or_redirect()):
             return refusal
@@ -180,7 +186,6 @@ class PreviewView(CardPaymentView):
         # The stock stays deducted during the charge, so no payment finds it gone.
         cart.refresh_from_db(fields=["stock_until"])
         charged_by = timezone.now() + CHARGE_TIME_MAX
-        submission = self.build_submission()
         if refusal := self.deduct(until=max(cart.stock_until or charged_by, charged_by), freezes=True):
             return self.back_to_basket(refusal)
         return self.submit(**submission)

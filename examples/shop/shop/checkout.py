@@ -171,21 +171,25 @@ class Checkout:
         with contextlib.suppress(QiangError):
             await self.qiang.cancel(order_id, reason=reason, timeout=RESERVE_TIMEOUT_S)
 
-    async def pay(self, order_id: str, ip: str, card: str | None) -> CartRefusal | None:
+    async def pay(self, order_id: str, ip: str, total_cents: int, card: str | None) -> CartRefusal | None:
         """Charges the card, once for each order number. Without a card, the buyer pays on delivery."""
+        if code := self.db.why_final(order_id):
+            return CartRefusal(code)
         order = self.db.order(order_id)
-        if order and (order["is_outdated"] or datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC)):
+        if not order:
+            return None
+        if total_cents != order["total_cents"]:
+            # The request was stalled or comes from another tab, and she has checked out another cart since.
+            return CartRefusal("total_changed", sale_units(self.db.cart(order_id)))
+
+        if order["is_outdated"] or datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC):
             # qiang may no longer hold what the page shows, and a refusal now costs no refund.
             refusal = await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id))
             if refusal:
                 return refusal
 
-        if code := self.db.why_final(order_id):
-            return CartRefusal(code)
-        if not order:
-            return None
         if card:
-            self.db.record_charge(order_id, self.provider.charge(order_id, order["total_cents"], card))
+            self.db.record_charge(order_id, self.provider.charge(order_id, total_cents, card))
         else:
             self.db.accept_on_delivery(order_id)
         return None

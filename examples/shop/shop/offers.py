@@ -11,6 +11,8 @@ from .catalogue import CURRENCY, Product
 
 # The shop's token sees a product's next sale however far away it is. Buyers see it only this long before its start.
 PREVIEW = timedelta(hours=24)
+# An ended sale leaves the view. If only its pool has ended, been deleted or been purged, it stays with such a reason.
+POOL_IS_OVER = ("ended", "deleted", "promotion_not_found")
 
 
 def suits(offer: Availability, product: Product) -> bool:
@@ -42,6 +44,6 @@ def current_offer(product: Product, view: AsyncSalesView) -> Availability | None
 
 def shown_offer(product: Product, view: AsyncSalesView) -> Availability | None:
     """The current sale, or else the next sale, or else the last one, which may be sold out."""
-    own = offers_of(product, view)
+    own = [offer for offer in offers_of(product, view) if offer.reason not in POOL_IS_OVER]
     coming = (offer for offer in own if offer.reason == "not_started")
     return current_offer(product, view) or next(coming, own[-1] if own else None)

@@ -46,6 +46,7 @@ REFUSALS = {
     "stale_revision": "Another checkout of this cart came first. Please check out again.",
     "invalid_cart": "We cannot read your cart. Please remove its products, and add them again.",
     "declined": "Your card was declined, and nothing was charged.",
+    "total_changed": "Your order's total has changed, and nothing was charged. Please check it before you pay.",
     "unavailable": "We could not reserve your sale goods just now. Please try again.",
 }
 

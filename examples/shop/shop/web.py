@@ -3,6 +3,7 @@
 Invariant: an order id starts with its buyer's id, so a buyer cannot reach another buyer's order.
 """
 
+import contextlib
 import hmac
 import logging
 import re
@@ -110,7 +111,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
         """Stands in for the payment provider's page. Its notice follows at once, except with `notice=later`."""
         order_id, card = order_id_of(request), request.query.get("card") or buyer_of(request)
         try:
-            refusal = await checkout.pay(order_id, ip_of(request), card)
+            refusal = await checkout.pay(order_id, ip_of(request), await total_of(request), card)
         except DeclinedError:
             return order_response(order_id, "declined")
 
@@ -128,7 +129,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
     @routes.post(f"{order_path}/pay-on-delivery")
     async def pay_on_delivery(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        refusal = await checkout.pay(order_id, ip_of(request), card=None)
+        refusal = await checkout.pay(order_id, ip_of(request), await total_of(request), card=None)
         return refusal_response(refusal) if refusal else order_response(order_id)
 
     @routes.post(f"{order_path}/cancel")
@@ -222,6 +223,15 @@ def buyer_of(request: web.Request) -> str:
     if not re.fullmatch(ID, buyer):
         raise web.HTTPUnauthorized(text='{"code":"signed_out"}', content_type="application/json")
     return buyer
+
+
+async def total_of(request: web.Request) -> int:
+    """The total that the buyer saw on her Pay button."""
+    with contextlib.suppress(ValueError):
+        match await request.json():
+            case {"total_cents": int(cents)}:
+                return cents
+    raise web.HTTPBadRequest(text='{"code":"invalid_total"}', content_type="application/json")
 
 
 def pin_of(request: web.Request) -> str:

@@ -46,6 +46,8 @@ export function money(cents, currency) {
     style: "currency",
     currency,
     currencyDisplay: "narrowSymbol",
+    // A whole amount follows the currency's custom, as in Rp 99,000. Any other shows all its decimals.
+    minimumFractionDigits: cents % 10 ** decimals === 0 ? undefined : decimals,
     maximumFractionDigits: decimals,
   });
 }

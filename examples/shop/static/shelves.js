@@ -31,11 +31,17 @@ import { countdown, elementOf, find, money, setText } from "./display.js";
 /** @type {(times: (string | null | undefined)[]) => string | undefined} */
 const earliest = (times) => times.flatMap((time) => time ?? []).sort()[0];
 
+/**
+ * Whether nobody can buy the sale's units, for example because staff have stopped it or its pool.
+ * @type {(sale: Sale) => boolean}
+ */
+const isPaused = ({ reason }) => ![null, "not_started", "sold_out"].includes(reason);
+
 /** @type {(sale: Sale) => string} */
-function noteOf({ reason, limit }) {
-  if (reason === "sold_out") return "The sale has sold out";
-  if (reason && reason !== "not_started") return "Not on sale right now";
-  return limit === null ? "" : `Limit ${limit} per buyer`;
+function noteOf(sale) {
+  if (sale.reason === "sold_out") return "The sale has sold out";
+  if (isPaused(sale)) return "Not on sale right now";
+  return sale.limit === null ? "" : `Limit ${sale.limit} per buyer`;
 }
 
 /** @type {(sale: Sale, now: number) => string} */
@@ -53,7 +59,7 @@ function drawProduct(card, { sku, title, usual_cents, price_cents, buyable }, sa
   setText(find("s", card), cents < usual_cents ? money(usual_cents, currency) : "");
   setText(find(".discount", card), percentOff > 0 ? `${percentOff}% off` : "");
   setText(find(".note", card), sale ? noteOf(sale) : buyable ? "" : "Sold only in a sale");
-  find(".stock", card).hidden = !sale;
+  find(".stock", card).hidden = !sale || isPaused(sale);
   if (sale) {
     Object.assign(find("progress", card), { max: Math.max(sale.total, 1), value: sale.available });
     setText(find(".stock span", card), `${sale.available} of ${sale.total} left`);

@@ -255,6 +255,8 @@ function pay() {
   return act({
     method: "POST",
     path: `orders/${key}/pay`,
+    // A stalled request can arrive after she has checked out a larger cart.
+    body: { total_cents: heldOrder(key)?.total_cents },
     onEnd: editAfterRefusal,
     isDone: (latest) => hasPaid(key, latest),
     ifUnknown: PAYMENT_UNKNOWN,

@@ -79,6 +79,11 @@ impl Shop {
         })
     }
 
+    /// Presses Pay on a page that shows this total.
+    fn pay(&self, buyer: &str, key: u32, total_cents: u64) -> Value {
+        self.send(buyer, "POST", &format!("orders/{key}/pay"), &json!({"total_cents": total_cents}))
+    }
+
     fn send(&self, buyer: &str, method: &str, path: &str, body: &Value) -> Value {
         let url = format!("{}/api/{path}", self.url());
         let cookie = format!("buyer={buyer}");
@@ -281,7 +286,8 @@ fn the_cart_holds_what_it_shows_after_a_sell_out_a_removal_and_a_payment_in_anot
     // She pays in another tab, and the provider's notice is late. Only the unpaid mug stays.
     page.press("Add for ¥45.00: Mug").sees("Your cart ¥444.00");
     let (buyer, order) = buyer_and_order(&page);
-    shop.call(&buyer, "POST", &format!("{order}/pay?notice=later"));
+    let total = json!({"total_cents": 39_900});
+    shop.send(&buyer, "POST", &format!("{order}/pay?notice=later"), &total);
     page.sees("We have received your payment").sees("Your cart ¥45.00");
 
     // Staff cancel her order, and the refusal of her next checkout is lost. Her cart stays.
@@ -449,6 +455,32 @@ fn a_request_that_hangs_ends_with_a_message_and_the_page_catches_up() {
 }
 
 #[test]
+fn a_stalled_pay_does_not_charge_the_larger_cart_of_her_next_checkout() {
+    let Some((page, _shop, _node)) = open_shop(1280) else {
+        return;
+    };
+    check_out(page.press("Add for ¥29.00: Charging cable"), "Reserved for you");
+    page.until(
+        "const send = fetch;
+        return window.fetch = (url, options) => {
+            if (!url.endsWith('/pay')) return send(url, options);
+            window.fetch = send;
+            window.deliverPay = () => send(url, {...options, signal: null});
+            return Promise.reject();
+        }",
+    );
+    page.press("Pay ¥29.00").sees("We do not know yet").press("Back to the cart");
+    check_out(page.press("Add for ¥199.00: Wireless earbuds"), "Pay ¥228.00");
+
+    page.until(
+        "deliverPay().then(async (response) => window.late = await response.text()); return true",
+    );
+    let late = page.until("return window.late");
+    assert!(late.contains("total_changed"), "{late}");
+    page.press("Pay ¥228.00").sees("Your order is confirmed");
+}
+
+#[test]
 fn the_doubt_about_a_payment_ends_with_its_reservation() {
     let Some((page, _shop, _node)) = open_shop(1280) else {
         return;
@@ -498,6 +530,24 @@ fn a_shelf_shows_only_free_units_and_its_own_end_and_a_double_tap_removes_nothin
 }
 
 #[test]
+fn a_member_of_a_stopped_pool_shows_no_units_and_leaves_the_sale_with_the_call_off() {
+    let Some((page, _shop, node)) = open_shop(1280) else {
+        return;
+    };
+    let pool = node.promotion("pool").quantity(8).channels(&["web"]).create();
+    let member = node.promotion("mug").with("sku_ids", json!(["mug"])).channels(&["web"]);
+    member.quantity(8).price(4500, 1000).pools(&["pool"]).create();
+    page.sees("8 of 8 left");
+
+    pool.stop().expect(200);
+    page.sees("Mug ¥45.00 Not on sale right now").does_not_see("of 8 left");
+
+    pool.call_off(false).expect(200);
+    page.until("return Boolean(document.querySelector('#everyday #product-mug'))");
+    page.does_not_see("Not on sale right now").does_not_see("of 8 left");
+}
+
+#[test]
 fn the_page_shows_every_currency_with_the_decimals_that_qiang_uses() {
     const SCRIPT: &str = r#"
         import assert from "node:assert/strict";
@@ -505,9 +555,11 @@ fn the_page_shows_every_currency_with_the_decimals_that_qiang_uses() {
         import { CURRENCIES } from "./server/console/base/currencies.js";
 
         const amounts = { 0: "1,234,567", 2: "12,345.67", 3: "1,234.567" };
+        const endingInZero = { 0: "1,234,550", 2: "12,345.50", 3: "1,234.550" };
         for (const [decimals, codes] of Object.entries(CURRENCIES)) {
           for (const code of codes.split(/\s+/)) {
             assert.equal(money(1234567, code).match(/\d.*/)[0], amounts[decimals], code);
+            assert.equal(money(1234550, code).match(/\d.*/)[0], endingInZero[decimals], code);
           }
         }
         console.log(money(9900000, "IDR"));
@@ -640,8 +692,9 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
         assert_eq!(shop.buy(buyer, 1, &earbuds)["state"], "held");
     }
     assert_eq!(node.promotion_by_id("earbuds-sale").number("granted"), 2);
-    let foreign = shop.call("eve", "POST", "orders/1/pay");
+    let foreign = shop.pay("eve", 1, 19_900);
     assert_eq!(foreign["code"], "order_not_found");
+    assert_eq!(shop.call("ann", "POST", "orders/1/pay")["code"], "invalid_total");
 
     // The promotion now offers a unit that the warehouse does not have.
     let more = json!({"add_quantity": 1});
@@ -655,7 +708,7 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     // Both buyers pay while qiang is down. The shop crashes, and bob's order ends meanwhile.
     node.kill();
     for buyer in ["ann", "bob"] {
-        assert_eq!(shop.call(buyer, "POST", "orders/1/pay")["payment"], "paid");
+        assert_eq!(shop.pay(buyer, 1, 19_900)["payment"], "paid");
     }
     drop(shop);
     node.restart();
@@ -672,7 +725,7 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
 
     // qiang gives no reason for an order that looks as if an earlier settle had cancelled it.
     node.order("dan-1").cancel("downstream").expect(200);
-    shop.call("dan", "POST", "orders/1/pay");
+    shop.pay("dan", 1, 19_900);
     shop.wait_for_order("dan", "returned", "refunded");
     for (buyer, reason, sentence) in [
         ("bob", "order_cancelled", "Your reservation was cancelled before your payment arrived."),
@@ -736,7 +789,7 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     assert_eq!(page["products"][0]["price_cents"], 24_900);
     assert_eq!(page["products"][0]["buyable"], false);
     assert_eq!(shop.buy("bob", 2, &mug)["state"], "held");
-    shop.call("bob", "POST", "orders/2/pay");
+    shop.pay("bob", 2, 4_500);
     shop.wait_for_order("bob", "confirmed", "paid");
 }
 
