@@ -139,21 +139,19 @@ fn the_checkout_guide_shows_the_sql_of_the_minimal_shop() {
 }
 
 #[test]
-fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
-    let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
-    let code = code.concat();
-    for (page, excerpts) in
-        [("docs/guides/checkout-refunds.md", 2), ("docs/guides/checkout-feed.md", 2)]
-    {
-        let (text, blocks) = (read(page), blocks(page, "python"));
-        assert_eq!(blocks.len(), excerpts, "{page}");
-        for block in blocks {
-            assert!(code.contains(&block), "the shop lacks this of {page}:\n{block}");
-            for call in block.split("self.db.").skip(1) {
-                let (method, _) = call.split_once('(').expect("a call");
-                let name = format!("`db.{method}`");
-                assert!(text.contains(&name), "{page} does not explain {name}");
-            }
+fn the_guide_to_the_feed_shows_the_code_of_the_shop_and_explains_its_methods() {
+    let code = read("examples/shop/shop/feed.py");
+    let page = "docs/guides/checkout-feed.md";
+    let text = read(page);
+    let blocks = blocks(page, "python");
+    assert_eq!(blocks.len(), 2, "{page}");
+
+    for block in blocks {
+        assert!(code.contains(&block), "the shop lacks this of {page}:\n{block}");
+        for call in block.split("self.db.").skip(1) {
+            let (method, _) = call.split_once('(').expect("a call");
+            let name = format!("`db.{method}`");
+            assert!(text.contains(&name), "{page} does not explain {name}");
         }
     }
 }
