@@ -32,6 +32,12 @@ import javax.net.ssl.SSLContext;
  * <p>The JDK's HttpClient passes each response through several threads, and starts a new one on a machine with two
  * CPUs. HttpURLConnection needs a thread for each request in flight, and cannot send PATCH. Netty or OkHttp could
  * conflict with the application's own version.
+ *
+ * <p>A read of availability costs this library 66 microseconds of CPU time. With the JDK's HttpClient and the same JSON
+ * parser, it costs 217, or 110 if the executor runs its tasks inline. With HttpURLConnection it costs 80, which is
+ * within the spread of the rounds. Each client had its own JVM 17, whose 64 threads made blocking reads over 1,000
+ * promotions, without TLS. The server was a local stub that returns a node's body. The figures are medians of nine
+ * alternating rounds of 20,000 reads, after 500,000 to warm up, on two busy AMD EPYC cores.
  */
 final class Http {
     private static final String USER_AGENT = "qiang-java/0.11.0";
