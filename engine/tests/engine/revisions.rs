@@ -54,12 +54,24 @@ fn with_current_stock(quantity: u64) -> Command {
 }
 
 #[test]
-fn a_lower_current_stock_caps_what_remains_and_a_higher_one_adds_the_difference() {
+fn a_current_stock_caps_what_remains_and_a_rise_adds_only_what_is_not_on_sale_or_held() {
     let mut leader = Leader::with_promotions();
     leader.decide(&[grab_of("o-1", &[("A", 20)])]);
-    for (stock, remaining) in [(90, 80), (80, 80), (30, 30), (45, 45), (0, 0)] {
+    for (stock, remaining) in [(90, 80), (80, 80), (30, 30), (45, 30), (60, 40), (0, 0)] {
         leader.decide(&[with_current_stock(stock)]);
         assert_eq!(promotion(&leader).counters.remaining, remaining, "{stock}");
         assert_eq!(leader.decide(&[with_current_stock(stock)]), None);
+    }
+}
+
+#[test]
+fn a_current_stock_adds_no_units_twice_and_does_not_bring_back_removed_ones() {
+    for (by_hand, stock, remaining) in
+        [(50, 100, 150), (50, 120, 120), (50, 150, 150), (50, 160, 160), (-30, 110, 80)]
+    {
+        let mut leader = Leader::with_promotions();
+        let edit = PromotionChange { add_quantity: Some(by_hand), ..PromotionChange::default() };
+        leader.decide(&[command(edit), with_current_stock(stock)]);
+        assert_eq!(promotion(&leader).counters.remaining, remaining, "{by_hand}, {stock}");
     }
 }

@@ -503,8 +503,9 @@ prop_compose! {
         channels in prop::option::weighted(0.2, channels()),
         price in prop::option::weighted(0.2, price()),
         imported_quantity in prop::option::weighted(0.15, 0..12u64),
+        caps_remaining in any::<bool>(),
     ) -> PromotionChange {
-        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, imported_quantity, ..PromotionChange::default() }
+        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, imported_quantity, caps_remaining, ..PromotionChange::default() }
     }
 }
 

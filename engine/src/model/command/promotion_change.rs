@@ -17,8 +17,8 @@ pub struct PromotionChange {
     /// New imported quantity. The difference from the previous imported quantity is added to the
     /// stock. So other stock changes are kept, and a retry adds nothing.
     pub imported_quantity: Option<u64>,
-    /// Whether `imported_quantity` is the shop's current stock. A lower quantity then only caps the
-    /// remaining units, because the shop has already subtracted the units that were sold here.
+    /// Whether `imported_quantity` is the shop's current stock. A changed quantity then caps the
+    /// remaining units, and a rise adds only what exceeds the remaining and held units.
     pub caps_remaining: bool,
     /// New pools. They can be set only before the promotion's first order.
     pub pools: Option<Vec<PromotionId>>,

@@ -505,7 +505,7 @@ fn check_change(
 }
 
 /// The units that a change adds: its `add_quantity`, plus the new imported quantity in `terms`,
-/// minus the previous imported quantity. A lower current stock removes only the units above it.
+/// minus the previous imported quantity. A current stock has [its own rule](stock_correction).
 fn units_to_add(
     promotion: &Promotion,
     change: &PromotionChange,
@@ -515,8 +515,8 @@ fn units_to_add(
     let imported = terms.imported_quantity.unwrap_or(original);
     let difference = i128::from(imported) - i128::from(promotion.imported_quantity());
 
-    let correction = if change.caps_remaining && difference < 0 {
-        -i128::from(remaining.saturating_sub(imported))
+    let correction = if change.caps_remaining && difference != 0 {
+        stock_correction(&promotion.counters, imported, difference)
     } else {
         difference
     };
@@ -530,6 +530,18 @@ fn units_to_add(
         return Err(Code::QuantityTooLarge);
     }
     i64::try_from(add).map_err(|_| Code::QuantityTooLarge)
+}
+
+/// The units that a shop's changed current `stock` adds, or removes if negative. `difference` is
+/// the change since the last import.
+///
+/// A rise may consist of units that staff have already added here, and the shop may not have
+/// subtracted the held units yet. So only the part above the remaining and held units is new. It
+/// never adds more than the difference, because the figure may be older than the latest sales.
+fn stock_correction(counters: &Counters, stock: u64, difference: i128) -> i128 {
+    let above_remaining = i128::from(stock) - i128::from(counters.remaining);
+    let new_units = difference.min(above_remaining - i128::from(counters.held)).max(0);
+    new_units.min(above_remaining)
 }
 
 /// It names every field of the change and of the terms, so that a new field cannot be forgotten.

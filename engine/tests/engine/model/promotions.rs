@@ -167,8 +167,10 @@ impl Model {
 
         let sale = self.sale(promotion_id)?;
         let terms = with_prefix(&sale.terms, terms);
-        let correction = if change.caps_remaining && imported < imported_before {
-            i128::from(remaining.min(imported)) - i128::from(remaining)
+        let correction = if change.caps_remaining && imported != imported_before {
+            let known = imported_before.max(remaining + self.units(promotion_id, open));
+            let remaining_after = imported.min(remaining + imported.saturating_sub(known));
+            i128::from(remaining_after) - i128::from(remaining)
         } else {
             i128::from(imported) - i128::from(imported_before)
         };

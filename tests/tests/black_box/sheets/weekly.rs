@@ -133,5 +133,6 @@ fn a_shops_export_does_not_subtract_the_sold_units_again() {
     };
     assert_eq!(remaining_after(45), 45);
     node.grab("o-1", "ann").of("T", 20).granted();
+    node.order("o-1").confirm().expect(200);
     assert_eq!([45, 25, 25, 30, 10].map(remaining_after), [25, 25, 25, 30, 10]);
 }

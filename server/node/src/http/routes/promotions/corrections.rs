@@ -288,7 +288,7 @@ pub(super) fn update(
         imported_quantity: fields.remove("quantity").map(|_| wanted.quantity),
         kind: fields.remove("kind").map(|_| wanted.terms.kind),
         sku_ids: fields.remove("sku_ids").map(|_| wanted.terms.sku_ids),
-        caps_remaining: rules.current_stock && wanted.quantity < known.imported_quantity(),
+        caps_remaining: rules.current_stock,
         expected_version: Some(known.version),
         ..parse_change(json!(fields).to_string().as_bytes(), &context.service)?
     };

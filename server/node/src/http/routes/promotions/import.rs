@@ -121,7 +121,7 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
 pub(super) struct Rules {
     /// Existing promotions are corrected.
     pub update: bool,
-    /// Each quantity is the shop's current stock, so a lower one only caps the remaining units.
+    /// Each quantity is the shop's current stock, so a changed one caps the remaining units.
     pub current_stock: bool,
     /// A line is the existing promotion that has its SKUs and its start, whatever id that has.
     pub match_sku_and_start: bool,

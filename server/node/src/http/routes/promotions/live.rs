@@ -84,7 +84,7 @@ pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJs
 }
 
 /// The units that staff have added, or removed if negative. `None` if there are none. A shop's
-/// current stock has none, because a lower one leaves the sold units in the total.
+/// current stock has none, because it leaves the sold units in the total.
 pub(super) fn added_by_hand(promotion: &Promotion, rules: &Rules) -> Option<i64> {
     // The counter `added` includes the corrections of imports.
     let total = promotion.counters.original.saturating_add_signed(promotion.counters.added);
