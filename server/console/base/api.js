@@ -49,7 +49,7 @@ export const api = {
   /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["AuditEntries"]>} */
   audit: (query, signal) => ask("GET", `/v1/audit`, { query, signal }),
 
-  /** @type {(query: Query, file: Blob, signal: AbortSignal) => Promise<Preview>} */
+  /** @type {(query: Query, file: Blob, signal?: AbortSignal) => Promise<Preview>} */
   previewSheet: (query, body, signal) => ask("POST", `/v1/sheets/preview`, { query, body, signal, ...FILE }),
   /** @type {(lines: Blob, query: Query) => Promise<(Schemas["ImportResult"] | Schemas["Problem"])[]>} */
   importPromotions: (body, query) => ask("POST", `/v1/promotions/import`, { query, body }),

@@ -1,8 +1,8 @@
 // Imports promotions from a spreadsheet. A node reads the file, and the page previews each row.
 //
-// Invariant: the page imports exactly what the preview showed. While a row is invalid, it imports
-// nothing unless the user chooses to skip the invalid rows. A new layout has no preview until the
-// user has confirmed its mapping.
+// Invariant: the page imports exactly what the preview showed, and nothing if that is outdated.
+// While a row is invalid, it imports nothing unless the user chooses to skip the invalid rows. A
+// new layout has no preview until the user has confirmed its mapping.
 
 import { api, Problem } from "../base/api.js";
 import { element, redraw, valuesOf } from "../base/dom.js";
@@ -13,6 +13,7 @@ import { button, choice, heading, link, list, pages, paragraph, small, subheadin
 import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
+import { ShownPreview } from "./sheet_check.js";
 import { Mapping } from "./sheet_columns.js";
 import { findMoved, needsBuiltIds, SKU_AND_START } from "./sheet_ids.js";
 import { Leftovers } from "./sheet_plan.js";
@@ -41,7 +42,7 @@ import {
   unreadColumns,
   unreadOf,
 } from "./sheet_rows.js";
-import { BYTES_MAX, firstOutdated, importRows } from "./sheet_send.js";
+import { BYTES_MAX, importRows } from "./sheet_send.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 /** @typedef {ReturnType<Questions["open"]>} OpenQuestions */
@@ -66,7 +67,7 @@ let chosen = {};
 
 /**
  * @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], moved?: Row[], hasStartInIds?: boolean,
- *   leftovers?: Leftovers, isNameTaken?: boolean, problem?: Problem }}
+ *   shown?: ShownPreview, leftovers?: Leftovers, isNameTaken?: boolean, problem?: Problem }}
  */
 let read = {};
 
@@ -116,6 +117,7 @@ export const show = (_, place) => [
   ),
   chosen.file && paragraph("note", t(settings.plan ? "sheet.about_plan" : "sheet.without_plan")),
   guessNote() && paragraph("notice warning", guessNote()),
+  shiftNote() && paragraph("notice warning", shiftNote()),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
@@ -136,6 +138,13 @@ function zoneField() {
 function guessNote() {
   const encoding = read.guessed_encoding ?? read.problem?.told.guessed_encoding;
   return encoding && t("sheet.guessed_encoding", { encoding });
+}
+
+/** Only the browser of the last import remembers its time zone, so a colleague may well choose another. */
+function shiftNote() {
+  const minutes = read.plan?.shift_minutes;
+  if (!minutes) return null;
+  return t(minutes < 0 ? "sheet.starts_earlier" : "sheet.starts_later", { hours: Math.abs(minutes) / 60 });
 }
 
 /** The columns that look like terms of the sale, but are not imported. */
@@ -247,15 +256,23 @@ function applyMapping() {
   readFile();
 }
 
-/** @returns {Promise<void>} */
-async function readFile() {
+/** Shows the first page of a new preview. */
+function readFile() {
+  location.hash = "sheet";
+  return renewPreview();
+}
+
+/**
+ * It keeps the address, because another one would close an open dialog.
+ * @returns {Promise<void>}
+ */
+async function renewPreview() {
   reading.abort();
   reading = new AbortController();
   const { signal } = reading;
 
   read = {};
   questions = new Questions();
-  location.hash = "sheet";
   redraw();
   if (!chosen.file) return;
 
@@ -263,8 +280,9 @@ async function readFile() {
     if (isTooLong(settings.plan)) throw mistake("plan", t("sheet.plan_too_long"));
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
+    const body = new Blob([bytes]);
     const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
-    let sheet = await api.previewSheet(query, new Blob([bytes]), signal);
+    let sheet = await api.previewSheet(query, body, signal);
 
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
     if (planSource === "name" && sheet.is_export && sheet.plan) return usePlan("");
@@ -272,20 +290,25 @@ async function readFile() {
 
     // Only the node's reading of the file shows which IDs it needs.
     const buildsIds = mapping.hasAutomaticIds && needsBuiltIds(sheet);
-    if (buildsIds) sheet = await api.previewSheet({ ...query, id_from: SKU_AND_START }, new Blob([bytes]), signal);
+    if (buildsIds) {
+      query.id_from = SKU_AND_START;
+      sheet = await api.previewSheet(query, body, signal);
+    }
 
     const owner = planSource === "name" && ownerOf(sheet);
     if (owner && owner !== settings.plan) return usePlan(owner, "rows");
     if (owner) planSource = "rows";
 
-    const hasStartInIds = buildsIds || Boolean(query.id_from || query.slots);
+    const hasStartInIds = Boolean(query.id_from || query.slots);
     const moved = hasStartInIds ? [] : await findMoved(sheet.rows, signal);
+    const shown = new ShownPreview(sheet, () => api.previewSheet(query, body), renewPreview);
     read = {
       ...sheet,
+      shown,
       moved,
       hasStartInIds,
       isNameTaken: planSource === "name" && Boolean(sheet.plan) && isTaken(sheet),
-      leftovers: sheet.plan && new Leftovers(sheet.plan, readFile),
+      leftovers: sheet.plan && new Leftovers(sheet.plan, shown, readFile),
     };
   } catch (thrown) {
     if (signal.aborted) return;
@@ -403,6 +426,7 @@ const askToSavePlan = () =>
     title: t("sheet.save_plan"),
     about: [t("sheet.about_saving")],
     action: t("sheet.save_plan"),
+    doubts: read.shown?.check,
     send: importer([], importQuery(true)),
     done: () => t("sheet.plan_saved"),
   });
@@ -446,10 +470,11 @@ function ask(rows, bad, open) {
       update && !read.plan && t("sheet.without_plan"),
       update && t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference"),
       newSale && t("sheet.set_aside_new", { id: newSale.promotion_id }),
-      rows.some(addsUnits) && t("sheet.set_aside"),
+      !read.current_stock && rows.some(addsUnits) && t("sheet.set_aside"),
       doubts.length > 0 && element("div", { class: "notice warning" }, list(doubts)),
     ],
     fields: boxes.map((box) => ({ ...box, type: "checkbox", required: true })),
+    doubts: read.shown?.check,
     send: importer(rows, importQuery(update)),
     done: () =>
       [...Map.groupBy(rows, ({ outcome }) => outcome)]
@@ -472,13 +497,6 @@ function importer(rows, query) {
   return async (_, tell) => {
     rememberUsed(used);
     if (rows.length > 0) usedMapping.accept();
-
-    // The import would overwrite an edit since the preview without asking.
-    const id = (query.update || query.plan) && (await firstOutdated(all, query));
-    if (id) {
-      readFile();
-      throw new Problem({ detail: t("sheet.outdated", { id }) });
-    }
 
     await importRows(all, query, (count) => tell(t("sheet.progress", { count, all: all.length })));
     await leftovers?.save();

@@ -25,17 +25,20 @@ export class Leftovers {
   #open;
   #obsolete;
   #newYears;
+  #shown;
   #readAgain;
 
   /**
    * @param {Schemas["SheetPlan"]} plan
+   * @param {import("./sheet_check.js").ShownPreview} shown
    * @param {() => Promise<void>} readAgain
    */
-  constructor({ name, leftovers, obsolete, new_years }, readAgain) {
+  constructor({ name, leftovers, obsolete, new_years }, shown, readAgain) {
     this.#name = name;
     this.#open = new Map(leftovers.map((one) => [one.promotion_id, one]));
     this.#obsolete = obsolete;
     this.#newYears = new_years;
+    this.#shown = shown;
     this.#readAgain = readAgain;
   }
 
@@ -89,6 +92,7 @@ export class Leftovers {
       about: [list(ids, "names"), t(`${action}.about`), action === "prune" && t("leftovers.moved")],
       action: t(`${action}.action`),
       danger: action === "prune",
+      doubts: this.#shown.check,
       send: async () => {
         const skipped = await this.#send(action, certain);
         const done = ids.filter((id) => action === "keep" || !skipped.includes(id));
@@ -96,6 +100,7 @@ export class Leftovers {
 
         // The preview has counted on the sales that are now discarded.
         if (action === "prune") await this.#readAgain();
+        else await this.#shown.acceptOwnChange();
         return done.length;
       },
       done: (count) => t(`${action}.done`, { count }),

@@ -19,23 +19,6 @@ const partsOf = (rows) =>
   );
 
 /**
- * The ID of the first promotion that would now change in another way than the preview showed.
- * @type {(rows: Row[], query: Query) => Promise<string | undefined>}
- */
-export async function firstOutdated(rows, query) {
-  /** @param {Row["changes"]} changes */
-  const textOf = (changes = []) => JSON.stringify(changes.map((change) => [change.field, change.old, change.new]));
-
-  for (const part of partsOf(rows)) {
-    for (const [at, result] of (await send(part, { ...query, dry_run: true })).entries()) {
-      if (!("outcome" in result) || result.outcome !== "changed") continue;
-      if (textOf(result.changes) !== textOf(part[at].changes)) return result.promotion_id;
-    }
-  }
-  return undefined;
-}
-
-/**
  * Imports the rows in order, and records the result in each.
  * @type {(rows: Row[], query: Query, onProgress: (sent: number) => void) => Promise<void>}
  */

@@ -552,7 +552,7 @@ export const en = {
   "sheet.headings": "Promotion id,Title,Quantity,Starts at,Ends at,Per account,Per order,Original price,Sale price,SKU",
   "sheet.choose": "Choose a file, or drop it here",
   "sheet.about":
-    "Upload an XLSX or CSV file with one promotion per row. ID and quantity are required. You can review everything before importing.",
+    "Upload an XLSX or CSV file with one promotion per row. It needs a quantity, and an ID or a SKU. You can review everything before importing.",
   "sheet.choose_again": "Upload a corrected or different file.",
   "sheet.zone": "Time zone of the file",
   "sheet.use_zone": "Use {zone}",
@@ -590,7 +590,11 @@ export const en = {
   "sheet.import_action": "Import",
   "sheet.progress": "{count} of {all} imported.",
   "sheet.outdated":
-    "Nothing was imported, because {id} has changed since the preview. Close this dialog and review the new preview.",
+    "This was not sent, because {id} has changed since the preview. Close this dialog and review the new preview.",
+  "sheet.starts_earlier":
+    "The file’s starts are about {hours|hour|hours} earlier than at the plan’s last import. Check the time zone of the file.",
+  "sheet.starts_later":
+    "The file’s starts are about {hours|hour|hours} later than at the plan’s last import. Check the time zone of the file.",
   "sheet.differing":
     "{count|promotion differs|promotions differ} from the sheet, also after this import. The preview shows what will be on sale.",
   "sheet.difference": "{name}: {value}, but the sheet says {sheet}",
@@ -602,7 +606,7 @@ export const en = {
   "sheet.unread": "Not imported: {what}",
   "sheet.stock_by_difference": "Stock is adjusted by the difference from the last import.",
   "sheet.stock_is_current":
-    "The quantity is your current stock. A higher one adds the difference, and a lower one only caps what remains.",
+    "The quantity is your current stock. A changed one caps what remains, and a rise adds only what exceeds the remaining and unpaid units.",
   "sheet.missed_start": "These sales start now, but column {column} ({heading}) has a future date: {example}",
   "sheet.missed_term": "Column {column} ({heading}) looks like “{field}”, but will not be imported: {example}",
   "sheet.old_rows": "Rows without a year that are read as past: {rows}. If one is a coming sale, write its year.",

@@ -5,7 +5,7 @@
 //! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
 //! `preview` reports each row to the user. `changes` and `warnings` say which changes and findings
 //! stop an import, and `questions` lists those. `plan` compares the rows with the promotions of
-//! their plan. `write` implements the export.
+//! their plan, and `outdated` compares two previews. `write` implements the export.
 //!
 //! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
@@ -31,6 +31,7 @@ pub mod file;
 mod fuzz_tests;
 mod headings;
 mod literal_terms;
+mod outdated;
 pub mod paid_orders;
 pub mod plan;
 mod preview;

@@ -29,6 +29,12 @@ impl Node {
     /// showed.
     #[track_caller]
     pub fn cli_with_slow_yes(&self, arguments: &[&str]) -> Run {
+        self.cli_with_yes_after(arguments, || {})
+    }
+
+    /// Like [`Self::cli_with_slow_yes`], and calls `meanwhile` while each question is open.
+    #[track_caller]
+    pub fn cli_with_yes_after(&self, arguments: &[&str], mut meanwhile: impl FnMut()) -> Run {
         let proxy = TcpProxy::start(self.http_address().parse().expect("an address"));
         let words = arguments.join("' '");
         let command = format!("'{}' '{words}'", binary().display());
@@ -62,6 +68,7 @@ impl Node {
                 return Run { command, code: status.code(), stdout: shown, stderr: String::new() };
             }
 
+            meanwhile();
             proxy.close_connections();
             keyboard.write_all(b"y\n").expect("the terminal is open");
             answers += 1;

@@ -55,13 +55,15 @@ impl Table<'_> {
         self.only_named(name, "id_from").map(IdPart::Column)
     }
 
+    pub(crate) fn has_start_in_ids(&self) -> bool {
+        self.id_parts.contains(&IdPart::Start)
+    }
+
     /// Whether the SKU and the start alone identify a promotion. A row is then the existing
     /// promotion with its SKU and start, whatever id that promotion has.
     pub(crate) fn is_identified_by_sku_and_start(&self) -> bool {
         let sku = self.column(Field::Skus).map(|column| IdPart::Column(column.at));
         let parts = &self.id_parts;
-        parts.len() == 2
-            && parts.contains(&IdPart::Start)
-            && sku.is_some_and(|sku| parts.contains(&sku))
+        parts.len() == 2 && self.has_start_in_ids() && sku.is_some_and(|sku| parts.contains(&sku))
     }
 }

@@ -90,6 +90,13 @@ impl Table<'_> {
             .map(|(at, meaning)| Column { at, meaning })
             .collect();
 
+        // A template has a column of ids, which stays empty if the SKUs are to serve instead.
+        let has_values = |column: &Column| self.values(column.at).next().is_some();
+        let mut all_columns = self.columns.iter().chain(&known);
+        if all_columns.any(|column| column.meaning.field == Field::Skus && has_values(column)) {
+            known.retain(|column| column.meaning.field != Field::Id || has_values(column));
+        }
+
         let is_fact = |meaning: &Meaning| meaning.is_among(PRODUCT_FACTS);
         let rank =
             |meaning: &Meaning| (is_fact(meaning), meaning.name.rank, !meaning.is_understood());

@@ -1,8 +1,9 @@
 //! Finds the sales whose row may only have a corrected start. If the start is part of the id, such
 //! a row is a new sale with the full quantity, although the old sale may have sold its units.
 //!
-//! Invariant: stopping or keeping the old sale does not end the question, because neither takes
-//! back what it has sold. If that sale ends, the question stays for the rest of the day.
+//! Invariant: on the old sale's own days, neither stopping nor keeping it ends the question,
+//! because neither takes back what it has sold. If that sale ends, the question stays for the rest
+//! of the day.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,8 +19,8 @@ use crate::{Row, SheetOptions, is_pool_of_slots};
 pub(super) struct SalesWithoutRow<'a> {
     /// The open ones that have started or have orders. Their row may have moved to any day.
     used: HashMap<&'a str, Vec<&'a PlannedJson>>,
-    /// Those that are kept, or have ended with orders. They are no leftovers, and a row on another
-    /// day is simply the next sale.
+    /// Those that are kept, or have ended with orders. A row on another day is simply the next
+    /// sale. That also holds for the used ones if this import keeps them.
     others: HashMap<&'a str, Vec<(&'a PlannedJson, Days)>>,
     options: &'a SheetOptions,
 }
@@ -28,6 +29,7 @@ impl<'a> SalesWithoutRow<'a> {
     pub(super) fn new(
         sales: impl Iterator<Item = &'a PlannedJson>,
         options: &'a SheetOptions,
+        keeps: bool,
     ) -> Self {
         let mut index = SalesWithoutRow { used: HashMap::new(), others: HashMap::new(), options };
         for sale in sales {
@@ -37,9 +39,9 @@ impl<'a> SalesWithoutRow<'a> {
             let has_sold = sale.state == "ended" && sale.has_orders;
 
             for sku in &sale.planned_sku_ids {
-                if is_used {
+                if is_used && !keeps {
                     index.used.entry(sku).or_default().push(sale);
-                } else if is_kept || has_sold {
+                } else if is_used || is_kept || has_sold {
                     let days = Days::of(start, end, options);
                     index.others.entry(sku).or_default().push((sale, days));
                 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use jiff::Timestamp;
+use qiang_api::fields::Field;
 use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_api::reply::time::Time;
 use serde::Serialize;
@@ -190,12 +191,22 @@ impl Sheet {
     }
 
     /// Compares the plan's promotions with the rows. Call it after the dry run, which gives each
-    /// row its final id and outcome.
-    pub fn find_leftovers(&mut self, options: &SheetOptions) {
+    /// row its final id and outcome. If the import `keeps` the sales without a row, the user means
+    /// them to sell as well.
+    pub fn find_leftovers(&mut self, options: &SheetOptions, keeps: bool) {
         self.list_untouched(options);
         self.list_leftovers(options);
-        self.mark_corrected_starts(options);
+        self.mark_corrected_starts(options, keeps);
         self.narrow_other_sales(options);
+
+        // The rows may only have followed sales that staff have moved.
+        let moves = |row: &Row| row.effect().change(Field::Start).is_some();
+        if let Some(plan) = &mut self.plan
+            && plan.leftovers.is_empty()
+            && !self.rows.iter().any(moves)
+        {
+            plan.shift_minutes = None;
+        }
     }
 
     /// Lists the plan's sales that the import leaves as they are, although the sheet differs.
@@ -299,7 +310,7 @@ impl Sheet {
     }
 
     /// Marks the new rows that have the SKU of a sale without a row.
-    fn mark_corrected_starts(&mut self, options: &SheetOptions) {
+    fn mark_corrected_starts(&mut self, options: &SheetOptions, keeps: bool) {
         let Some(plan) = &self.plan else { return };
 
         // Only the dry run finds the sales whose planned end has passed.
@@ -318,7 +329,7 @@ impl Sheet {
         let has_row =
             |sale: &PlannedJson| described.has(sale) || !sale.is_open() && mentioned.has(sale);
         let sales = options.planned.values().chain(unlisted.values()).filter(|sale| !has_row(sale));
-        let without_row = SalesWithoutRow::new(sales, options);
+        let without_row = SalesWithoutRow::new(sales, options, keeps);
 
         for row in self.rows.iter_mut().filter(|row| row.outcome == Outcome::Valid) {
             row.repeated_leftovers = without_row.repeated_by(row);

@@ -1,13 +1,15 @@
-//! Compares a whole sheet with the promotions of its plan. `matching` finds each row's promotion,
-//! and `leftovers` finds the promotions without a row. The node compares the cells of each row.
-//! `corrected_skus` and `corrected_starts` find a new sale that may repeat a leftover. `years`
-//! keeps the year of a date that is written without one.
+//! Compares a whole sheet with the promotions of its plan. `matching` and `pools` find each row's
+//! promotion, and `leftovers` finds the promotions without a row. The node compares the cells of
+//! each row. `corrected_skus` and `corrected_starts` find a new sale that may repeat a leftover.
+//! `years` keeps the year of a date that is written without one. `shift` notices a wrong time zone.
 
 mod corrected_skus;
 mod corrected_starts;
 mod days;
 mod leftovers;
 mod matching;
+mod pools;
+mod shift;
 mod years;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +52,10 @@ pub struct SheetPlan {
     /// The ignored rows without a year that may have been meant for a coming date, as ranges such
     /// as `2-40`.
     pub old_rows: Vec<String>,
+    /// The minutes by which the rows start later than at the last import, if that moves or replaces
+    /// all their sales. The time zone is then probably wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shift_minutes: Option<i64>,
     #[serde(skip)]
     mentions: BTreeMap<u32, Mention>,
 }
@@ -60,15 +66,15 @@ impl SheetPlan {
     pub(crate) fn read(
         rows: &mut [Row],
         table: &Table<'_>,
-        mentions: BTreeMap<u32, Mention>,
+        mut mentions: BTreeMap<u32, Mention>,
     ) -> Option<Self> {
         let options = table.options;
         let name = options.plan()?;
         let planned = &options.planned;
 
-        matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
-        let named = mentions.values().flat_map(|mention| &mention.ids).collect();
-        matching::match_pools(rows, planned, &named);
+        let shift_minutes = shift::common_shift_minutes(rows, planned);
+        matching::match_sales(rows, &mut mentions, table);
+        pools::match_pools(rows, &mentions, planned);
 
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
         let is_old = |number: &u32| mentions.get(number).is_some_and(|mention| mention.is_old);
@@ -108,6 +114,7 @@ impl SheetPlan {
             obsolete: Vec::new(),
             new_years,
             old_rows: ranges(&Vec::from_iter(old_rows)),
+            shift_minutes,
             mentions,
         })
     }

@@ -32,6 +32,7 @@ use ids::UsedIds;
 pub(crate) use ids::without_start;
 pub(crate) use mentions::{Mention, read_mentions};
 use samples::Samples;
+pub(crate) use slots::POOL_SUFFIX;
 use slots::Slot;
 pub use slots::is_pool_of_slots;
 use times::Schedule;

@@ -32,7 +32,7 @@ pub(super) const DAY: SignedDuration = SignedDuration::from_hours(24);
 pub(super) const NOON: SignedDuration = SignedDuration::from_hours(12);
 
 /// The id of a row's pool is the id of its first slot with this suffix.
-const POOL_SUFFIX: &str = "-pool";
+pub(crate) const POOL_SUFFIX: &str = "-pool";
 
 /// Whether `id` has the form of the pool that the slots of a row share, such as
 /// `MILK-20271111-1000-pool`.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Mapping, Sheet, SheetError, SheetOptions, options, sheet, sheet_with, unread_of};
+use crate::Outcome;
 
 fn with_saved(file: &str, saved: Mapping, flags: &[&str]) -> Result<Sheet, SheetError> {
     let options = SheetOptions { saved, currency: Some("USD".to_owned()), ..options(flags) };
@@ -147,4 +148,19 @@ fn a_table_has_at_most_1024_columns() {
     assert_eq!(widest.rows[0].term("quantity"), 5);
     assert_eq!(widest.layout.skipped_notes, []);
     assert!(read(1025).unwrap_err().to_string().contains("1024 columns: delete"));
+}
+
+#[test]
+fn an_empty_column_of_ids_counts_as_absent_unless_it_is_mapped() {
+    let ids = |file: &str, flags| -> Vec<(String, Outcome)> {
+        let rows = sheet(format!("Promotion id,qty,SKU\n{file}"), flags).unwrap().rows;
+        assert!(rows.iter().all(|row| row.unread.is_empty()));
+        rows.iter().map(|row| (row.id().to_owned(), row.outcome)).collect()
+    };
+    let valid = |id: &str| (id.to_owned(), Outcome::Valid);
+    let refused = || (String::new(), Outcome::Refused);
+
+    assert_eq!(ids(",5,M\n ,5,T\n", &[]), [valid("M"), valid("T")]);
+    assert_eq!(ids("a,5,M\n,5,T\n", &[]), [valid("a"), refused()]);
+    assert_eq!(ids(",5,M\n", &["promotion_id=A"]), [refused()]);
 }

@@ -39,7 +39,7 @@ fn imported(rows: &str, quantity: SlotQuantity) -> SheetOptions {
 
 fn read_rows(rows: &str, options: &SheetOptions) -> Sheet {
     let mut sheet = sheet_with(format!("{HEADINGS}{rows}\n"), options).unwrap();
-    sheet.find_leftovers(options);
+    sheet.find_leftovers(options, false);
     sheet
 }
 
@@ -122,7 +122,7 @@ fn an_old_row_without_a_year_does_not_become_next_years_sale() {
         let tomorrow = options.now + jiff::SignedDuration::from_hours(24);
         file += &tomorrow.strftime("M,5,%m月%d日,%m月%d日\n").to_string();
         let mut sheet = sheet_with(&file, &options).unwrap();
-        sheet.find_leftovers(&options);
+        sheet.find_leftovers(&options, false);
         let outcomes: Vec<Outcome> = sheet.rows.iter().map(|row| row.outcome).collect();
         assert_eq!(outcomes[..week], vec![Outcome::Past; week]);
         assert_eq!(outcomes[week..], [Outcome::Valid]);
@@ -367,4 +367,100 @@ fn without_dates_the_same_price_suggests_a_corrected_sku() {
     let suspect = |row| read_rows(row, &options).plan.unwrap().leftovers.remove(0).corrected_id;
     assert_eq!(suspect("M01,6,9,,,,").as_deref(), Some("M01"));
     assert_eq!(suspect("M01,5,8,,,,"), None);
+}
+
+/// One row for each of these days.
+fn daily(days: impl IntoIterator<Item = u8>) -> String {
+    let rows = days.into_iter().map(|day| format!("M,5,9,2127/11/{day},,10:00-12:00,y"));
+    rows.collect::<Vec<_>>().join("\n")
+}
+
+/// The days in the ids of the rows' promotions.
+fn days_in_ids(rows: &str, options: &SheetOptions) -> String {
+    let rows = read_rows(rows, options).rows;
+    let ids = rows.iter().filter(|row| row.promotion.is_some()).map(Row::id);
+    ids.map(|id| id.replace("M-212711", "").replace("-1000", "")).collect::<Vec<_>>().join(" ")
+}
+
+/// The sales of the 11th to the 13th, after staff have moved them by a day.
+fn moved_by_a_day(quantity: SlotQuantity) -> SheetOptions {
+    let mut options = imported(&daily(11..=13), quantity);
+    for sale in options.planned.values_mut() {
+        for time in [&mut sale.starts_at, &mut sale.ends_at].into_iter().flatten() {
+            time.0.0 += 86_400_000;
+        }
+    }
+    options
+}
+
+#[test]
+fn rows_take_the_current_starts_only_if_those_fit_better() {
+    let options = moved_by_a_day(SlotQuantity::Each);
+    for (days, expected) in [
+        (11..=13, "11 12 13"),
+        (12..=14, "11 12 13"),
+        (12..=15, "11 12 13 15"),
+        (12..=13, "12 13"),
+        (11..=14, "11 12 13 14"),
+    ] {
+        assert_eq!(days_in_ids(&daily(days.clone()), &options), expected, "{days:?}");
+    }
+}
+
+#[test]
+fn a_row_that_is_not_imported_follows_its_moved_sale_too() {
+    let options = moved_by_a_day(SlotQuantity::Each);
+    for (last, filtered_sales) in [
+        ("M,lots,9,2127/11/14,,10:00-12:00,y", vec![]),
+        ("M,5,9,2127/11/14,,10:00-12:00,n", vec!["M-21271113-1000"]),
+        ("M,5,9,2127/11/14,,10:00-12:00,y\nM,5,9,2127/11/12,,10:00-12:00,n", vec![]),
+    ] {
+        let rows = format!("{}\n{last}", daily(12..=13));
+        assert!(days_in_ids(&rows, &options).starts_with("11 12"), "{last}");
+
+        let plan = read_rows(&rows, &options).plan.unwrap();
+        assert!(plan.leftovers.is_empty(), "{last}");
+        assert_eq!(plan.filtered_sales, filtered_sales, "{last}");
+    }
+}
+
+#[test]
+fn a_sale_takes_the_row_of_a_discarded_one_whose_day_it_has_got() {
+    let mut options = moved_by_a_day(SlotQuantity::Each);
+    let last = options.planned.get_mut("M-21271113-1000").unwrap();
+    last.state = "discarded".to_owned();
+    last.starts_at = last.planned_starts_at;
+
+    assert_eq!(days_in_ids(&daily(11..=13), &options), "11 12 13");
+    assert_eq!(days_in_ids(&daily(12..=13), &options), "11 12");
+}
+
+#[test]
+fn an_import_that_has_recorded_only_some_new_starts_can_be_repeated() {
+    for recorded in 0..8 {
+        let mut options = moved_by_a_day(SlotQuantity::Each);
+        for (at, sale) in options.planned.values_mut().enumerate() {
+            if (recorded >> at) & 1 == 1 {
+                sale.planned_starts_at = sale.starts_at;
+            }
+        }
+        assert_eq!(days_in_ids(&daily(12..=14), &options), "11 12 13", "{recorded:03b}");
+    }
+}
+
+#[test]
+fn a_row_in_a_vacated_slot_gets_a_sale_and_a_pool_of_its_own() {
+    let mut options = moved_by_a_day(SlotQuantity::Shared);
+    options.planned.values_mut().for_each(|sale| sale.planned_starts_at = sale.starts_at);
+    assert_eq!(days_in_ids(&daily(11..=12), &options), "11-2-pool 11-2 11-pool 11");
+}
+
+#[test]
+fn a_past_row_does_not_protect_the_moved_sale_that_has_its_id() {
+    let mut options = moved_by_a_day(SlotQuantity::Each);
+    options.planned.values_mut().for_each(|sale| sale.planned_starts_at = sale.starts_at);
+    options.planned.remove("M-21271111-1000");
+    options.now = "2127-11-12T20:00+08:00".parse().unwrap();
+
+    assert_eq!(leftovers(&daily([12, 14]), &options), json!({"M-21271112-1000": null}));
 }

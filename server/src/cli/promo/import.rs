@@ -23,7 +23,7 @@ use qiang_sheets as sheets;
 use qiang_sheets::cell::{currency, time};
 use qiang_sheets::file::{FileBounds, has_json_lines};
 use qiang_sheets::plan::Planned;
-use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
+use qiang_sheets::{Content, Mapping, Row, Sheet, SheetError, SheetOptions};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -101,12 +101,8 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
 
     let mut options = args.options()?;
     let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
-    match options.plan() {
-        Some(name) => options.planned = plan::read(name, client).await?,
-        None if args.leftovers.prune || args.leftovers.keep && !has_filter => {
-            return Err(Failure::Usage("--prune and --keep need --plan NAME".to_owned()));
-        }
-        None => {}
+    if options.plan().is_none() && (args.leftovers.prune || args.leftovers.keep && !has_filter) {
+        return Err(Failure::Usage("--prune and --keep need --plan NAME".to_owned()));
     }
 
     let mode = Mode {
@@ -127,10 +123,10 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
 
         // A pipe cannot be read twice, so only its start is reviewed.
         if args.file.is_file() {
-            let again = BufReader::new(File::open(&args.file).map_err(unreadable)?);
-            lines_review::run(again, &options, mode, *prompt, client).await?;
+            let open = || Ok(BufReader::new(File::open(&args.file).map_err(unreadable)?));
+            lines_review::run(open, &options, mode, *prompt, client).await?;
         } else {
-            lines_review::run(start.as_slice(), &options, mode, *prompt, client).await?;
+            lines_review::run(|| Ok(start.as_slice()), &options, mode, *prompt, client).await?;
         }
 
         let whole = BufReader::new(start.as_slice().chain(rest));
@@ -139,12 +135,14 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
         if prompt.has_person() && !out.is_json() {
             mapping_step::run(&start, &mut options, out)?;
         }
+        read_plan_and_time(&mut options, client).await?;
+
         match read_file(&start, &options, client).await? {
             Ok(Content::Sheet(sheet)) => {
-                import_sheet(*sheet, &options, args, *prompt, client, out).await?
+                import_sheet(*sheet, &start, &options, args, *prompt, client, out).await?
             }
             Ok(Content::Lines(text)) => {
-                lines_review::run(text.as_slice(), &options, mode, *prompt, client).await?;
+                lines_review::run(|| Ok(text.as_slice()), &options, mode, *prompt, client).await?;
                 lines::import(text.as_slice(), mode, client, out).await?
             }
             Err(error @ SheetError::Empty) => {
@@ -156,6 +154,15 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     };
 
     tally.end(mode, args.skip_bad)
+}
+
+/// Brings the options up to date for a preview.
+async fn read_plan_and_time(options: &mut SheetOptions, client: &Client) -> Result<(), Failure> {
+    options.now = Timestamp::now();
+    if let Some(name) = options.plan() {
+        options.planned = plan::read(name, client).await?;
+    }
+    Ok(())
 }
 
 /// Parses a file. Some rows depend on the cluster's channels or on existing promotions. If the file
@@ -302,35 +309,53 @@ impl ImportArgs {
     }
 }
 
+/// The dry run of a sheet's rows.
+fn preview_mode<'a>(sheet: &Sheet, options: &'a SheetOptions) -> Mode<'a> {
+    Mode {
+        dry_run: true,
+        update: options.updates(),
+        plan: options.plan(),
+        current_stock: sheet.current_stock,
+        match_sku_and_start: sheet.is_identified_by_sku_and_start,
+    }
+}
+
+/// Finds the outcome of each row, the leftovers and the questions. Changes nothing.
+async fn preview_sheet(
+    sheet: &mut Sheet,
+    options: &SheetOptions,
+    leftovers: LeftoverArgs,
+    client: &Client,
+) -> Result<Tally, Failure> {
+    let mode = preview_mode(sheet, options);
+
+    sheet.extend_pools(options, leftovers.prune);
+    let mut tally = send(&mut sheet.rows, mode, client).await?;
+    let conflicts = sheet.conflicts();
+    if tally.failed == 0 && !conflicts.is_empty() {
+        sheet.keep_literal_terms(&existing(&conflicts, client).await?);
+        tally = send(&mut sheet.rows, mode, client).await?;
+    }
+
+    sheet.find_leftovers(options, leftovers.keep);
+    if tally.failed == 0 {
+        let related = existing(&sheet.related_ids(options), client).await?;
+        sheet.find_questions(options, &related, leftovers.prune);
+    }
+    Ok(tally)
+}
+
 async fn import_sheet(
     mut sheet: Sheet,
+    file: &[u8],
     options: &SheetOptions,
     args: &ImportArgs,
     prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
-    let preview = Mode {
-        dry_run: true,
-        update: options.updates(),
-        plan: options.plan(),
-        current_stock: sheet.current_stock,
-        match_sku_and_start: sheet.is_identified_by_sku_and_start,
-    };
-
-    sheet.extend_pools(options, args.leftovers.prune);
-    let mut tally = send(&mut sheet.rows, preview, client).await?;
-    let conflicts = sheet.conflicts();
-    if tally.failed == 0 && !conflicts.is_empty() {
-        sheet.keep_literal_terms(&existing(&conflicts, client).await?);
-        tally = send(&mut sheet.rows, preview, client).await?;
-    }
-
-    sheet.find_leftovers(options);
-    if tally.failed == 0 {
-        let related = existing(&sheet.related_ids(options), client).await?;
-        sheet.find_questions(options, &related, args.leftovers.prune);
-    }
+    let preview = preview_mode(&sheet, options);
+    let mut tally = preview_sheet(&mut sheet, options, args.leftovers, client).await?;
 
     let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
     print_preview(&sheet, &tally, preview, zone, prompt, out)?;
@@ -346,9 +371,8 @@ async fn import_sheet(
 
     if sends {
         let pruned = plan.map_or(0, |plan| args.leftovers.ids(plan, PlanAction::Prune).len());
-        questions::confirm(&sheet, &tally, pruned, answers, prompt)?;
-        if prompt.has_person() && preview.update {
-            check_preview(&sheet.rows, preview, client).await?;
+        if questions::confirm(&sheet, &tally, pruned, answers, prompt)? {
+            check_preview(&sheet, file, options, args, client).await?;
         }
     }
 
@@ -412,31 +436,42 @@ fn print_preview(
     print_advice(sheet);
     if preview.update && sheet.current_stock {
         print_stderr(
-            "the quantity is read as the current stock: a lower one only caps what remains",
+            "the quantity is read as the current stock: a changed one caps what remains, and a rise \
+             adds only what exceeds the remaining and held units",
         );
     }
     print_plan_notes(&sheet.rows, zone, out.is_json());
-    questions::warn(&sheet.rows);
+    questions::warn(sheet);
     Ok(())
 }
 
-/// Fails if a promotion was edited while a person read the preview. The import could otherwise
-/// overwrite that edit without asking.
-async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Result<(), Failure> {
-    let mut rechecked_rows = rows.to_vec();
-    let mode = Mode { match_sku_and_start: false, ..preview };
-    send(&mut rechecked_rows, mode, client).await?;
+/// Previews the file again, and fails if that differs from what the user has `confirmed`. Staff may
+/// have edited or created a sale while the prompt was open.
+async fn check_preview(
+    confirmed: &Sheet,
+    file: &[u8],
+    options: &SheetOptions,
+    args: &ImportArgs,
+    client: &Client,
+) -> Result<(), Failure> {
+    let mut options = options.clone();
+    read_plan_and_time(&mut options, client).await?;
 
-    let is_outdated = |(shown, now): &(&Row, &Row)| {
-        now.outcome == Outcome::Changed && now.changes != shown.changes
+    let content = read_file(file, &options, client).await?.map_err(|error| args.refusal(&error))?;
+    let Content::Sheet(mut current) = content else {
+        unreachable!("the bytes decide whether a file is a sheet");
     };
-    let Some((row, _)) = rows.iter().zip(&rechecked_rows).find(is_outdated) else {
-        return Ok(());
-    };
-    Err(Failure::Refused(format!(
-        "nothing is imported, because {} has changed since the preview: run the import again",
-        printable(row.id())
-    )))
+    if preview_sheet(&mut current, &options, args.leftovers, client).await?.failed > 0 {
+        return Err(unchecked());
+    }
+    questions::check_unchanged(confirmed, &current)
+}
+
+/// The failure of a dry run that has no result for some promotions.
+pub(super) fn unchecked() -> Failure {
+    let reason = "nothing is imported, because the cluster could not check every line: import the \
+                  same file again";
+    Failure::Server(reason.to_owned())
 }
 
 /// Sends the pending rows and records the node's result in each. The tally counts all rows.

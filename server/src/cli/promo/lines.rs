@@ -54,7 +54,7 @@ pub(super) async fn import(
         if result.changes.iter().any(Change::adds_key) {
             print_warning(id, Warning::KeyAdded);
         }
-        if result.changes.iter().any(Change::adds_units) {
+        if !mode.current_stock && result.changes.iter().any(Change::adds_units) {
             print_added_units(id);
         }
         for warning in &result.pool_warnings {

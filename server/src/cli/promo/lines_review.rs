@@ -16,7 +16,7 @@ use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Outcome, Row, Sheet, SheetOptions};
 use serde_json::Value;
 
-use super::import::{existing, send};
+use super::import::{existing, send, unchecked};
 use super::import_report::about;
 use super::lines::Mode;
 use super::questions::{self, Answers};
@@ -25,14 +25,57 @@ use crate::cli::values::Prompt;
 /// The lines that are reviewed together, which is as many as a spreadsheet can have.
 const LINES_AT_ONCE: usize = 100_000;
 
-/// Warns of the likely mistakes in the lines, and asks about them.
-pub(super) async fn run(
-    text: impl BufRead,
+/// The likely mistakes in the lines of a file.
+struct Findings {
+    counts: BTreeMap<Warning, usize>,
+    /// The ids of the promotions without an end.
+    endless: Vec<String>,
+    /// It has only the questions.
+    asked: Sheet,
+}
+
+/// Warns of the likely mistakes in the lines, and asks about them. `open` reads the lines from
+/// their start.
+pub(super) async fn run<R: BufRead>(
+    open: impl Fn() -> Result<R, Failure>,
     options: &SheetOptions,
     mode: Mode<'_>,
     prompt: Prompt,
     client: &Client,
 ) -> Result<(), Failure> {
+    let Findings { mut counts, endless, asked } = find(open()?, options, mode, client).await?;
+
+    if let Some(sentence) = about(endless, Warning::NoEnd) {
+        print_stderr(format_args!("warning: {sentence}"));
+    }
+
+    // A script would get too many warnings, because an update keeps the terms that a line omits.
+    let asks_person = !mode.dry_run && prompt.has_person();
+    counts.retain(|warning, _| asks_person && !warning.asks_about(Effect::Create));
+    for (warning, count) in &counts {
+        print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
+    }
+
+    let answers = Answers { yes: prompt.yes && !mode.dry_run, keep: false };
+    questions::list(&asked, answers, &options.time_zone.clone().unwrap_or_else(TimeZone::system));
+
+    let must_ask = !asked.questions.is_empty() || !counts.is_empty();
+    if !must_ask || mode.dry_run || prompt.yes {
+        return Ok(());
+    }
+    prompt.confirm("Go ahead?")?;
+
+    // Staff may have edited or created a sale while the prompt was open.
+    let current = find(open()?, options, mode, client).await?;
+    questions::check_unchanged(&asked, &current.asked)
+}
+
+async fn find(
+    text: impl BufRead,
+    options: &SheetOptions,
+    mode: Mode<'_>,
+    client: &Client,
+) -> Result<Findings, Failure> {
     let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
     let mut endless = Vec::new();
     let mut rows = Vec::new();
@@ -66,22 +109,7 @@ pub(super) async fn run(
     }
     asked.questions.extend(review(rows, options, mode, client).await?.questions);
 
-    if let Some(sentence) = about(endless, Warning::NoEnd) {
-        print_stderr(format_args!("warning: {sentence}"));
-    }
-
-    // A script would get too many warnings, because an update keeps the terms that a line omits.
-    let asks_person = !mode.dry_run && prompt.has_person();
-    counts.retain(|warning, _| asks_person && !warning.asks_about(Effect::Create));
-    for (warning, count) in &counts {
-        print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
-    }
-
-    let answers = Answers { yes: prompt.yes && !mode.dry_run, keep: false };
-    questions::list(&asked, answers, &options.time_zone.clone().unwrap_or_else(TimeZone::system));
-
-    let must_ask = !asked.questions.is_empty() || !counts.is_empty();
-    if must_ask && !mode.dry_run { prompt.confirm("Go ahead?") } else { Ok(()) }
+    Ok(Findings { counts, endless, asked })
 }
 
 /// Whether a new promotion has a doubtful term, or depends on other promotions.
@@ -99,15 +127,13 @@ async fn review(
 ) -> Result<Sheet, Failure> {
     let mut sheet = Sheet { rows: unchecked_rows.clone(), ..Sheet::default() };
     if send(&mut sheet.rows, Mode { dry_run: true, ..mode }, client).await?.failed > 0 {
-        let reason = "nothing is imported, because the cluster could not check every line: import \
-                      the same file again";
-        return Err(Failure::Server(reason.to_owned()));
+        return Err(unchecked());
     }
 
     // A line may be refused only because its pool is in a line that was not sent.
-    for (row, unchecked) in sheet.rows.iter_mut().zip(unchecked_rows) {
+    for (row, unchecked_row) in sheet.rows.iter_mut().zip(unchecked_rows) {
         if row.outcome == Outcome::Refused {
-            *row = unchecked;
+            *row = unchecked_row;
         }
     }
 

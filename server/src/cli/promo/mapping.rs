@@ -56,7 +56,7 @@ pub(super) struct MappingArgs {
     /// `shared` through a pool
     #[arg(long, value_name = "each|shared")]
     slots: Option<SlotQuantity>,
-    /// The quantity is the shop's current stock: in a correction, a lower one caps what remains
+    /// The quantity is the shop's current stock: in a correction, a changed one caps what remains
     #[arg(long)]
     current_stock: bool,
     /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it

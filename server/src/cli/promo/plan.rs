@@ -4,6 +4,7 @@
 //! becomes of them. A moved slot would otherwise sell twice.
 
 use clap::Args;
+use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 use qiang_api::reply::plan_view::{PlanAction, PlanActionResult, PlanPage};
 use qiang_consumers::client::Client;
@@ -28,7 +29,8 @@ pub(super) struct LeftoverArgs {
     pub(super) prune: bool,
     /// Keep the sales whose rows are removed or filtered out; a plan does not ask about them again
     ///
-    /// With --prune, this keeps those that cannot be discarded.
+    /// A new row with the SKU of such a sale is then a question only if their days overlap. With
+    /// --prune, this keeps those that cannot be discarded.
     #[arg(long)]
     pub(super) keep: bool,
 }
@@ -82,8 +84,8 @@ impl LeftoverArgs {
         ids
     }
 
-    /// Lists the old rows, the kept sales and the leftovers on stderr. Fails if the user has yet to
-    /// choose.
+    /// Lists the old rows, the kept sales, the leftovers and their likely cause on stderr. Fails if
+    /// the user has yet to choose.
     pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
         if !plan.old_rows.is_empty() {
             print_stderr(format_args!(
@@ -118,6 +120,15 @@ impl LeftoverArgs {
             let pruned = self.ids(plan, PlanAction::Prune).len();
             print_stderr(format_args!(
                 "and {more} more; of all these, {pruned} are to be discarded"
+            ));
+        }
+
+        if let Some(minutes) = plan.shift_minutes {
+            let hours = SignedDuration::from_mins(minutes.abs());
+            let direction = if minutes < 0 { "earlier" } else { "later" };
+            print_stderr(format_args!(
+                "warning: the sheet's starts are about {hours:#} {direction} than at the plan's \
+                 last import: check the time zone"
             ));
         }
 

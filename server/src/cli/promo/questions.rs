@@ -42,7 +42,9 @@ fn print_warnings<'a, W: Ord + Display + 'a, I: Iterator<Item = &'a W>>(
 }
 
 /// Prints the warnings that are not questions, on stderr.
-pub(super) fn warn(rows: &[Row]) {
+pub(super) fn warn(sheet: &Sheet) {
+    let rows = &sheet.rows;
+
     // Unread content is listed with its samples.
     print_warnings(rows, |row| {
         let is_unread = |warning: &Warning| row.unread.iter().any(|unread| unread.code == *warning);
@@ -50,7 +52,9 @@ pub(super) fn warn(rows: &[Row]) {
     });
     print_warnings(rows, |row| row.pool_warnings.iter());
 
-    let adds_units = |row: &&Row| row.changes.iter().any(Change::adds_units);
+    // A higher current stock may add nothing, and the shop has the units that it does add.
+    let adds_units =
+        |row: &&Row| !sheet.current_stock && row.changes.iter().any(Change::adds_units);
     let restocked: Vec<String> =
         rows.iter().filter(adds_units).map(|row| row.id().to_owned()).collect();
     if !restocked.is_empty() {
@@ -189,7 +193,8 @@ fn alternative(question: &Question, sheet: &Sheet) -> Option<String> {
         }
         Warning::RepeatsLeftover => Some(format!(
             "if it replaces that sale, run qiang promo discard {}. If that has orders, stop it, \
-             and subtract their units from the row's quantity",
+             and subtract their units from the row's quantity. If it is the next sale, on other \
+             days, add --keep",
             other()?
         )),
         Warning::OtherSales => {
@@ -225,18 +230,18 @@ fn need_confirmation(sheet: &Sheet, answers: Answers) -> Result<bool, Failure> {
 }
 
 /// Asks before a sheet changes anything. A person is asked about every change, and a script only if
-/// there is a question.
+/// there is a question. Returns whether it has waited for an answer.
 pub(super) fn confirm(
     sheet: &Sheet,
     tally: &Tally,
     pruned: usize,
     answers: Answers,
     prompt: Prompt,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let has_questions = need_confirmation(sheet, answers)?;
     let has_changes = tally.created + tally.updated > 0 || pruned > 0;
     if !(has_changes && (has_questions || prompt.has_person())) {
-        return Ok(());
+        return Ok(false);
     }
 
     let action = match (tally.created, tally.updated) {
@@ -252,5 +257,17 @@ pub(super) fn confirm(
         (has_questions, "despite the questions above".to_owned()),
     ];
     let clauses = clauses.into_iter().filter_map(|(applies, text)| applies.then_some(text));
-    prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
+    prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))?;
+    Ok(!prompt.yes)
+}
+
+/// Fails if the preview that the user has confirmed differs from the `current` one.
+pub(super) fn check_unchanged(confirmed: &Sheet, current: &Sheet) -> Result<(), Failure> {
+    let Some(id) = confirmed.first_outdated(current) else {
+        return Ok(());
+    };
+    Err(Failure::Refused(format!(
+        "nothing is imported, because {} has changed since the preview: run the import again",
+        printable(id)
+    )))
 }

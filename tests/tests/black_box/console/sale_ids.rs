@@ -268,3 +268,81 @@ fn a_plan_in_which_an_earlier_release_has_merged_two_weeks_keeps_its_sales() {
     page.press("Keep 3 sales").press("Keep").press("Create 1 promotion").sees(CONFIRMATION);
     assert_eq!(promotions(&node), before);
 }
+
+#[test]
+fn a_sheet_that_has_followed_a_rescheduled_week_corrects_the_sale_of_the_right_day() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let week = |first: u8| sheet(&Vec::from_iter((first..first + 7).map(|day| ("MILK", day, 10))));
+    page.open(&node, "sheet");
+    upload(&page, "week.csv", &week(11)).press("Create 7 promotions").press("Create");
+    page.sees("7 created");
+
+    page.open(&node, "promotions").press("Select all").press("Reschedule");
+    page.fill("Starts", "2099-01-12T10:00").press("Reschedule").sees("7 promotions");
+    page.until("return !document.querySelector('dialog[open]')");
+
+    page.open(&node, "sheet");
+    let corrected = week(12).replace("9,2099-01-15", "4.90,2099-01-15");
+    upload(&page, "week.csv", &corrected).sees("6 unchanged").does_not_see("no longer describes");
+    page.press("Update 1 promotion").press("Update").sees("1 updated");
+
+    let promotions = promotions(&node);
+    let day_and_price = |sale: &Value| {
+        let start = sale["starts_at"].as_str().expect("a start");
+        format!("{} {}", &start[8..10], sale["price"]["promotion_cents"])
+    };
+    let sales: Vec<String> =
+        promotions.as_array().expect("a list").iter().map(day_and_price).collect();
+    assert_eq!(sales, ["12 900", "13 900", "14 900", "15 490", "16 900", "17 900", "18 900"]);
+}
+
+#[test]
+fn keeping_a_sale_does_not_outdate_the_preview() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    import_with_command(&node, &sheet(&[("JAM", 12, 10)])).ok();
+
+    // A new preview would ask about the kept sale, because it is on the same day.
+    page.open(&node, "sheet");
+    upload(&page, "week.csv", &sheet(&[("JAM", 12, 14)])).press("Its next version");
+    page.press("Keep 1 sale").press("Keep").sees("1 sale kept");
+    page.press("Create 1 promotion").press("Create").sees("1 created");
+}
+
+#[test]
+fn the_template_needs_no_ids() {
+    for (language, template, create) in
+        [("en", "Download template", "Create 1 promotion"), ("zh", "下载模板", "创建 1 个活动")]
+    {
+        let Some(page) = Browser::with_language(language) else {
+            return;
+        };
+        let node = Node::start();
+        let headings = page.open(&node, "sheet").press(template).downloaded();
+
+        let row = ",Jam,5,2099-01-12T10:00+08:00,2099-01-12T12:00+08:00,1,,,9 CNY,JAM";
+        page.upload("week.csv", format!("{headings}{row}\n").as_bytes());
+        page.sees("JAM-20990112-1000").sees(create);
+    }
+}
+
+#[test]
+fn a_sheet_in_another_time_zone_than_at_its_last_import_is_pointed_out() {
+    const CAUSE: &str = "starts are about 7 hours later than at the plan’s last import";
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let week = sheet(&[("JAM", 12, 10), ("TEA", 13, 20)]);
+    import_with_command(&node, &week).ok();
+
+    page.open(&node, "sheet");
+    upload(&page, "week.csv", &week).sees("2 unchanged").does_not_see("last import");
+    page.fill("Time zone of the file", "Europe/Berlin").sees(CAUSE).press("Its next version");
+    page.sees("no longer describes 2 sales").sees(CAUSE);
+}

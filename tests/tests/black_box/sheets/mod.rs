@@ -2,9 +2,12 @@
 
 mod command;
 mod corrections;
+mod current_stock;
 mod downloads;
 mod files;
 mod mapping;
+mod moved_sales;
+mod outdated;
 mod plan_model;
 mod plans;
 mod previews;

@@ -319,7 +319,7 @@ fn a_corrected_start_of_a_running_sale_is_asked_about_until_that_sale_is_discard
     import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
     node.promotion_by_id(id).stop().expect(200);
 
-    let moved = "SKU,qty,price,start,end\nL1,5,9,2127/11/18 10:00,2127/11/18 12:00\n";
+    let moved = "SKU,qty,price,start,end\nL1,5,9,2127/11/11 14:00,2127/11/18 12:00\n";
     let question = ["stock may be offered twice", &format!("promo discard {id}"), "--yes"];
     for flag in ["--prune", "--keep"] {
         import(&node, moved, &format!("{PLAN} {flag}")).fails_naming(2, &question);
@@ -424,4 +424,36 @@ fn with_a_start_several_alike_rows_still_suggest_a_corrected_sku() {
 
     let sheet = format!("{CORRECTED}T,5,9,2020/11/11 10:00,2127/11/11 10:00\n");
     import(&node, &sheet, PLAN).fails_naming(1, &["each of 2 promotions may be an earlier sale"]);
+}
+
+#[test]
+fn next_weeks_sale_needs_only_keep_while_this_weeks_is_running() {
+    let node = Node::start();
+    import(&node, RUNNING, &format!("{PLAN} --yes")).ok();
+
+    let next_week = "SKU,qty,price,start,end\nL1,5,9,2127/11/18 10:00,2127/11/18 12:00\n";
+    let question = ["stock may be offered twice", "on other days, add --keep"];
+    import(&node, next_week, &format!("{PLAN} --prune")).fails_naming(2, &question);
+
+    // The flag answers no other question.
+    let flags = format!("{PLAN} --keep");
+    import(&node, &next_week.replace(",9,", ",0,"), &flags).fails_naming(2, &["is free"]);
+    import(&node, next_week, &flags).fails_naming(0, &["1 kept", "1 created"]);
+}
+
+#[test]
+fn a_sheet_in_another_time_zone_than_at_its_last_import_is_pointed_out() {
+    let warning = "starts are about 7h earlier than at the plan's last import";
+    // Summer time makes the second difference 6 hours.
+    let sheet = "SKU,qty,start\nM,5,2127/1/11 10:00\nT,5,2127/7/11 10:00\n";
+    let node = Node::start();
+
+    for (flags, code) in [(PLAN, 1), ("--plan other", 2)] {
+        let sheet = sheet.replace(",5,", &format!("{code},5,"));
+        let file = super::saved(&node, &sheet);
+        let arguments = ["promo", "import", &file, "--time-zone=Europe/Berlin"].into_iter();
+        node.cli(&arguments.chain(flags.split(' ')).collect::<Vec<_>>()).ok();
+
+        import(&node, &sheet, flags).fails_naming(code, &[warning, "check the time zone"]);
+    }
 }

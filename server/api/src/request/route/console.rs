@@ -24,7 +24,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
     "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
     "promotions/sheet_columns.js" "promotions/sheet_plan.js" "promotions/sheet_ids.js"
-    "promotions/sheet_plan_name.js" "promotions/sheet_send.js"
+    "promotions/sheet_plan_name.js" "promotions/sheet_send.js" "promotions/sheet_check.js"
     "promotions/sheet_rows.js" "promotions/sheet_questions.js" "promotions/save.js"
     "promotions/remembered.js" "promotions/repeat.js" "promotions/week.js"
     "promotions/closing.js" "promotions/overlaps.js" "promotions/pools.js" "promotions/standing.js"

@@ -75,7 +75,7 @@ pub(crate) async fn preview(
         dry_run(context, &mut sheet, batch, now).await?;
     }
 
-    sheet.find_leftovers(&options);
+    sheet.find_leftovers(&options, false);
     let related = existing(context, &sheet.related_ids(&options)).await?;
     sheet.find_questions(&options, &related, false);
     Ok(Reply::json(200, &sheet))
