@@ -21,8 +21,8 @@ Case, spaces and punctuation do not matter: `saleprice` also stands for `Sale pr
 the same field, the import prefers the heading that is listed first. For any other heading,
 [map the column](../guides/spreadsheets.md#map-the-columns).
 
-| Field | Name in the console | Example value | Headings |
-|---|---|---|---|
+| Field | Example value | Headings |
+|---|---|---|
 ";
 
 const SUGGESTED: &str = "
@@ -30,12 +30,9 @@ A limit is also known with `limit` or `max` around it, as in `Max per order`, an
 
 ## Headings that are suggested
 
-Shop systems use these headings in their exports and templates. The import suggests the field, and reads the column once
-you confirm it or pass `--accept-suggestions`. The headings in the second column win over a general one such as `Price`,
-`Stock` or `Product ID`.
-
-| Field | Preferred to a general heading | If no other column has the field |
-|---|---|---|
+Shop systems have their own headings, such as `Seller SKU` and `Special price`. The import suggests a field for
+[each that it knows](../../server/sheets/src/headings/shop_headings.rs), and reads the column once you confirm that or pass
+`--accept-suggestions`. A specific heading then wins over a general one such as `Price` or `Stock`.
 ";
 
 fn example(field: Field) -> &'static str {
@@ -64,25 +61,17 @@ fn known_row(field: Field) -> String {
     let mut headings = vec![spec.name, spec.chinese_heading];
     headings.retain(|heading| !others.contains(heading));
     headings.extend(others);
-    let labels = spec.labels.join(", ");
-    let cells = [spec.name, &labels, example(field), &headings.join(", ")];
-    let [name, labels, example, headings] = cells;
-    format!("| `{name}` | {labels} | `{example}` | {headings} |\n")
+    format!("| `{}` | `{}` | {} |\n", spec.name, example(field), headings.join(", "))
 }
 
 fn headings() -> String {
-    let list = |headings: &str| headings.replace('|', ", ");
     let mut parts = vec![KNOWN.to_owned()];
     parts.extend(Field::ALL.iter().copied().map(known_row));
     parts.push(SUGGESTED.to_owned());
-    parts.extend(SHOP_HEADINGS.iter().map(|own| {
-        let [specific, general] = [own.specific, own.general].map(list);
-        format!("| `{}` | {specific} | {general} |\n", own.field.name())
-    }));
     parts.push(format!(
         "\nAn accepted quantity counts as the [current stock](#current-stock) under \
          these headings:\n{}.\n",
-        list(CURRENT_STOCK)
+        CURRENT_STOCK.replace('|', ", ")
     ));
     parts.concat()
 }
