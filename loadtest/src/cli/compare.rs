@@ -22,19 +22,17 @@ use crate::drive::RunLimit;
 use crate::error::LoadTestError;
 
 /// The values of `--only` that select all rows with this prefix.
-const ROW_GROUPS: [&str; 6] = ["cluster", "cpu", "sale", "sql", "instructions", "tigerbeetle"];
+const ROW_GROUPS: [&str; 4] = ["cluster", "sql", "instructions", "tigerbeetle"];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  qiang-load compare                       all rows: several hours
-  qiang-load compare --quick               shorter runs: half an hour or more
-  qiang-load compare --only grabs-64 --only batch --rounds 3
+  qiang-load compare                       all rows: an hour or more
+  qiang-load compare --quick               fewer and shorter rounds
   qiang-load compare --only cluster        the rows with four nodes
   qiang-load compare --only whole-sale     3 million purchases, and a restart after them
   qiang-load compare --only headline --rounds 3 --duration-s 60
-  qiang-load compare --only cpu --skip Redis
-  qiang-load compare --only sale           the rows with TLS, confirms and reads
-  qiang-load compare --only sale --only opening --preload 2000000
+  qiang-load compare --only cluster-64 --skip Redis
+  qiang-load compare --only opening --preload 2000000
   qiang-load compare --only tigerbeetle --tigerbeetle ./tigerbeetle --tigerbeetle-client ./libtb_client.so
   qiang-load compare --qiang new/qiang --baseline old/qiang --qiang-only
   qiang-load compare --qiang new/qiang --baseline old/qiang --only instructions --rounds 1
@@ -58,11 +56,11 @@ pub(super) struct CompareArgs {
     /// Path of TigerBeetle's C client library, libtb_client.so, of the same version
     #[arg(long, value_name = "PATH", requires = "tigerbeetle")]
     tigerbeetle_client: Option<PathBuf>,
-    /// Skip Redis, Valkey, PostgreSQL, TigerBeetle and the bare server
+    /// Skip Redis, Valkey, PostgreSQL and TigerBeetle
     #[arg(long)]
     qiang_only: bool,
-    /// Measure only this row; may be repeated. `cluster`, `cpu`, `sale`, `sql`, `instructions` and
-    /// `tigerbeetle` select all rows whose names start with them
+    /// Measure only this row; may be repeated. `cluster`, `sql`, `instructions` and `tigerbeetle`
+    /// select all rows whose names start with them
     #[arg(long, value_name = "ROW", value_parser = row_names())]
     only: Vec<String>,
     /// Skip the systems whose label in the results contains this text; may be repeated
@@ -80,7 +78,7 @@ pub(super) struct CompareArgs {
     /// Duration of each measurement after its warm-up, in seconds. Default: 10, or 2 with --quick
     #[arg(long, value_name = "SECONDS", conflicts_with = "count", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     duration_s: Option<u64>,
-    /// End each measurement after this many orders (reads, in `sale-read`), without a warm-up
+    /// End each measurement after this many orders, without a warm-up
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     count: Option<u64>,
     /// Fill each server with this many orders before it is measured

@@ -34,13 +34,10 @@ struct LoadCli {
 enum LoadCommand {
     /// Run a workload against running nodes, then audit every order
     Run(run::RunArgs),
-    /// Benchmark qiang against Redis, Valkey, PostgreSQL and a bare HTTP server on this machine
+    /// Benchmark qiang against Redis, Valkey, PostgreSQL and TigerBeetle on this machine
     Compare(compare::CompareArgs),
     /// Run four nodes under mixed load, and fail if their resource usage keeps growing
     Soak(soak::SoakArgs),
-    /// Run the bare HTTP server that `compare` starts as a child process
-    #[command(name = "answer", hide = true)]
-    BareServer,
 }
 
 /// The output format.
@@ -71,7 +68,6 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         LoadCommand::Run(args) => run::run(&args),
         LoadCommand::Compare(args) => compare::run(&args),
         LoadCommand::Soak(args) => soak::run(&args),
-        LoadCommand::BareServer => crate::compare::serve_bare(),
     };
 
     match result {

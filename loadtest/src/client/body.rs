@@ -21,13 +21,11 @@ pub(super) struct BodyReader {
     /// Buffer for the id that a body must contain.
     id: Vec<u8>,
     pub(super) fields: FieldFinder,
-    /// Whether to check the id in each body.
-    pub(super) checks_ids: bool,
 }
 
 impl BodyReader {
     pub(super) fn new(run: RunId) -> Self {
-        Self { run, id: Vec::new(), fields: FieldFinder::default(), checks_ids: true }
+        Self { run, id: Vec::new(), fields: FieldFinder::default() }
     }
 
     /// Reads the body of a successful response to `step`, which must not be a batch.
@@ -67,7 +65,7 @@ impl BodyReader {
             }
         };
 
-        if self.checks_ids && !starts_with_id(body, start, &self.id) {
+        if !starts_with_id(body, start, &self.id) {
             return Err(self.mismatch(expected, body));
         }
         Ok(response)

@@ -43,13 +43,6 @@ impl HttpCodec {
         self
     }
 
-    /// Disables the order id check, for a server that sends a constant response.
-    #[must_use]
-    pub fn without_order_id_check(mut self) -> Self {
-        self.decoder.bodies.checks_ids = false;
-        self
-    }
-
     /// Appends a POST request whose body `write` produces. The length is filled in afterwards,
     /// padded with leading spaces, which HTTP allows.
     fn post(

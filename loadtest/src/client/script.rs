@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::resp::{RespReply, push_bulk, push_header, push_key, push_stock_read, push_written};
-use super::{BadResponse, Codec, OrderState, ResponseCode, ResponseStatus};
+use super::{BadResponse, Codec, ResponseCode, ResponseStatus};
 use crate::ids::{RunId, push_ip, push_number, push_pin};
 use crate::workload::{LoadStep, OrderRange, PAYMENT_MS, Workload};
 
@@ -32,10 +32,7 @@ pub enum RedisScript {
     Full,
     /// `q_min.lua`, which uses one hash and the fewest calls.
     Minimal,
-    /// `q3.lua`, which checks only the order id, the pin and the stock. It is the only script with
-    /// cancels and order lookups.
-    ThreeCommands,
-    /// `hold.lua`, which is `q3.lua` with a deadline, for purchases.
+    /// `hold.lua`, which checks only the order id, the pin and the stock, and sets a deadline.
     Hold,
     /// `hold_batch.lua`, which is `hold.lua` for a whole batch of one promotion.
     HoldBatch,
@@ -57,8 +54,6 @@ pub struct LoadedScripts {
     pub grab: String,
     /// The digest of the script that confirms an order. Empty if there is none.
     pub confirm: String,
-    /// The digest of `q3_cancel.lua`. Empty unless the script is `q3.lua`.
-    pub cancel: String,
 }
 
 /// The constant start of a script call, and the suffixes of the keys that follow it.
@@ -102,7 +97,6 @@ pub struct ScriptCodec {
     script: RedisScript,
     grab: ScriptCall,
     confirm: ScriptCall,
-    cancel: ScriptCall,
     /// The encoded limits, which are arguments of every grab.
     limits: Vec<u8>,
     /// The number of replicas that must acknowledge each round of pipelined grabs.
@@ -130,15 +124,10 @@ impl ScriptCodec {
         let (keys, arguments, values): (&[u8], _, &[&[u8]]) = match scripts.script {
             RedisScript::Full => (b"SPIR", 7, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
             RedisScript::Minimal => (b"S", 8, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
-            RedisScript::ThreeCommands => (b"SPR", 4, &[PIN_LIMIT]),
             RedisScript::Hold => (b"SPRD", 5, &[PIN_LIMIT]),
             RedisScript::HoldBatch => (b"SPRD", 2, &[PIN_LIMIT]),
         };
-        let confirm = match scripts.script {
-            RedisScript::Hold => ScriptCall::new(&scripts.confirm, b"RD", 1),
-            RedisScript::HoldBatch => ScriptCall::new(&scripts.confirm, b"RD", 0),
-            _ => ScriptCall::new(&scripts.confirm, b"R", 1),
-        };
+        let confirm_arguments = usize::from(scripts.script == RedisScript::Hold);
 
         let mut limits = Vec::new();
         for value in values {
@@ -150,8 +139,7 @@ impl ScriptCodec {
             workload,
             script: scripts.script,
             grab: ScriptCall::new(&scripts.grab, keys, arguments),
-            confirm,
-            cancel: ScriptCall::new(&scripts.cancel, b"SPR", 1),
+            confirm: ScriptCall::new(&scripts.confirm, b"RD", confirm_arguments),
             limits,
             replicas,
             round,
@@ -292,11 +280,6 @@ impl Codec for ScriptCodec {
             }
 
             LoadStep::Grab { order } | LoadStep::Repeat { order } => self.push_grab(order, out),
-            LoadStep::Confirm { order, promotion } => {
-                self.confirm.push(run, promotion, out);
-                push_written(out, |out| run.push_order(order, out));
-            }
-
             LoadStep::Reserve { orders } => {
                 for order in orders.numbers() {
                     self.push_grab(order, out);
@@ -309,18 +292,11 @@ impl Codec for ScriptCodec {
                 }
             }
 
-            LoadStep::Cancel { order, item, .. } => {
-                self.cancel.push(run, item.promotion, out);
-                push_written(out, |out| run.push_order(order, out));
-            }
-
-            LoadStep::ReadOrder { order, promotion } => {
-                out.extend_from_slice(b"*3\r\n$4\r\nHGET\r\n");
-                push_written(out, |out| push_key(run, promotion, b'R', out));
-                push_written(out, |out| run.push_order(order, out));
-            }
             LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
-            LoadStep::Batch { .. } => unreachable!("compare sends no batches to Redis"),
+            LoadStep::Batch { .. }
+            | LoadStep::Confirm { .. }
+            | LoadStep::Cancel { .. }
+            | LoadStep::ReadOrder { .. } => unreachable!("no row sends {step:?} to a script"),
         }
 
         if let Some(replicas) = self.replicas {
@@ -377,15 +353,9 @@ fn status_of(step: &LoadStep, reply: RespReply<'_>) -> Option<ResponseStatus> {
             LoadStep::Grab { .. } | LoadStep::Repeat { .. } | LoadStep::Reserve { .. },
             RespReply::Integer(1),
         ) => ResponseStatus::new(200, ResponseCode::GRANTED),
-        (
-            LoadStep::Confirm { .. } | LoadStep::Cancel { .. } | LoadStep::Settle { .. },
-            RespReply::Integer(1),
-        )
+        (LoadStep::Settle { .. }, RespReply::Integer(1))
         | (LoadStep::ReadPromotion { .. }, RespReply::Bulk(_)) => {
             ResponseStatus::new(200, ResponseCode::OK)
-        }
-        (LoadStep::ReadOrder { .. }, RespReply::Bulk(record)) => {
-            ResponseStatus::of_order(OrderState::of_initial(*record.first()?)?)
         }
         (_, RespReply::Integer(-1)) => refused(429, b"rate_limited"),
         (_, RespReply::Integer(-2)) => refused(409, b"pin_limit"),
@@ -397,10 +367,7 @@ fn status_of(step: &LoadStep, reply: RespReply<'_>) -> Option<ResponseStatus> {
         (_, RespReply::Integer(-6)) => refused(422, b"order_mismatch"),
         (_, RespReply::Integer(-7)) => refused(409, b"order_returned"),
         (_, RespReply::Integer(-8)) => refused(400, b"invalid_request"),
-        (_, RespReply::Integer(-9)) | (LoadStep::ReadOrder { .. }, RespReply::Nil) => {
-            refused(404, b"order_not_found")
-        }
-        (_, RespReply::Integer(-10)) => refused(409, b"order_confirmed"),
+        (_, RespReply::Integer(-9)) => refused(404, b"order_not_found"),
         _ => return None,
     })
 }

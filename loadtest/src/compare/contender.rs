@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 use super::node::{redis_of_demo, start_demo, start_in_two_sites, start_one, start_two};
 use super::peer::PeerProgram;
 use super::postgres::{Postgres, SqlDesign};
-use super::process::{Servers, first_output_line};
+use super::process::Servers;
 use super::redis::RedisSettings;
 use super::running::RunningContender;
 use super::security::{Protection, ServerSecrets};
@@ -45,10 +45,6 @@ pub enum Contender {
     },
     /// qiang on four nodes in two distant data centres. The leader gets all connections.
     TwoSites,
-    /// qiang on one node, called through the published Redis script.
-    OneNodeViaScript,
-    /// qiang on one node, called with its own Redis commands.
-    OneNodeViaCommands,
     /// qiang on four nodes. The first is called through the published Redis script.
     FourNodesViaScript,
     /// Redis or Valkey with a Lua script.
@@ -60,8 +56,6 @@ pub enum Contender {
         /// The number of client sessions that the callers share.
         sessions: usize,
     },
-    /// A bare HTTP server.
-    Bare,
 }
 
 /// One of [`Contender::TwoNodes`]. Its value is its position among the nodes.
@@ -107,7 +101,7 @@ impl Contender {
 
     /// Whether the contender is qiang.
     pub fn is_qiang(self) -> bool {
-        !self.is_peer() && self != Contender::Bare
+        !self.is_peer()
     }
 
     /// The position of the node whose instructions and metrics are read.
@@ -144,22 +138,13 @@ impl Contender {
         let targets = match self {
             Contender::OneNodeInCallgrind => {
                 let command = callgrind::command(qiang, servers.dir());
-                nodes.push(start_one(&mut servers, env, qiang, command, &secrets)?.0);
+                nodes.push(start_one(&mut servers, env, qiang, command, &secrets)?);
                 vec![nodes[0].address().clone()]
             }
 
-            Contender::OneNode | Contender::OneNodeViaScript | Contender::OneNodeViaCommands => {
-                let command = Command::new(qiang);
-                let (node, redis) = start_one(&mut servers, env, qiang, command, &secrets)?;
-                nodes.push(node);
-                if self == Contender::OneNodeViaScript {
-                    scripts_at = Some(redis);
-                }
-
-                match self {
-                    Contender::OneNode => vec![nodes[0].address().clone()],
-                    _ => redis_at(redis),
-                }
+            Contender::OneNode => {
+                nodes.push(start_one(&mut servers, env, qiang, Command::new(qiang), &secrets)?);
+                vec![nodes[0].address().clone()]
             }
 
             Contender::ThreeNodes | Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
@@ -213,7 +198,6 @@ impl Contender {
                 tigerbeetle = Some(setup.start(&mut servers, env, sessions)?);
                 Vec::new()
             }
-            Contender::Bare => vec![start_bare(&mut servers)?.into()],
         };
 
         Ok(RunningContender {
@@ -229,14 +213,4 @@ impl Contender {
             tigerbeetle,
         })
     }
-}
-
-fn start_bare(servers: &mut Servers) -> Result<SocketAddr, LoadTestError> {
-    let program = std::env::current_exe().map_err(|error| {
-        LoadTestError::Server(format!("cannot find the path of qiang-load: {error}"))
-    })?;
-    servers.start(Command::new(program).arg("answer"))?;
-    let dir = servers.dir().to_owned();
-
-    servers.wait("the bare server", || first_output_line(&dir)?.trim().parse().ok())
 }

@@ -53,10 +53,6 @@ pub struct Figures {
     pub client_cpu_us: f64,
     /// Bytes written to the disk per response. This includes writes by other processes.
     pub written_bytes: f64,
-    /// The size of a grab's record in qiang's log, in bytes.
-    pub record_bytes: f64,
-    /// The final size of the servers' files per response, in bytes.
-    pub stored_bytes: f64,
     /// The disk's sync latency just before the measurement.
     pub disk: DiskLatency,
     /// The wait for a calm disk before the measurement. `None` with `--no-wait`.
@@ -108,8 +104,6 @@ impl Figures {
             server_cpu_us: server(|usage| usage.cpu_seconds * 1e6),
             client_cpu_us: per_response(sample.client_cpu_seconds * 1e6),
             written_bytes: server(|usage| usage.disk_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
-            record_bytes: f64::NAN,
-            stored_bytes: f64::NAN,
             disk: sample.disk,
             disk_wait: None,
             steal_percent: sample.server.and_then(|usage| usage.steal_percent).unwrap_or(f64::NAN),

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::contender::{BenchEnv, Contender, Role};
-use super::cores::Cores;
 use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::RunningContender;
@@ -38,21 +37,16 @@ pub(super) fn take(
     paused: &mut Option<RunningContender>,
     observer: &mut impl CompareObserver,
 ) -> Result<Figures, LoadTestError> {
-    let (server_cores, generator_cores) = match row.method {
-        MeasureMethod::CpuTime => (Cores::First, Cores::Others),
-        _ => (Cores::All, Cores::All),
-    };
-
     let mut running = match paused.take() {
         Some(running) => running.resume(env)?,
-        None => start(env, comparison, case, server_cores)?,
+        None => start(env, comparison, case)?,
     };
     let disk_wait = if comparison.waits_for_calm_disk {
         Some(disk::wait_until_calm(&env.directory, &env.stop)?)
     } else {
         None
     };
-    let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
+    let mut figures = measure(env, comparison, row, case, &running)?;
     figures.disk_wait = disk_wait;
     if row.method == MeasureMethod::WholeSale {
         // The sale is measured and audited, so a failed restart costs only its own figures.
@@ -90,13 +84,12 @@ fn start(
     env: &BenchEnv,
     comparison: &ComparisonPlan,
     case: &Case,
-    cores: Cores,
 ) -> Result<RunningContender, LoadTestError> {
     let qiang = match &comparison.baseline {
         Some(baseline) if case.is_baseline => baseline,
         _ => &env.qiang,
     };
-    let running = cores.run(|| case.contender.start(env, qiang, case.protection))?;
+    let running = case.contender.start(env, qiang, case.protection)?;
 
     if let Some(orders) = comparison.preload {
         running.preload(env, &plan(env, case, comparison.effort), orders)?;
@@ -134,13 +127,7 @@ fn measure(
             figures.value = figures.p99_ms;
             Ok(figures)
         }
-        MeasureMethod::CpuTime => {
-            let mut figures = Figures::of(&running.sample(env, &plan)?);
-            figures.value = figures.server_cpu_us;
-            Ok(figures)
-        }
         MeasureMethod::Memory => measure_memory(env, running, plan, effort.orders),
-        MeasureMethod::Written => measure_writes(env, running, plan, effort.orders),
         MeasureMethod::SellOut => {
             plan.warm_up = opening::PHASE;
             plan.limit = RunLimit::Duration(opening::PHASE);
@@ -174,29 +161,6 @@ fn measure_memory(
     let mut figures = Figures::of(&sample);
     figures.value =
         sample.server.map_or(f64::NAN, |usage| usage.resident_bytes as f64 / orders as f64);
-    Ok(figures)
-}
-
-/// Measures the bytes that each of `orders` orders writes to the disk.
-fn measure_writes(
-    env: &BenchEnv,
-    running: &RunningContender,
-    plan: LoadPlan,
-    orders: u64,
-) -> Result<Figures, LoadTestError> {
-    let plan = by_orders(plan, orders);
-    let logged_bytes = || match running.contender {
-        Contender::OneNode => running.metric(env, RECORD_BYTES),
-        _ => Ok(f64::NAN),
-    };
-
-    let before = logged_bytes()?;
-    let sample = running.sample(env, &plan)?;
-
-    let mut figures = Figures::of(&sample);
-    figures.record_bytes = (logged_bytes()? - before) / orders as f64;
-    figures.stored_bytes = running.stored_bytes() as f64 / orders as f64;
-    figures.value = figures.written_bytes;
     Ok(figures)
 }
 

@@ -4,12 +4,9 @@
 //! machine affects all of them. A result of qiang or of a peer counts only if the audit of that
 //! same run finds no difference. Whether the machine counts as disturbed never depends on a result.
 
-mod bare;
 mod callgrind;
 mod contender;
-mod cores;
 mod count_rows;
-mod cpu_rows;
 mod disk;
 mod figures;
 mod grab_rows;
@@ -27,8 +24,6 @@ mod redis_data;
 mod restart;
 mod rows;
 mod running;
-mod rush_rows;
-mod sale_rows;
 mod security;
 mod shop_rows;
 mod sites;
@@ -42,7 +37,6 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub use bare::serve as serve_bare;
 pub use contender::BenchEnv;
 pub use print::{ComparedRow, tables};
 pub use rows::{ComparisonRow, rows};
@@ -100,7 +94,7 @@ pub struct ComparisonPlan {
     pub effort: Effort,
     /// A second qiang binary, which is measured beside the first in every case.
     pub baseline: Option<PathBuf>,
-    /// Whether to skip the peers and the bare server.
+    /// Whether to skip the peers.
     pub is_qiang_only: bool,
     /// Cases whose label contains one of these texts are skipped.
     pub skipped: Vec<String>,
@@ -278,31 +272,23 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::RedisScript;
-    use crate::workload::WorkloadKind::{
-        Checkout, Confirm, Hot, Purchase, Read, Rush, Spread, Stampede,
-    };
+    use crate::workload::WorkloadKind::{Hot, Purchase, Rush, Spread};
     use security::Protection;
 
     #[test]
     fn a_contender_gets_only_loads_that_it_supports() {
         for row in rows() {
             for case in &row.cases {
-                let only_grabs = matches!(case.workload, Spread | Hot | Stampede);
-                let is_sale = only_grabs || matches!(case.workload, Confirm | Read | Checkout);
+                let only_grabs = matches!(case.workload, Spread | Hot);
                 let is_plain = case.protection == Protection::None;
                 let is_supported = match case.contender {
                     Contender::OneNode | Contender::OneNodeInCallgrind => true,
                     Contender::Postgres(_) => case.workload == Hot && is_plain,
-                    Contender::OneNodeViaCommands => is_sale,
                     Contender::TwoNodes { .. }
                     | Contender::ThreeNodes
                     | Contender::FourNodes { .. } => is_plain,
                     Contender::TigerBeetle { .. } => {
                         case.workload == Purchase && is_plain && row.method == MeasureMethod::Rate
-                    }
-                    Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
-                        is_sale && peer.replicas == 0
                     }
                     Contender::Redis(peer) if peer.script.has_deadlines() => {
                         case.workload == Purchase

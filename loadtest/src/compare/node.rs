@@ -17,30 +17,28 @@ use crate::error::LoadTestError;
 /// The flag that lets a node start without tokens.
 const TRUST_FLAG: &str = "--trust-local-processes";
 
-/// Starts a single node with `command`, which runs `binary`. Returns an admin client for the
-/// node, and its Redis address.
+/// Starts a single node with `command`, which runs `binary`. Returns an admin client for it.
 pub fn start_one(
     servers: &mut Servers,
     env: &BenchEnv,
     binary: &Path,
     mut command: Command,
     secrets: &ServerSecrets,
-) -> Result<(AdminClient, SocketAddr), LoadTestError> {
-    let port = free_ports(3);
+) -> Result<AdminClient, LoadTestError> {
+    let port = free_ports(2);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
 
     command
         .args(["serve", "--bootstrap", "--data-dir"])
         .arg(servers.dir().join("data"))
         .args(["--listen", &address(port).to_string()])
-        .args(["--peer-listen", &address(port + 1).to_string()])
-        .args(["--redis-listen", &address(port + 2).to_string()]);
+        .args(["--peer-listen", &address(port + 1).to_string()]);
     protect(&mut command, binary, secrets);
 
     servers.start(&mut command)?;
     let node = admin_client(address(port), secrets)?;
     wait_ready(servers, env, &node)?;
-    Ok((node, address(port + 2)))
+    Ok(node)
 }
 
 /// Sets the certificate and the tokens for clients.

@@ -7,7 +7,7 @@ use super::peer::PeerProgram::{self, Redis, Valkey};
 use super::redis::Persistence::{self, Always, EverySecond, Memory};
 use super::redis::RedisSettings;
 use super::rows::Case;
-use crate::client::RedisScript::{self, Full, Hold, HoldBatch, Minimal, ThreeCommands};
+use crate::client::RedisScript::{self, Full, Hold, HoldBatch, Minimal};
 
 /// A setup and its label.
 #[derive(Debug, Clone, Copy)]
@@ -19,20 +19,12 @@ pub struct PeerSetup {
 pub const REDIS_FULL: PeerSetup = PeerSetup::new("Redis q.lua, in memory", Redis, Full, Memory);
 pub const REDIS_MINIMAL: PeerSetup =
     PeerSetup::new("Redis q_min.lua, in memory", Redis, Minimal, Memory);
-pub const REDIS_MINIMAL_ALWAYS: PeerSetup =
-    PeerSetup::new("Redis q_min.lua, always", Redis, Minimal, Always);
 pub const REDIS_REPLICATED: PeerSetup =
     PeerSetup::new("Redis q_min.lua, 1 + 3, always, WAIT 2", Redis, Minimal, Always).replicated();
 /// For the rush, in which the client sends no `WAIT`.
 pub const REDIS_READ_REPLICAS: PeerSetup =
     PeerSetup::new("Redis q_min.lua, 1 + 3, always", Redis, Minimal, Always).replicated();
-pub const REDIS_THREE: PeerSetup =
-    PeerSetup::new("Redis q3.lua, in memory", Redis, ThreeCommands, Memory);
 
-pub const VALKEY_MINIMAL: PeerSetup =
-    PeerSetup::new("Valkey q_min.lua, in memory", Valkey, Minimal, Memory);
-pub const VALKEY_MINIMAL_ALWAYS: PeerSetup =
-    PeerSetup::new("Valkey q_min.lua, always", Valkey, Minimal, Always);
 pub const VALKEY_REPLICATED: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, 1 + 3, always, WAIT 2", Valkey, Minimal, Always).replicated();
 pub const VALKEY_READ_REPLICAS: PeerSetup =
@@ -57,13 +49,6 @@ pub const VALKEY_BATCH_NO_REWRITE: PeerSetup = VALKEY_BATCH_REPLICATED
 pub const VALKEY_BATCH_TWO_SITES: PeerSetup =
     PeerSetup::new("Valkey hold_batch.lua, 2 + 2, always, WAIT 2", Valkey, HoldBatch, Always)
         .in_two_sites();
-pub const VALKEY_THREE: PeerSetup =
-    PeerSetup::new("Valkey q3.lua, in memory", Valkey, ThreeCommands, Memory);
-pub const VALKEY_THREE_THREADED: PeerSetup =
-    PeerSetup::new("Valkey q3.lua, in memory, io-threads 2", Valkey, ThreeCommands, Memory)
-        .threaded();
-pub const VALKEY_THREE_ALWAYS: PeerSetup =
-    PeerSetup::new("Valkey q3.lua, always", Valkey, ThreeCommands, Always);
 
 impl PeerSetup {
     const fn new(
@@ -77,7 +62,6 @@ impl PeerSetup {
             script,
             persistence,
             replicas: 0,
-            io_threads: 1,
             has_two_sites: false,
             rewrites_log: true,
         };
@@ -97,11 +81,6 @@ impl PeerSetup {
     const fn without_rewrite(mut self, label: &'static str) -> Self {
         self.settings.rewrites_log = false;
         self.label = label;
-        self
-    }
-
-    const fn threaded(mut self) -> Self {
-        self.settings.io_threads = 2;
         self
     }
 

@@ -176,33 +176,16 @@ fn evaluate_goal<'a>(
     goal: Goal,
     find: impl Fn(usize) -> Option<&'a ComparedCase>,
 ) -> Option<GoalResult> {
-    let ratio = |of: usize, to: usize, target: f64, meets: fn(&f64, &f64) -> bool| {
-        let of = find(of)?;
-        let to = find(to)?;
-        let reached = ratios(of, to);
-        Some(GoalResult {
-            goal: format!("{} / {}", of.label, to.label),
-            target,
-            reached,
-            is_reached: meets(&reached.median, &target),
-        })
-    };
+    let of = find(goal.of)?;
+    let to = find(goal.to)?;
+    let reached = ratios(of, to);
 
-    match goal {
-        Goal::MinRatio { of, to, least } => ratio(of, to, least, f64::ge),
-        Goal::MaxRatio { of, to, most } => ratio(of, to, most, f64::le),
-        Goal::Max { of, what, figure, most } => {
-            let of = find(of)?;
-            let figures = MinMedianMax::of(of.samples.iter().map(figure));
-            let target = MinMedianMax::of(of.samples.iter().map(most)).median;
-            Some(GoalResult {
-                goal: format!("{}: {what}", of.label),
-                target,
-                reached: figures,
-                is_reached: figures.median <= target,
-            })
-        }
-    }
+    Some(GoalResult {
+        goal: format!("{} / {}", of.label, to.label),
+        target: goal.least,
+        reached,
+        is_reached: reached.median >= goal.least,
+    })
 }
 
 /// Formats all rows as tables.
@@ -214,9 +197,6 @@ pub fn tables(compared: &[ComparedRow]) -> String {
 fn row_table(row: &ComparedRow) -> String {
     let mut text = format!("{}: {}\n{}", row.row, row.title, cases_table(row));
 
-    if row.unit == MeasureMethod::Written.unit() {
-        text.extend(row.cases.iter().map(sizes_line));
-    }
     if row.unit == MeasureMethod::SellOut.unit() {
         text.extend(row.cases.iter().map(opening_line));
     }
@@ -342,12 +322,6 @@ fn restart_table(row: &ComparedRow) -> String {
 /// Formats the median of a figure over a case's rounds.
 fn median(case: &ComparedCase, figure: fn(&Figures) -> f64) -> String {
     number(MinMedianMax::of(case.samples.iter().map(figure)).median)
-}
-
-fn sizes_line(case: &ComparedCase) -> String {
-    let record = median(case, |figures| figures.record_bytes);
-    let stored = median(case, |figures| figures.stored_bytes);
-    format!("\n{}: record {record} bytes, files at the end {stored} bytes a grab", case.label)
 }
 
 fn failures_line(case: &ComparedCase) -> Option<String> {

@@ -277,12 +277,6 @@ fn has_live_thread(stat: &str) -> bool {
     is_main_alive || threads.is_some_and(|count| count > 1)
 }
 
-/// The first line that the first server printed, once the line is complete.
-pub fn first_output_line(dir: &Path) -> Option<String> {
-    let text = fs::read_to_string(dir.join("log-0")).ok()?;
-    text.split_once('\n').map(|(line, _)| line.to_owned())
-}
-
 /// The first JSON line that the first server printed.
 pub fn first_json_line(dir: &Path) -> Option<serde_json::Value> {
     let text = fs::read_to_string(dir.join("log-0")).ok()?;

@@ -32,7 +32,7 @@ pub fn rows() -> [ComparisonRow; 4] {
         ..case("qiang, 2 + 2 nodes", Contender::TwoSites, Purchase, 128)
     };
 
-    let ahead_of = |to, least| Goal::MinRatio { of: 0, to, least };
+    let ahead_of = |to, least| Goal { of: 0, to, least };
     [
         ComparisonRow {
             name: "whole-sale",
@@ -43,7 +43,7 @@ pub fn rows() -> [ComparisonRow; 4] {
                 VALKEY_BATCH_REPLICATED.beside(whole_sale),
                 VALKEY_BATCH_NO_REWRITE.beside(whole_sale),
             ],
-            goals: vec![ahead_of(1, 1.5), ahead_of(2, 1.5)],
+            goals: vec![ahead_of(1, 2.0), ahead_of(2, 2.0)],
         },
         ComparisonRow {
             name: "whole-sale-single",

@@ -50,8 +50,6 @@ pub struct RedisSettings {
     /// The number of replicas besides the master. With [`Persistence::Always`], a grab waits for
     /// two of them, except in a rush.
     pub replicas: u16,
-    /// The setting `io-threads`, which includes the main thread.
-    pub io_threads: u16,
     /// Whether all replicas but the first are in a distant data centre.
     pub has_two_sites: bool,
     /// Whether the servers rewrite their log by themselves once it has grown.
@@ -96,7 +94,6 @@ pub fn start(
             .args(["--bind", "127.0.0.1", "--save", ""])
             .args(["--port", &(first + number).to_string()])
             .args(["--appendonly", appendonly, "--appendfsync", appendfsync])
-            .args(["--io-threads", &settings.io_threads.to_string()])
             .args(TUNING)
             // A title would overwrite the command line, from which a server is restarted.
             .args(["--set-proc-title", "no"])

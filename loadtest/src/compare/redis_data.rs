@@ -63,12 +63,6 @@ impl SetupConnection {
                 confirm: self.load(include_str!("../../peers/redis/hold_batch_confirm.lua"))?,
                 ..self.load_grab(script, include_str!("../../peers/redis/hold_batch.lua"))?
             }),
-            RedisScript::ThreeCommands => Ok(LoadedScripts {
-                script,
-                grab: self.load(include_str!("../../peers/redis/q3.lua"))?,
-                confirm: self.load(include_str!("../../peers/redis/q3_confirm.lua"))?,
-                cancel: self.load(include_str!("../../peers/redis/q3_cancel.lua"))?,
-            }),
         }
     }
 
@@ -103,15 +97,11 @@ impl SetupConnection {
                     continue;
                 };
 
-                let (state, quantity) = parse_record(&record).ok_or_else(|| {
+                let quantity = quantity_in(&record).ok_or_else(|| {
                     io::Error::other(format!("order {order} has the invalid record {record:?}"))
                 })?;
-                let state = match (state, &unpaid) {
-                    (OrderState::Held, Some(unpaid)) if !unpaid.contains(order) => {
-                        OrderState::Confirmed
-                    }
-                    _ => state,
-                };
+                let is_paid = unpaid.as_ref().is_some_and(|unpaid| !unpaid.contains(order));
+                let state = if is_paid { OrderState::Confirmed } else { OrderState::Held };
                 stored.check_order(order, OrderItem { promotion, quantity }, state);
             }
 
@@ -159,12 +149,7 @@ impl SetupConnection {
     }
 
     fn load_grab(&mut self, script: RedisScript, text: &str) -> io::Result<LoadedScripts> {
-        Ok(LoadedScripts {
-            script,
-            grab: self.load(text)?,
-            confirm: String::new(),
-            cancel: String::new(),
-        })
+        Ok(LoadedScripts { script, grab: self.load(text)?, confirm: String::new() })
     }
 }
 
@@ -174,13 +159,9 @@ fn key(run: RunId, promotion: u32, suffix: u8) -> Vec<u8> {
     key
 }
 
-/// The state and quantity in an order record of any script. Only `q3.lua` stores a state.
-fn parse_record(record: &str) -> Option<(OrderState, u32)> {
-    let (state, rest) = match OrderState::of_initial(record.bytes().next()?) {
-        Some(state) => (state, &record[1..]),
-        None => (OrderState::Held, record),
-    };
-    Some((state, rest.split('|').next()?.parse().ok()?))
+/// The quantity in an order record of any script.
+fn quantity_in(record: &str) -> Option<u32> {
+    record.split('|').next()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -198,6 +179,7 @@ mod tests {
 
     const HOLD_KEYS: [&str; 2] = ["4 S P R D", "2 R D"];
 
+    /// `./dev faults` runs these scripts.
     #[test]
     fn the_three_command_scripts_keep_the_rules_of_a_sale() {
         let calls = [
@@ -225,7 +207,18 @@ mod tests {
             ("HGET R o3", "c2|bob"),
             ("HGET S b", "1"),
         ];
-        check_replies(RedisScript::ThreeCommands, ["3 S P R", "1 R"], &calls);
+        let Some(mut server) = TestServer::start(RedisScript::Hold, ["3 S P R", "1 R"]) else {
+            return;
+        };
+        let mut load = |text| server.setup.load(text).unwrap();
+        server.scripts.grab = load(include_str!("../../peers/redis/q3.lua"));
+        server.scripts.confirm = load(include_str!("../../peers/redis/q3_confirm.lua"));
+        let cancel = load(include_str!("../../peers/redis/q3_cancel.lua"));
+
+        for (call, expected) in calls {
+            let text = call.replace("cancel", &format!("EVALSHA {cancel} 3 S P R"));
+            assert_eq!(server.call(&text), expected, "{call}");
+        }
     }
 
     #[test]
@@ -248,7 +241,13 @@ mod tests {
             ("HSET R o4 r1|eve", "1"),
             ("confirm o4", "-7"),
         ];
-        check_replies(RedisScript::Hold, HOLD_KEYS, &calls);
+        let Some(mut server) = TestServer::start(RedisScript::Hold, HOLD_KEYS) else {
+            return;
+        };
+
+        for (call, expected) in calls {
+            assert_eq!(server.call(call), expected, "{call}");
+        }
     }
 
     /// Few ids and pins make replays, reused ids and exceeded limits common, also within a batch.
@@ -289,16 +288,7 @@ mod tests {
         assert_eq!(Vec::from_iter(seen), ["-2", "-4", "-6", "-7", "-9", "1"]);
     }
 
-    fn check_replies(script: RedisScript, keys: [&'static str; 2], calls: &[(&str, &str)]) {
-        let Some(mut server) = TestServer::start(script, keys) else {
-            return;
-        };
-        for &(call, expected) in calls {
-            assert_eq!(server.call(call), expected, "{call}");
-        }
-    }
-
-    /// A Redis in which `grab`, `confirm` and `cancel` stand for calls of the scripts.
+    /// A Redis in which `grab` and `confirm` stand for calls of the scripts.
     struct TestServer {
         setup: SetupConnection,
         scripts: LoadedScripts,
@@ -320,7 +310,6 @@ mod tests {
                 script,
                 persistence: Persistence::Memory,
                 replicas: 0,
-                io_threads: 1,
                 has_two_sites: false,
                 rewrites_log: true,
             };
@@ -335,8 +324,7 @@ mod tests {
             let (scripts, keys) = (&self.scripts, self.keys);
             let text = call
                 .replace("grab", &format!("EVALSHA {} {}", scripts.grab, keys[0]))
-                .replace("confirm", &format!("EVALSHA {} {}", scripts.confirm, keys[1]))
-                .replace("cancel", &format!("EVALSHA {} 3 S P R", scripts.cancel));
+                .replace("confirm", &format!("EVALSHA {} {}", scripts.confirm, keys[1]));
             let parts: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
             self.setup.call(&parts).unwrap()
         }

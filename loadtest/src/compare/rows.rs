@@ -5,7 +5,6 @@
 //! generator, except for TigerBeetle, which only its own client library can call.
 
 use super::contender::Contender;
-use super::figures::Figures;
 use super::security::Protection;
 use crate::workload::WorkloadKind;
 
@@ -25,14 +24,9 @@ pub enum MeasureMethod {
         /// Requests per second, or purchases per second.
         rate: u32,
     },
-    /// The server's CPU time per response in microseconds, in a closed loop. The server is pinned
-    /// to one core, and the generator to the others.
-    CpuTime,
     /// Resident memory per order, in bytes. A warm-up first sends as many orders as the measurement
     /// does.
     Memory,
-    /// Bytes written to disk per grab.
-    Written,
     /// Milliseconds from the start of a sale until its last unit is granted.
     SellOut,
     /// The server's instructions per request, or per purchase.
@@ -46,7 +40,7 @@ pub enum MeasureMethod {
 impl MeasureMethod {
     /// Whether the result is a rate or a time. Other results depend on the server's earlier loads.
     pub(super) fn is_timed(self) -> bool {
-        self.is_rate() || matches!(self, Self::Latency { .. } | Self::CpuTime | Self::SellOut)
+        self.is_rate() || matches!(self, Self::Latency { .. } | Self::SellOut)
     }
 
     /// Whether the result is a rate. For every other result, less is better.
@@ -66,9 +60,7 @@ impl MeasureMethod {
                 "answers/s"
             }
             MeasureMethod::Latency { .. } => "p99 ms",
-            MeasureMethod::CpuTime => "CPU µs/request",
             MeasureMethod::Memory => "bytes/order",
-            MeasureMethod::Written => "bytes/grab",
             MeasureMethod::SellOut => "ms to sell out",
             MeasureMethod::Instructions => "instructions/request",
             MeasureMethod::SnapshotInstructions => "instructions/purchase",
@@ -109,38 +101,16 @@ impl Case {
     }
 }
 
-/// A performance goal. Cases are identified by their index in the row.
+/// A performance goal: a minimum ratio between the main figures of two cases, which are identified
+/// by their index in the row.
 #[derive(Debug, Clone, Copy)]
-pub enum Goal {
-    /// A minimum ratio between the main figures of two cases.
-    MinRatio {
-        /// The case in the numerator.
-        of: usize,
-        /// The case in the denominator.
-        to: usize,
-        /// The minimum ratio.
-        least: f64,
-    },
-    /// A maximum ratio between the main figures of two cases.
-    MaxRatio {
-        /// The case in the numerator.
-        of: usize,
-        /// The case in the denominator.
-        to: usize,
-        /// The maximum ratio.
-        most: f64,
-    },
-    /// A maximum for any figure.
-    Max {
-        /// The case.
-        of: usize,
-        /// A description of the figure.
-        what: &'static str,
-        /// Extracts the figure from a measurement.
-        figure: fn(&Figures) -> f64,
-        /// Computes the maximum, which may depend on the measurement.
-        most: fn(&Figures) -> f64,
-    },
+pub struct Goal {
+    /// The case in the numerator.
+    pub of: usize,
+    /// The case in the denominator.
+    pub to: usize,
+    /// The minimum ratio.
+    pub least: f64,
 }
 
 /// A row of the comparison.
@@ -171,7 +141,7 @@ impl ComparisonRow {
             self.cases.push(Case { is_baseline: true, ..case });
             let (of, to) =
                 if self.method.is_rate() { (current, baseline) } else { (baseline, current) };
-            self.goals.push(Goal::MinRatio { of, to, least: 0.95 });
+            self.goals.push(Goal { of, to, least: 0.95 });
         }
     }
 
@@ -190,12 +160,9 @@ impl ComparisonRow {
 
 /// All rows.
 pub fn rows() -> Vec<ComparisonRow> {
-    let mut rows = super::sale_rows::rows();
-    rows.extend(super::shop_rows::rows());
+    let mut rows = super::shop_rows::rows();
     rows.extend(super::count_rows::rows());
     rows.extend(super::grab_rows::rows());
-    rows.extend(super::rush_rows::rows());
-    rows.extend(super::cpu_rows::rows());
     rows.extend(super::purchase_rows::rows());
     rows.extend(super::tigerbeetle_rows::rows());
     rows
@@ -227,10 +194,7 @@ mod tests {
     fn goals_refer_to_existing_cases() {
         for row in rows() {
             for goal in &row.goals {
-                let cases = match *goal {
-                    Goal::MinRatio { of, to, .. } | Goal::MaxRatio { of, to, .. } => [of, to],
-                    Goal::Max { of, .. } => [of, of],
-                };
+                let cases = [goal.of, goal.to];
                 assert!(cases.iter().all(|case| *case < row.cases.len()), "{}", row.name);
                 let is_qiang = |case: &usize| row.cases[*case].contender.is_qiang();
                 assert!(cases.iter().any(is_qiang), "goals are qiang's: {}", row.name);
@@ -240,11 +204,11 @@ mod tests {
 
     #[test]
     fn a_baseline_is_measured_next_to_its_case_in_alternating_order() {
-        let mut row = rows().into_iter().find(|row| row.name == "sale-tls").unwrap();
+        let mut row = rows().into_iter().find(|row| row.name == "cluster-64").unwrap();
         row.add_baseline();
-        assert_eq!(row.cases[6].name(), "qiang, grabs with TLS (baseline)");
-        assert_eq!(row.schedule(0), [0, 6, 1, 7, 2, 3, 4, 5]);
-        assert_eq!(row.schedule(1), [6, 0, 7, 1, 2, 3, 4, 5]);
+        assert_eq!(row.cases[4].name(), "qiang, four nodes (baseline)");
+        assert_eq!(row.schedule(0), [0, 4, 1, 2, 5, 3]);
+        assert_eq!(row.schedule(1), [4, 0, 1, 5, 2, 3]);
     }
 
     #[test]

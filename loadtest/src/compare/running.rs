@@ -17,7 +17,7 @@ use super::redis_data::SetupConnection;
 use super::security::ServerSecrets;
 use super::tigerbeetle::TigerBeetle;
 use crate::audit::ClientView;
-use crate::client::{AdminClient, Endpoint, HttpCodec, ScriptCodec, TargetAddress};
+use crate::client::{AdminClient, Endpoint, ScriptCodec, TargetAddress};
 use crate::drive::{DriveResult, LoadPlan, ProgressObserver, RunLimit, drive};
 use crate::error::LoadTestError;
 use crate::ids::RunId;
@@ -75,7 +75,6 @@ impl RunningContender {
         orders: u64,
     ) -> Result<(), LoadTestError> {
         match (self.contender, self.postgres) {
-            (Contender::Bare, _) => Ok(()),
             _ if let Some(cluster) = &self.tigerbeetle => cluster.preload(plan, orders),
             (_, Some(postgres)) => postgres.preload(orders),
             (Contender::Redis(_), _) => {
@@ -115,7 +114,7 @@ impl RunningContender {
     }
 
     /// Sends the load that `plan` describes to this contender, instead of to the plan's own
-    /// targets. The run is then audited, unless the contender is the bare server.
+    /// targets. The run is then audited.
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.
@@ -168,15 +167,6 @@ impl RunningContender {
             (_, Some(postgres)) => postgres.drive(plan, self.monitored())?,
             _ if let Some(cluster) = &self.tigerbeetle => cluster.drive(plan, self.monitored())?,
             (Contender::Redis(settings), _) => self.drive_peer(settings, plan, progress)?,
-            (Contender::Bare, _) => {
-                let run = RunId::now();
-                let host = self.targets[0].as_str();
-                let codec = |_: &Endpoint| {
-                    HttpCodec::new(run, Arc::clone(&plan.workload), host).without_order_id_check()
-                };
-                let mut progress = RunProgress::hidden(plan.limit);
-                measure(Some(self.monitored()), || drive(plan, &codec, &mut progress))?
-            }
             _ => self.drive_qiang(env, plan, progress)?,
         };
 
@@ -323,10 +313,5 @@ impl RunningContender {
             _ => format!("demo/node-{}/snapshots/0", index + 1),
         };
         (0..self.pids.len()).map(|index| self.servers.dir().join(directory(index))).collect()
-    }
-
-    /// The total size of the contender's files, in bytes.
-    pub fn stored_bytes(&self) -> u64 {
-        self.servers.stored_bytes()
     }
 }

@@ -17,8 +17,6 @@ use crate::error::LoadTestError;
 pub enum Protection {
     /// Plaintext without a token.
     None,
-    /// TLS without a token.
-    Tls,
     /// TLS with a token. Redis and Valkey take the token as their password.
     TlsAndToken,
 }
@@ -48,15 +46,13 @@ impl ServerSecrets {
     pub fn create(protection: Protection, directory: &Path) -> Result<Self, LoadTestError> {
         let create = || -> Result<Self, Box<dyn Error>> {
             let mut secrets = Self::default();
-            if protection != Protection::None {
-                secrets.tls = Some(certificate(directory)?);
-            }
             if protection == Protection::TlsAndToken {
                 let client = token()?;
                 let admin = token()?;
                 let file = directory.join("tokens");
                 std::fs::write(&file, format!("load checkout {client}\naudit admin {admin}\n"))?;
 
+                secrets.tls = Some(certificate(directory)?);
                 secrets.client_token = Some(client);
                 secrets.admin_token = Some(admin);
                 secrets.token_file = Some(file);

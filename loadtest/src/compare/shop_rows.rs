@@ -1,6 +1,7 @@
-//! The rows for the opening of a sale, and for a SQL database.
+//! The rows for a rush, for the opening of a sale, and for a SQL database.
 
 use super::contender::Contender;
+use super::peer_setups::{REDIS_READ_REPLICAS, VALKEY_READ_REPLICAS};
 use super::postgres::SqlDesign;
 use super::rows::{Case, ComparisonRow, MeasureMethod, case};
 use super::security::Protection;
@@ -9,10 +10,24 @@ use crate::workload::WorkloadKind;
 /// The rows, in the order of the report.
 pub fn rows() -> Vec<ComparisonRow> {
     vec![
+        rush(),
         opening(),
         sql("sql-hot", "Synced grabs of one promotion, one per request, against PostgreSQL", 1),
         sql("sql-hot-x16", "Synced grabs of one promotion, 16 pipelined, against PostgreSQL", 16),
     ]
+}
+
+/// The peers run `q_min.lua`, which refuses a grab with one read and no write.
+fn rush() -> ComparisonRow {
+    let nodes = Contender::FourNodes { target_count: 4 };
+    let qiang = case("qiang, four nodes", nodes, WorkloadKind::Rush, 64);
+    ComparisonRow {
+        name: "cluster-rush",
+        title: "A rush of 64 clients on 1,000 units, four nodes on this machine",
+        method: MeasureMethod::Rate,
+        cases: vec![qiang, REDIS_READ_REPLICAS.beside(qiang), VALKEY_READ_REPLICAS.beside(qiang)],
+        goals: Vec::new(),
+    }
 }
 
 /// The peers' scripts have no start time, so only qiang is measured.

@@ -9,7 +9,7 @@ use crate::workload::WorkloadKind::Purchase;
 
 /// The rows, in the order of the report.
 pub fn rows() -> [ComparisonRow; 3] {
-    let ahead_of = |to| Goal::MinRatio { of: 0, to, least: 1.5 };
+    let ahead_of = |to| Goal { of: 0, to, least: 1.5 };
     [
         ComparisonRow {
             name: "tigerbeetle-x32",

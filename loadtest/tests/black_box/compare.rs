@@ -60,7 +60,7 @@ fn labels(row: &Value) -> Vec<&str> {
 
 #[test]
 fn one_node_is_measured_and_audited() {
-    let (row, _) = compare("sold-out-64", &["--count", "10000", "--qiang-only"]);
+    let (row, _) = compare("sql-hot", &["--count", "10000", "--qiang-only"]);
     assert_eq!(labels(&row), ["qiang, one node"]);
     assert_eq!(row["cases"][0]["samples"][0]["failed"], 0, "{row}");
 
@@ -172,7 +172,7 @@ fn tigerbeetle_is_measured_and_audited_with_one_session_and_with_eight() {
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
 #[cfg(target_os = "linux")]
 fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
-    let (row, _) = compare("sites-64", &["--count", "1000"]);
+    let (row, _) = compare("sites-p99", &["--count", "1000"]);
     assert_eq!(labels(&row)[0], "qiang, 2 + 2 nodes");
     for case in row["cases"].as_array().expect("cases") {
         assert!(case["samples"][0]["p50_ms"].as_f64() >= Some(11.0), "{case}");
@@ -234,51 +234,32 @@ fn purchases_through_the_go_library_are_measured_and_audited() {
 
 #[test]
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
-fn a_row_is_compared_and_everything_is_stopped() {
-    let (row, errors) = compare("sold-out-64", &[]);
-    let labels = labels(&row);
-    assert_eq!(labels[..2], ["qiang, one node", "bare hyper"]);
-    let has_redis = labels.len() == 3;
-    assert!(has_redis || errors.contains("apt-get install redis-server"), "{errors}");
-    assert_eq!(row["goals"][0]["target"], 0.8);
-}
-
-#[test]
-#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn qiang_is_also_measured_and_audited_through_the_redis_script() {
-    let (row, _) = compare("sold-out-x16", &[]);
+    let (row, errors) = compare("cluster-x16", &["--count", "10000"]);
     let labels = labels(&row);
-    assert!(labels.contains(&"qiang, one node, by the script"), "{row}");
-}
+    assert!(labels.contains(&"qiang, four nodes, the first by the script"), "{row}");
 
-#[test]
-#[ignore = "a benchmark; run ./dev nightly benchmarks"]
-fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() {
-    let (row, errors) = compare("sale-checkout", &["--count", "3000", "--preload", "1000"]);
-    let labels = labels(&row);
-    assert_eq!(labels[..2], ["qiang, HTTP", "qiang, Redis protocol"]);
     for peer in ["Redis", "Valkey"] {
-        let is_measured = labels.contains(&format!("{peer} q3.lua, in memory").as_str());
+        let is_measured = labels.iter().any(|label| label.starts_with(peer));
         let is_skipped = errors.contains(&format!("{peer} is not installed"));
         assert_ne!(is_measured, is_skipped, "{errors}");
     }
-    assert_eq!(row["fastest_peer"].is_object(), labels.len() > 2, "{row}");
-    for case in row["cases"].as_array().unwrap() {
-        assert_eq!(case["samples"][0]["failed"], 0, "{case}");
-    }
+    assert_eq!(row["fastest_peer"].is_object(), labels.len() > 3, "{row}");
+
+    let has_redis = !errors.contains("apt-get install redis-server");
+    assert_eq!(row["goals"][0]["target"].as_f64(), has_redis.then_some(3.0), "{row}");
 }
 
 #[test]
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
-fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
-    let (row, errors) = compare("cpu-rush", &["--count", "4000", "--skip", "Valkey"]);
+fn a_rush_is_measured_on_the_systems_that_are_not_skipped() {
+    let (row, errors) = compare("cluster-rush", &["--count", "4000", "--skip", "Valkey"]);
     let labels = labels(&row);
     let has_redis = !errors.contains("Redis is not installed");
-    let expected = ["qiang, one node", "Redis q_min.lua, in memory"];
+    let expected = ["qiang, four nodes", "Redis q_min.lua, 1 + 3, always"];
     assert_eq!(labels, expected[..=usize::from(has_redis)]);
     assert!(!errors.contains("Valkey"), "{errors}");
     for case in row["cases"].as_array().unwrap() {
-        assert_eq!(case["figure"]["median"], case["samples"][0]["server_cpu_us"]);
         assert_eq!(case["samples"][0]["failed"], 0, "{case}");
     }
 }
@@ -293,8 +274,8 @@ fn a_preloaded_server_is_started_once_for_all_rounds() {
     std::fs::write(&counter, script).expect("a scratch file");
     std::fs::set_permissions(&counter, Permissions::from_mode(0o755)).expect("it is ours");
     let baseline = ["--baseline", counter.to_str().expect("a plain path")];
-    let effort = ["--count", "2000", "--preload", "100", "--rounds", "2"];
-    let (row, _) = compare("hot-64", &[&effort[..], &baseline].concat());
+    let effort = ["--count", "2000", "--preload", "100", "--rounds", "2", "--qiang-only"];
+    let (row, _) = compare("sql-hot", &[&effort[..], &baseline].concat());
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][1]["failed"], 0, "{case}");
     }
@@ -322,12 +303,12 @@ fn the_baseline_cases_run_the_second_binary() {
     let home = tempfile::tempdir().unwrap();
     let (wrapper, started) = (home.path().join("old"), home.path().join("started"));
     let (log, qiang) = (started.display(), binary());
-    let script = format!("#!/bin/sh\necho >>'{log}'\nexec '{}' \"$@\"\n", qiang.display());
+    let script = format!("#!/bin/sh\necho $1 >>'{log}'\nexec '{}' \"$@\"\n", qiang.display());
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
     let arguments = ["--count", "10000", "--qiang-only", "--baseline", wrapper.to_str().unwrap()];
-    let (row, _) = compare("sold-out-64", &arguments);
+    let (row, _) = compare("sql-hot", &arguments);
     assert_eq!(labels(&row), ["qiang, one node", "qiang, one node (baseline)"]);
     assert_eq!(row["goals"][0]["target"], 0.95);
-    assert_eq!(std::fs::read_to_string(started).unwrap(), "\n");
+    assert_eq!(std::fs::read_to_string(started).unwrap(), "help\nserve\n");
 }

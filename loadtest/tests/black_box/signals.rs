@@ -38,7 +38,7 @@ impl Comparison {
         fs::create_dir(&data).expect("a directory");
         let child = Command::new("env")
             .args([hang_up_flag, env!("CARGO_BIN_EXE_qiang-load"), "compare"])
-            .args(["--only", "sold-out-64", "--qiang-only", "--no-wait", "--qiang"])
+            .args(["--only", "sql-hot", "--qiang-only", "--no-wait", "--qiang"])
             .arg(&server)
             .arg("--data-dir")
             .arg(&data)

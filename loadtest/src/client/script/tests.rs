@@ -4,12 +4,7 @@ use crate::workload::WorkloadKind;
 
 fn resp(script: RedisScript, replicas: Option<u64>) -> ScriptCodec {
     let workload = Arc::new(Workload::new(WorkloadKind::Hot, 1));
-    let scripts = LoadedScripts {
-        script,
-        grab: "abc".to_owned(),
-        confirm: String::new(),
-        cancel: String::new(),
-    };
+    let scripts = LoadedScripts { script, grab: "abc".to_owned(), confirm: String::new() };
     ScriptCodec::new(RunId::now(), workload, &scripts, replicas, 1)
 }
 
@@ -26,8 +21,8 @@ fn a_call_has_the_keys_and_arguments_of_its_script() {
     assert!(out.starts_with(b"*12\r\n"));
     assert_eq!((minimal.len(), &minimal[5][..]), (12, "p:b9"));
     out.clear();
-    resp(RedisScript::ThreeCommands, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
-    assert_eq!(parts(&out)[7..], ["b9", "1", "1000"]);
+    resp(RedisScript::Hold, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+    assert_eq!(parts(&out)[8..11], ["b9", "1", "1000"]);
 }
 
 #[test]

@@ -20,8 +20,6 @@ fn figures(value: f64) -> Figures {
         server_cpu_us: 9.0,
         client_cpu_us: 4.0,
         written_bytes: f64::NAN,
-        record_bytes: f64::NAN,
-        stored_bytes: f64::NAN,
         disk: DiskLatency { growing_us: 400, recycled_us: 110 },
         disk_wait: Some(WaitResult { waited_s: 0.0, timed_out: false }),
         steal_percent: 0.0,
@@ -37,7 +35,7 @@ fn row(name: &str) -> ComparisonRow {
 fn a_ratio_divides_the_medians_and_its_range_compares_within_rounds() {
     let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
     let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
-    let compared = ComparedRow::new(&row("grabs-x16"), samples);
+    let compared = ComparedRow::new(&row("cluster-x16"), samples);
     let ratio = &compared.goals[0];
     // The ratio is 5 in each round, although the machine was ten times slower in the second.
     assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
@@ -50,24 +48,25 @@ fn a_ratio_divides_the_medians_and_its_range_compares_within_rounds() {
 #[test]
 fn other_contenders_are_reported_without_redis() {
     let samples = vec![vec![figures(100.0)], vec![], vec![], vec![figures(200.0)]];
-    let without_goal = ComparedRow::new(&row("grabs-64"), samples);
+    let without_goal = ComparedRow::new(&row("cluster-64"), samples);
     assert_eq!((without_goal.cases.len(), without_goal.goals.len()), (2, 0));
-    let samples = vec![vec![figures(180.0)], vec![figures(200.0)], vec![]];
-    let compared = ComparedRow::new(&row("sold-out-64"), samples);
+    let samples = vec![vec![figures(200.0)], vec![], vec![figures(100.0)]];
+    let compared = ComparedRow::new(&row("whole-sale"), samples);
     assert_eq!(compared.cases.len(), 2);
     let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
-    assert_eq!(goals, ["qiang, one node / bare hyper"]);
+    let valkey = "Valkey hold_batch.lua, 1 + 3, always, WAIT 2, no rewrite";
+    assert_eq!(goals, [format!("qiang, four nodes / {valkey}")]);
     let text = tables(&[compared]);
-    assert!(text.contains("bare hyper") && text.contains("reached"), "{text}");
+    assert!(text.contains(valkey) && text.contains("reached"), "{text}");
 }
 
 #[test]
 fn qiang_is_compared_with_the_fastest_peer() {
-    let samples = [300.0, 900.0, 100.0, 200.0, 150.0].map(|value| vec![figures(value)]);
-    let compared = ComparedRow::new(&row("sale-grabs"), samples.to_vec());
-    assert!(compared.goals.is_empty());
+    let samples = [300.0, 100.0, 900.0, 900.0, 200.0].map(|value| vec![figures(value)]);
+    let compared = ComparedRow::new(&row("cluster-x16"), samples.to_vec());
     let text = tables(&[compared]);
-    let line = "plain grabs: 300. Fastest peer, Valkey q3.lua, in memory: 200. Ratio: 1.50";
+    let line =
+        "nodes: 300. Fastest peer, Valkey q_min.lua, 1 + 3, always, WAIT 2: 200. Ratio: 1.50";
     assert!(text.contains(line), "{text}");
 }
 
@@ -92,18 +91,18 @@ fn a_loss_against_the_baseline_is_a_missed_goal() {
         samples.last_mut().unwrap().push(figures(baseline));
         ComparedRow::new(&row, samples).goals.last().unwrap().is_reached
     };
-    assert!(is_reached("batch", 96.0, 100.0) && !is_reached("batch", 94.0, 100.0));
+    assert!(is_reached("sql-hot", 96.0, 100.0) && !is_reached("sql-hot", 94.0, 100.0));
     assert!(is_reached("memory", 50.0, 100.0) && !is_reached("memory", 110.0, 100.0));
 }
 
 #[test]
 fn a_missed_goal_is_reported() {
-    let beside_valkey = |cpu_us| {
-        let samples = vec![vec![figures(cpu_us)], vec![figures(10.0)]];
-        ComparedRow::new(&row("cpu-rush"), samples)
+    let beside_valkey = |rate| {
+        let samples = vec![vec![figures(rate)], vec![figures(10.0)]];
+        ComparedRow::new(&row("whole-sale"), samples)
     };
-    assert!(beside_valkey(11.0).goals[0].is_reached);
-    let compared = beside_valkey(13.0);
+    assert!(beside_valkey(20.0).goals[0].is_reached);
+    let compared = beside_valkey(19.0);
     assert!(!compared.goals[0].is_reached);
     assert!(tables(&[compared]).contains("missed"));
 }
@@ -128,11 +127,12 @@ fn steal_is_weighted_by_the_length_of_the_rounds_and_a_warning_follows_above_ten
         vec![round(0.0, 1.0), round(16.0, 3.0)],
         vec![round(f64::NAN, 1.0)],
     ];
-    let compared = ComparedRow::new(&row("sold-out-64"), samples);
+    let compared = ComparedRow::new(&row("sql-hot"), samples);
 
     let shares: Vec<_> = compared.cases.iter().map(|case| number(case.steal_percent)).collect();
     assert_eq!(shares, ["10.00", "12.00", "-"]);
-    let warning = "bare hyper: the host took 12.0 % of the CPU time; measure again later";
+    let warning =
+        "PostgreSQL, SKIP LOCKED: the host took 12.0 % of the CPU time; measure again later";
     assert_eq!(compared.warnings, [warning]);
 
     let text = tables(&[compared]);
@@ -143,7 +143,7 @@ fn steal_is_weighted_by_the_length_of_the_rounds_and_a_warning_follows_above_ten
 fn a_round_that_started_on_a_slow_disk_is_marked_and_still_counts() {
     let disk_wait = Some(WaitResult { waited_s: 59.0, timed_out: true });
     let samples = vec![vec![figures(100.0), Figures { disk_wait, ..figures(20.0) }]];
-    let compared = ComparedRow::new(&row("batch"), samples);
+    let compared = ComparedRow::new(&row("sql-hot"), samples);
 
     assert_eq!(number(compared.cases[0].figure.median), "60.00");
     assert_eq!(compared.warnings.len(), 1);
