@@ -7,9 +7,12 @@ use crate::http::proxies::send;
 use qiang_tests::{ClusterPermit, Node, NodeBuilder, TestCa, binary, free_port, run, wait_until};
 use serde_json::{Value, json};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Long enough for a replacement, which takes 10 s, on a busy machine.
+/// How long a node must be unreachable before it is replaced.
+const GONE_AFTER: Duration = Duration::from_secs(10);
+
+/// Long enough for a replacement on a busy machine.
 const WITHIN: Duration = Duration::from_secs(90);
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -36,7 +39,8 @@ fn peers_of(nodes: &[Node]) -> String {
     addresses.join(",").replace("127.0.0.1", "localhost")
 }
 
-/// Waits until the node responds to `/readyz` with a text that contains `reason`.
+/// Waits until the node responds to `/readyz` with a text that contains `reason`. The reason must
+/// last until the test acts, because a busy machine can miss one that passes by itself.
 #[track_caller]
 fn wait_for_reason(node: &Node, reason: &str) {
     wait_until(WITHIN, reason, || {
@@ -120,6 +124,8 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
     nodes[..2].iter_mut().for_each(|node| node.launch(false));
     wait_for_cluster(&nodes[..2]);
     nodes[0].promotion("A").quantity(1).create();
+    // The others hear from the first node after this time, while they admit the late one.
+    let last_seen_after = Instant::now();
     nodes[2].launch(false);
     let ids = wait_for_cluster(&nodes);
 
@@ -127,8 +133,10 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
     std::fs::remove_dir_all(nodes[0].data_dir()).expect("deleted");
     let logged_before = nodes[0].log().len();
     nodes[0].launch(false);
-    wait_for_reason(&nodes[0], "may come back");
     assert_eq!(wait_for_cluster(&nodes), ids);
+    let elapsed = last_seen_after.elapsed();
+    assert!(elapsed >= GONE_AFTER, "a node that may come back was replaced within {elapsed:?}");
+
     // The other nodes have called the former node for ten seconds.
     let log = nodes[0].log().split_off(logged_before);
     for peer in &ids[1..] {
