@@ -53,6 +53,9 @@ pub(crate) async fn run(args: TimelineArgs, session: &mut Session) -> Result<(),
     for node in &timeline.missing_nodes {
         print_stderr(format_args!("node {node} did not respond: its refusals are not counted"));
     }
+    if timeline.from.is_none() {
+        print_stderr("no activity is recorded. A backup does not restore earlier activity");
+    }
 
     if out.is_json() {
         return out.json(response.text()?);

@@ -10,6 +10,7 @@ use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson};
 use qiang_consumers::client::url::url_encode;
 use qiang_consumers::client::{Client, ClientResponse};
 use qiang_consumers::program::Failure;
+use qiang_consumers::program::terminal::{print_stderr, printable, shell_quoted};
 use serde_json::json;
 
 use super::PromotionArg;
@@ -40,6 +41,9 @@ pub(super) async fn run(
     client: &Client,
 ) -> Result<ClientResponse, Failure> {
     let before = client.get(&args.promotion.path("")).await?.read()?;
+    if args.refund && may_have_free_units(&before) {
+        print_unlisted_refunds(args.promotion.promotion.as_str());
+    }
     if !prompt.yes {
         prompt.confirm(&question(args, &before, client).await?)?;
     }
@@ -100,6 +104,31 @@ fn units_left(promotion: &PromotionJson<'_>, refund: bool) -> usize {
     let paid = if refund { promotion.confirmed } else { 0 };
     // A waiting order counts as one unit, so that clearing a long waiting list shows as progress.
     (promotion.held + u64::from(promotion.waiting.unwrap_or(0)) + paid) as usize
+}
+
+/// Whether some paid units may have cost nothing. The price may have been corrected since, so the
+/// revenue is checked too. A pool has no revenue from its members, so this holds for it.
+fn may_have_free_units(promotion: &PromotionJson<'_>) -> bool {
+    let cents = promotion.terms.price.as_ref().map_or(0, |price| price.promotion_cents);
+    let net_cents: u128 = promotion
+        .revenue
+        .revenue
+        .iter()
+        .map(|total| u128::from(total.paid_cents.saturating_sub(total.refunded_cents)))
+        .sum();
+
+    let due_cents = u128::from(promotion.confirmed) * u128::from(cents);
+    promotion.confirmed > 0 && (cents == 0 || net_cents < due_cents)
+}
+
+/// An order stores a refund only as an amount, so it keeps no trace of units that cost nothing.
+fn print_unlisted_refunds(id: &str) {
+    print_stderr(printable(&format!(
+        "note: units without a price, or at 0, leave no refund in their orders. If such an order \
+         keeps another item, it disappears from the orders of {id}. \
+         `qiang changes --promotion {}` still lists it",
+        shell_quoted(id)
+    )));
 }
 
 /// The confirmation prompt, with the numbers of held and paid orders.

@@ -54,3 +54,25 @@ fn the_prompt_counts_held_and_paid_orders() {
         .fails_naming(2, &[held, "release 1 paid order (1 unit)"]);
     assert_eq!(node.promotion_by_id("A").state(), "active");
 }
+
+#[test]
+fn a_refund_of_free_units_names_the_command_that_lists_their_orders() {
+    let node = Node::start();
+    node.promotion("tea").price(900, 500).create();
+    node.promotion("gift").create();
+    let slip = node.promotion("slip").price(900, 0).create();
+    node.grab("o-1", "alice").of("tea", 1).of("gift", 1).of("slip", 1).granted();
+    node.order("o-1").confirm().expect(200);
+    slip.merge(&json!({"price": {"promotion_cents": 500}})).expect(200);
+    let call_off = |id| node.cli(&["promo", "call-off", id, "--refund", "--yes"]);
+
+    for id in ["gift", "slip"] {
+        call_off(id).fails_naming(0, &[&format!("`qiang changes --promotion {id}`")]);
+
+        let changes = node.cli(&["changes", "--promotion", id, "--types", "order.changed"]);
+        assert!(changes.ok().contains(&format!("{id}:0(-1)")), "{changes}");
+    }
+
+    let priced = call_off("tea");
+    assert!(priced.code == Some(0) && !priced.stderr.contains("qiang changes"), "{priced}");
+}

@@ -157,6 +157,7 @@ fn the_timeline_of_a_restored_cluster_continues_from_the_remaining_stock() {
     old.cli(&["restore", file_name, "--copy", "--data-dir", dir_name]).ok();
     let mut node = Node::builder().data_dir(&dir).prepare();
     node.restart();
+    node.cli(&["timeline", "A"]).fails_naming(0, &["A backup does not restore earlier activity"]);
     node.grab("o-2", "bob").of("A", 2).granted();
     let timeline = wait_for_totals(&node, "promotion_id=A", &json!({"granted": 2}));
     assert_eq!(timeline["steps"]["remaining"], json!([5]));
