@@ -6,7 +6,7 @@ import { element, redraw } from "./base/dom.js";
 import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
 import { adviceIfReplaced, adviceToKeepVoters, awaitsRecovery, lacksQuorum } from "./cluster/health.js";
-import { badge, button, heading, link, paragraph } from "./parts/parts.js";
+import { badge, button, heading, link, paragraph, withCommands } from "./parts/parts.js";
 import { explain } from "./parts/refusal.js";
 import { askForToken, signOut } from "./parts/token.js";
 import { switchLanguage, t } from "./texts/language.js";
@@ -99,7 +99,7 @@ function notices(known, { view }) {
   const toConfig = may("read_cluster") && [" ", link(t("config.title"), "config")];
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
-    currentToken()?.awaits_take_over && paragraph("notice trouble", t("frame.awaits_take_over")),
+    currentToken()?.awaits_take_over && paragraph("notice trouble", withCommands(t("frame.awaits_take_over"))),
     isStopped && paragraph("notice trouble", t("health.rate_is_zero"), toConfig),
     config?.degraded && paragraph("notice warning", t("frame.lowered", config), toConfig),
     hold && paragraph("notice warning", t(`held.${hold.reason}`, { time: time(hold.until) })),
@@ -111,7 +111,12 @@ function notices(known, { view }) {
 /** @param {Known} known */
 const noQuorum = ({ cluster }) => [
   element("strong", {}, t("quorum.lost")),
-  paragraph(null, cluster ? shortAdvice(cluster) : t("quorum.in_short"), " ", link(t("quorum.what_to_do"), "cluster")),
+  paragraph(
+    null,
+    withCommands(cluster ? shortAdvice(cluster) : t("quorum.in_short")),
+    " ",
+    link(t("quorum.what_to_do"), "cluster"),
+  ),
 ];
 
 /** @param {Cluster} cluster */

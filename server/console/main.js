@@ -4,9 +4,9 @@
 // has come.
 
 import { knowsPermissions, may, readPermissions } from "./base/access.js";
-import { api, Problem } from "./base/api.js";
+import { api, hasToken, Problem } from "./base/api.js";
 import { element, resetSearch, show } from "./base/dom.js";
-import { hideAccountInAddress, placeOf, withoutPaging } from "./base/place.js";
+import { forgetAccounts, hideAccountInAddress, placeOf, withoutPaging } from "./base/place.js";
 import { now } from "./base/time.js";
 import * as config from "./cluster/config.js";
 import { lacksQuorum } from "./cluster/health.js";
@@ -86,8 +86,14 @@ async function refresh() {
   draw();
 }
 
-/** Without a valid token, nothing that an earlier one has read stays on the screen. */
+/** Without a valid token, nothing that an earlier one has read stays on the screen or in the tab. */
 function lock() {
+  // Before the first sign-in, the only account is that of the link which has opened the tab.
+  if (hasToken()) {
+    forgetAccounts();
+    place = { ...placeOf(location.hash), view: place.view };
+  }
+
   known.done = known.loaded = undefined;
   closeDialogs();
   askForToken();

@@ -138,6 +138,8 @@ export class Problem extends Error {
 /** @param {string} token It is sent from now on. */
 export const useToken = (token) => sessionStorage.setItem(TOKEN, token);
 
+export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+
 export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 
 /**

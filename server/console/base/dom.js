@@ -34,16 +34,18 @@ export const show = (parent, ...children) => settle(parent, element("div", {}, c
 export const redraw = () => dispatchEvent(new Event("redraw"));
 
 /**
- * What the fields of a form hold.
+ * What the fields of a form hold. A number that is shown rounded keeps its exact value until it is edited.
  * @type {(form: EventTarget | null) => Values}
  */
 export function valuesOf(form) {
   const inputs = /** @type {HTMLInputElement[]} */ ([.../** @type {HTMLFormElement} */ (form).elements]);
-  return Object.fromEntries(
-    inputs
-      .filter(({ name }) => name)
-      .map(({ name, type, checked, value }) => [name, type === "checkbox" && !checked ? "" : value.trim()]),
-  );
+  return Object.fromEntries(inputs.filter(({ name }) => name).map((input) => [input.name, valueIn(input)]));
+}
+
+/** @param {HTMLInputElement} input */
+function valueIn({ type, checked, value, defaultValue, dataset }) {
+  if (type === "checkbox" && !checked) return "";
+  return dataset.exact && value.trim() === defaultValue ? dataset.exact : value.trim();
 }
 
 /** Sets the fields of the search forms to what was drawn, which a refresh does not do while somebody types. */

@@ -3,8 +3,7 @@
 // Invariant: the page never waits for the checks, because they take seconds without a quorum.
 
 import { api } from "../base/api.js";
-import { element } from "../base/dom.js";
-import { badge, paragraph, small, subheading, table } from "../parts/parts.js";
+import { badge, paragraph, small, subheading, table, withCommands } from "../parts/parts.js";
 import { findings } from "../texts/findings.js";
 import { t, textIfKnown } from "../texts/language.js";
 
@@ -34,19 +33,13 @@ export function checkSummary() {
   return paragraph("notice well", `${latest.length > 0 ? t("health.well") : ""} ${t("health.serves")}`);
 }
 
-/**
- * A sentence of a check, whose commands are between backticks.
- * @param {string} text
- */
-const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? element("code", {}, part) : part));
-
 export function checkTable() {
   const rows = latest.map(({ name, status, detail, remedy, not_applicable }) => ({
     key: name,
     cells: [
       labelOf(name),
       badge(not_applicable ? "check_not_applicable" : `check_${status}`),
-      [findings(detail, "; "), remedy && small(withCode(findings(remedy, ". ")))],
+      [findings(detail, "; "), remedy && small(withCommands(findings(remedy, ". ")))],
     ],
   }));
   const columns = [t("checks.check"), t("word.state"), t("checks.detail")];

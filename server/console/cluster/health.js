@@ -4,7 +4,7 @@
 // plans for a node that is dead.
 
 import { element } from "../base/dom.js";
-import { list, paragraph, small, stateName, strong, subheading } from "../parts/parts.js";
+import { list, paragraph, small, stateName, strong, subheading, withCommands } from "../parts/parts.js";
 import { stopsSales } from "../parts/rate.js";
 import { t } from "../texts/language.js";
 import { checkSummary } from "./checks.js";
@@ -68,7 +68,7 @@ export function adviceIfReplaced(cluster) {
   // A take-over would stop the cluster that continues, so only `qiang status` offers it.
   const cause = reason.replace(/ To sell here instead, .*/, "");
   const remedy = t("health.replaced_remedy", { server: cluster.url });
-  return [strong(t("health.replaced")), paragraph(null, remedy), small(cause)];
+  return [strong(t("health.replaced")), paragraph(null, withCommands(remedy)), small(withCommands(cause))];
 }
 
 /** @param {Cluster} cluster */
@@ -115,7 +115,7 @@ export function health(cluster, config, unready) {
     ...nodes.map(wrongClock),
     idle.length === 0 && hasNoneToSpare(cluster) && t("health.none_to_spare"),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
-  ].filter(Boolean);
+  ].flatMap((text) => text || []);
   if (wrong.length === 0) return checkSummary();
 
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
@@ -126,7 +126,7 @@ export function health(cluster, config, unready) {
   const first = lacksQuorum(cluster) ? t("quorum.lost") : selling;
 
   return [
-    element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
+    element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, strong(first), list(wrong.map(withCommands))),
     lacksQuorum(cluster) && !second_life && !awaited_voter && wayBack(cluster),
   ];
 }
@@ -162,7 +162,8 @@ const ids = (nodes) => nodes.map(({ id }) => id).join(", ");
  * @param {Cluster} cluster
  */
 function wayBack(cluster) {
-  if (awaitsRecovery(cluster)) return [subheading(t("quorum.what_to_do")), list([t("quorum.recovering")], "panel")];
+  if (awaitsRecovery(cluster))
+    return [subheading(t("quorum.what_to_do")), list([withCommands(t("quorum.recovering"))], "panel")];
 
   const { nodes, told_by, primary } = cluster;
   const own = nodes.find(({ id }) => id === told_by);
@@ -186,7 +187,7 @@ function wayBack(cluster) {
   const recover = command(`recover --dc ${own.dc}${force}`);
   const steps = [
     t("quorum.bring_back", { nodes: ids(missing) }),
-    isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), recover] : t("quorum.recover_with_care"),
+    isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), recover] : withCommands(t("quorum.recover_with_care")),
     ...(needsForce ? [[t("quorum.primary_lost", { dc: primary?.dc }), command("take-over")]] : []),
   ];
   return [subheading(t("quorum.what_to_do")), list(steps, "panel")];

@@ -3,7 +3,7 @@
 import { api } from "../base/api.js";
 import { time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
-import { button } from "../parts/parts.js";
+import { button, paragraph, withCommands } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 
 /** @param {Cluster} cluster */
@@ -58,7 +58,7 @@ const clearPrimary = () =>
 const continueAlone = (dc) =>
   openDialog({
     title: t("alone.title", { dc }),
-    about: [t("alone.about")],
+    about: [paragraph(null, withCommands(t("alone.about")))],
     action: t("alone.action", { dc }),
     danger: true,
     send: api.continueAlone,

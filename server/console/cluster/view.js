@@ -6,7 +6,7 @@ import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, sum } from "../base/format.js";
 import { openDialog } from "../parts/dialog.js";
-import { badge, button, heading, numbers, paragraph, small, subheading, table } from "../parts/parts.js";
+import { badge, button, heading, numbers, paragraph, small, subheading, table, withCommands } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { loadSamples, nodeCharts } from "./charts.js";
 import { checkTable, refreshChecks } from "./checks.js";
@@ -47,7 +47,7 @@ export const show = ({ cluster, config, moves, unready, samples }) => [
   samples && nodeCharts(samples, cluster),
   subheading(t("groups.title")),
   groupTable(groupsOf(cluster)),
-  paragraph("note", t("cluster.command_line")),
+  paragraph("note", withCommands(t("cluster.command_line"))),
 ];
 
 /** @param {Cluster} cluster */

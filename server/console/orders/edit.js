@@ -3,13 +3,13 @@
 // Invariant: before units change, the form shows what that refunds or charges. It asks staff to collect
 // money only after the node has granted the new units.
 
-import { api } from "../base/api.js";
+import { api, Problem } from "../base/api.js";
 import { sum } from "../base/format.js";
 import { fromField, now, toField } from "../base/time.js";
 import { openDialog, openReminder } from "../parts/dialog.js";
 import { pairsIn, timeField } from "../parts/fields.js";
 import { strong } from "../parts/parts.js";
-import { mistake, objection } from "../parts/refusal.js";
+import { mistake, objection, pathOf } from "../parts/refusal.js";
 import { titleAndId } from "../promotions/cells.js";
 import { sentences, t } from "../texts/language.js";
 import {
@@ -90,7 +90,7 @@ export function editOrder(order, among, titles) {
       charge = chargeOf(current, changes, taken);
       return [...aboutTransfer(current, changes), ...aboutUnits(current, changes, taken)];
     },
-    send: () => api.changeOrder(id, among, changes),
+    send: () => api.changeOrder(id, among, changes).catch(askForKey(changes)),
     done: (saved) => {
       remindToCollect(current, saved, new Map([...titles, ...newTitles]));
       return outcomeText(current, saved);
@@ -100,6 +100,17 @@ export function editOrder(order, among, titles) {
 
   suggestSales(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0], state === "confirmed");
 }
+
+/**
+ * The node refuses a missing key like an invalid one. Only the node knows which keys the order already has.
+ * @type {(changes: Schemas["OrderChange"]) => (thrown: unknown) => never}
+ */
+const askForKey =
+  ({ keys = {} }) =>
+  (thrown) => {
+    const [, key] = /^keys\.(.+)/.exec(pathOf(Problem.of(thrown))) ?? [];
+    throw key && !Object.hasOwn(keys, key) ? mistake("keys", t("mistake.missing_key", { key })) : thrown;
+  };
 
 /**
  * Throws if somebody else has changed the order's buyer or items since the form was `opened`, or the deadline that the

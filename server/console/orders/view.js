@@ -73,8 +73,17 @@ const isNewestOfAll = (place) =>
 /** @type {(order: Order, place: Place) => boolean} */
 function matches(order, { from, to, state = "" }) {
   const date = dateOf(timeOf(order));
-  return (!from || date >= from) && (!to || date <= to) && (!CLOSED.includes(state) || statusOf(order) === state);
+  return (!from || date >= from) && (!to || date <= to) && (!CLOSED.includes(state) || hasStatus(order, state));
 }
+
+/**
+ * An order that was refunded in part is still paid, so it has two statuses.
+ * @type {(order: Order, status: string) => boolean}
+ */
+const hasStatus = (order, status) => statusOf(order) === status || (status === "refunded" && Boolean(order.refunds));
+
+/** @param {Order} order */
+const showsDeadline = (order) => ["held", "expired"].includes(statusOf(order));
 
 export const needs = "read_order";
 
@@ -87,12 +96,17 @@ export const title = ({ order }) => order ?? t("orders.title");
  */
 const among = ({ promotion }) => ({ promotion_id: promotion });
 
+/**
+ * The API's state that includes all orders with a status. A refunded order may be `confirmed` or `returned`.
+ * @param {string} status
+ */
+function stateInApi(status) {
+  if (status === "refunded") return undefined;
+  return CLOSED.includes(status) ? "returned" : status;
+}
+
 /** @param {Place} place */
-const filterOf = ({ promotion, pin, state = "" }) => ({
-  promotion_id: promotion,
-  pin,
-  state: CLOSED.includes(state) ? "returned" : state,
-});
+const filterOf = ({ promotion, pin, state = "" }) => ({ promotion_id: promotion, pin, state: stateInApi(state) });
 
 /** @typedef {{ orders: Order[], next: Maybe<string>, isSortedHere: boolean }} Page */
 
@@ -203,14 +217,14 @@ function listed({ orders: loaded, next }, titles, place) {
         order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order, titles) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
-      order.pin ?? "–",
+      account(order),
       order.items.map(({ promotion_id: id, quantity }) => [
         element("span", {}, `${titles.get(id) || id} × ${count(quantity)}`),
         small(titles.get(id) && id),
       ]),
       amountsText(totalsBeforeRefunds(order)) || "–",
       moment(order.granted_at),
-      order.state === "held" && moment(order.pay_by),
+      showsDeadline(order) && moment(order.pay_by),
     ],
   }));
 
@@ -233,7 +247,7 @@ function waitingList(orders, titles) {
     cells: [
       link(order.order_id, "orders", { order: order.order_id }),
       order.position ? count(order.position) : t("order.in_draw"),
-      order.pin ?? "–",
+      account(order),
       count(order.items[0]?.quantity),
       order.joined_at ? momentAndHowFar(order.joined_at) : "–",
       element("div", { class: "actions" }, actions(order, { promotion_id: order.items[0]?.promotion_id }, titles)),
@@ -243,6 +257,9 @@ function waitingList(orders, titles) {
   const columns = [t("order.id"), position, t("order.pin"), quantity, t("order.joined"), t("order.actions")];
   return table(t("order.waiting_list"), columns, rows);
 }
+
+/** @param {Order} order */
+const account = ({ pin }) => element("span", { class: "account" }, pin ?? "–");
 
 /**
  * A waiting order has no position before its draw.
@@ -345,7 +362,7 @@ function found(order, titles, place, history) {
       [t("order.waiting_list"), state === "waiting" && positionOf(order)],
       [t("order.joined"), order.joined_at && moment(order.joined_at)],
       [t("order.granted"), order.granted_at && moment(order.granted_at)],
-      [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
+      [t("order.pay_by"), showsDeadline(order) && pay_by && momentAndHowFar(pay_by)],
       [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
       [t("order.refunded"), order.refunds && refunded(order, titles)],
       [t("order.after_refunds"), order.refunds && state === "confirmed" && amountOf(order)],

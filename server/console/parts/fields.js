@@ -65,15 +65,24 @@ export function drawField(field) {
   return element("label", { oninput }, label, input, hint && below);
 }
 
+/** 50 seconds are 0.83 minutes, and 6 minutes are 0.0042 days. */
+const ROUNDED = new Intl.NumberFormat("en", {
+  maximumFractionDigits: 2,
+  maximumSignificantDigits: 2,
+  roundingPriority: "morePrecision",
+  useGrouping: false,
+});
+
 /**
  * A number is typed as text. In an input of the type `number`, the mouse wheel changes the value, and
  * the browser drops the comma of `9,90`. The keypads of phones may have no minus sign.
  * @param {Field} field
  */
-const numberAttributes = ({ number, min = 0 }) => ({
+const numberAttributes = ({ number, min = 0, value }) => ({
   inputmode: min >= 0 && (number === "whole" ? "numeric" : "decimal"),
   min: null,
   max: null,
+  ...(number === "decimal" && typeof value === "number" && { value: ROUNDED.format(value), "data-exact": value }),
 });
 
 /** @param {Fieldset} fieldset */

@@ -27,6 +27,15 @@ export const small = (...text) => element("small", {}, text);
 /** @param {Child[]} text */
 export const strong = (...text) => element("strong", {}, text);
 
+/** @param {string} text */
+export const command = (text) => element("code", { class: "command" }, text);
+
+/**
+ * A text of the console or of a node, whose commands are between backticks.
+ * @param {string} text
+ */
+export const withCommands = (text) => text.split("`").map((part, at) => (at % 2 ? command(part) : part));
+
 /** @type {(items: Child[], kind?: string) => Node} */
 export const list = (items, kind) =>
   element(

@@ -105,7 +105,8 @@ export function picture(timeline, { view, range = "whole", from, to, ...shown },
   const top = (times) => subheading([t("picture.title"), " ", small(times)], element("nav", {}, links));
 
   if (timeline instanceof Problem) return [top(), explain(timeline)];
-  if (!timeline.from || !timeline.to) return [top(), paragraph("panel note", t("picture.nothing"))];
+  if (!timeline.from || !timeline.to)
+    return [top(), paragraph("panel note", t(sale?.promotion.granted ? "picture.unrecorded" : "picture.nothing"))];
 
   const { step_ms: stepMs, steps, missing_nodes } = timeline;
   /** @param {number} at */

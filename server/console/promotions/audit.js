@@ -64,15 +64,13 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
   const currencies = [(place.after && pageCurrency) || (context.currency ?? "")];
   for (const [at, { changes }] of entries.entries()) currencies.push(currencyBefore(changes, currencies[at]));
 
-  const rows = entries.map((entry, at) => ({
+  const shown = [...entries.entries()].filter(([at, entry]) => !continuesCallOff(entry, entries[at + 1]));
+  const rows = shown.map(([at, entry]) => ({
     key: entry.cursor,
     cells: [
       moment(entry.at),
       entry.by ?? t("audit.no_token"),
-      [
-        actionText(entry, entries[at + 1]),
-        entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
-      ],
+      [actionText(entry), entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })]],
       details(entry, { ...context, currency: currencies[at] }).map((text) => text && element("div", {}, text)),
     ],
   }));
@@ -88,14 +86,23 @@ export function auditTrail({ entries, next, stale }, { currency: pageCurrency, .
 }
 
 /**
+ * Each further request of a call-off has an empty record. The next record says what that request has released.
+ * @type {(entry: Schemas["AuditEntry"], previous?: Schemas["AuditEntry"]) => boolean}
+ */
+const continuesCallOff = ({ action, promotion_id, released }, previous) =>
+  action === "promotion.called_off" &&
+  !released &&
+  previous?.action === action &&
+  previous.promotion_id === promotion_id;
+
+/**
  * The node records an exchange for cheaper units as a refund, a move as any other change, and every step of a call-off
  * as a call-off.
- * @type {(entry: Schemas["AuditEntry"], previous?: Schemas["AuditEntry"]) => string}
+ * @type {(entry: Schemas["AuditEntry"]) => string}
  */
-function actionText({ action, items = [], changes, released }, previous) {
+function actionText({ action, items = [], changes, released }) {
   if (released?.held_orders && released.paid_orders) return t("audited.orders_released_and_refunded");
   if (released) return t(released.paid_orders > 0 ? "audited.orders_refunded" : "audited.orders_released");
-  if (action === "promotion.called_off" && previous?.action === action) return t("audited.call_off_continued");
   if (action === "order.refunded" && items.some(({ taken }) => taken)) return t("audited.order_exchanged_refunded");
   if (changes.some(({ field }) => field === "position")) return t("audited.order_moved");
   return textIfKnown(`audited.${action.replace(".", "_")}`) ?? action;

@@ -9,7 +9,7 @@ import { sum } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
-import { paragraph, strong } from "../parts/parts.js";
+import { command, paragraph, strong } from "../parts/parts.js";
 import { objection, refusalText } from "../parts/refusal.js";
 import { sentences, t } from "../texts/language.js";
 import { names } from "./cells.js";
@@ -140,6 +140,31 @@ export function deletePromotion(promotion) {
 const isAffectedByCallOff = (member) => isOpen(member) || member.held + member.confirmed > 0;
 
 /**
+ * Whether some paid units may have cost nothing. The price may have been corrected since, so the revenue is checked too.
+ * @param {Promotion} promotion
+ */
+function mayHaveFreeUnits({ confirmed, price, revenue = [] }) {
+  const cents = price?.promotion_cents ?? 0;
+  const netCents = sum(revenue.map((total) => total.paid_cents - total.refunded_cents));
+  return confirmed > 0 && (cents === 0 || netCents < confirmed * cents);
+}
+
+/**
+ * An order stores a refund only as an amount, so it keeps no trace of units that cost nothing.
+ * @param {Sale} sale
+ */
+function aboutFreeUnits({ promotion, members }) {
+  const ownUnits = promotion.confirmed - sum(members.map(({ confirmed }) => confirmed));
+  if (![{ ...promotion, confirmed: ownUnits }, ...members].some(mayHaveFreeUnits)) return null;
+
+  const changes = command(`qiang changes --promotion ${shellQuoted(promotion.promotion_id)}`);
+  return paragraph(null, t("call_off.free_units"), " ", changes);
+}
+
+/** @param {string} word */
+const shellQuoted = (word) => (/^[\p{L}\p{N}_.:-]+$/u.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+/**
  * @param {Promotion} promotion
  * @param {string} [notice] Why the dialog has opened by itself.
  */
@@ -153,6 +178,7 @@ export function callOff(promotion, notice) {
       notice && paragraph("notice warning", notice),
       t(isOpen(sale.promotion) ? "call_off.about" : "call_off.about_ended", { held }),
       refund ? strong(t("call_off.refunds", { confirmed })) : t("call_off.keeps", { confirmed }),
+      refund && aboutFreeUnits(sale),
       ...aboutListedOrders(sale),
       ...aboutMembers(sale.members, "call_off"),
       t("call_off.shop"),

@@ -16,8 +16,9 @@ const TIMELINES_AT_ONCE = 10;
 const TIMELINE_PAUSE_MS = 5000;
 
 /**
- * By promotion ID: the units that its timeline counted as exchanged and as returned in any way, and when it was read.
- * @type {Map<string, { exchanged: number, returned: number, at: number }>}
+ * By promotion ID: the units that its timeline counted as exchanged, as expired and as returned in any way, and when it
+ * was read.
+ * @type {Map<string, { exchanged: number, expired: number, returned: number, at: number }>}
  */
 const timelines = new Map();
 
@@ -38,14 +39,15 @@ export async function loadExchanged(promotions, signal) {
   const read = async ({ promotion_id }) => {
     const { totals } = await api.timeline({ promotion_id, steps: 2 }, signal);
     const { expired, cancelled, refunded, exchanged = 0 } = totals;
-    timelines.set(promotion_id, { exchanged, returned: expired + cancelled + refunded + exchanged, at: Date.now() });
+    const returned = expired + cancelled + refunded + exchanged;
+    timelines.set(promotion_id, { exchanged, expired, returned, at: Date.now() });
   };
   await Promise.allSettled(due.slice(0, TIMELINES_AT_ONCE).map(read));
 }
 
 /**
  * One figure of the revenue, summed for each currency. A promotion that has sold nothing shows 0 in
- * the currency of its price.
+ * the currency of its price. It is the empty text if no promotion has a price or a payment.
  * @type {(promotions: Promotion[], figure: (total: Schemas["Revenue"]) => number) => string}
  */
 function amounts(promotions, figure) {
@@ -56,11 +58,11 @@ function amounts(promotions, figure) {
       cents.set(price.currency, cents.get(price.currency) ?? 0);
     for (const total of revenue ?? []) cents.set(total.currency, (cents.get(total.currency) ?? 0) + figure(total));
   }
-  return [...cents].map(([currency, amount]) => money(amount, currency)).join(" + ") || "–";
+  return [...cents].map(([currency, amount]) => money(amount, currency)).join(" + ");
 }
 
 /** @param {Promotion[]} promotions */
-const net = (promotions) => amounts(promotions, (total) => total.paid_cents - total.refunded_cents);
+const net = (promotions) => amounts(promotions, (total) => total.paid_cents - total.refunded_cents) || "–";
 
 /** @param {Promotion[]} promotions */
 const isIncomplete = (promotions) => promotions.some((promotion) => promotion.revenue_incomplete);
@@ -68,6 +70,8 @@ const isIncomplete = (promotions) => promotions.some((promotion) => promotion.re
 /** @param {Promotion[]} promotions */
 function paidAndRefunded(promotions) {
   const paid = amounts(promotions, (total) => total.paid_cents);
+  if (!paid) return isIncomplete(promotions) ? t("counter.incomplete") : "";
+
   const refunded = amounts(promotions, (total) => total.refunded_cents);
   const text = isIncomplete(promotions) ? "counter.revenue_means_incomplete" : "counter.revenue_means";
   return t(text, { paid, refunded });
@@ -87,11 +91,14 @@ function paymentRate(promotions) {
   return granted ? `${Math.floor((100 * paid) / granted)}%` : "–";
 }
 
-/** @param {Promotion[]} promotions */
+/**
+ * Only an order that has expired can be paid late.
+ * @param {Promotion[]} promotions
+ */
 const aboutPaymentRate = (promotions) =>
   sentences(
     t("counter.payment_rate_means"),
-    promotions.some(({ returned }) => returned > 0) && t("counter.payment_rate_twice"),
+    promotions.some(({ promotion_id }) => timelines.get(promotion_id)?.expired) && t("counter.payment_rate_twice"),
   );
 
 /**

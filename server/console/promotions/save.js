@@ -79,7 +79,10 @@ export async function rebase(opened, changes) {
   if (current.state === "ended") throw new Problem({ code: "ended" });
   // An amount makes sense only in the currency that it was entered for.
   const mixesCurrencies = changes.price && (changes.price.currency || now.price?.currency !== before.price?.currency);
-  const found = conflicts(mixesCurrencies ? { ...changes, price: null } : changes, before, now);
+  // A time makes sense only beside the other one, with which the form has shown the duration.
+  const isMoved = "starts_at" in changes || "ends_at" in changes;
+  const times = isMoved && { starts_at: before.starts_at, ends_at: before.ends_at };
+  const found = conflicts({ ...times, ...changes, ...(mixesCurrencies && { price: null }) }, before, now);
   if (found.length > 0) {
     const [oldCurrency, currency] = [opened, current].map(({ price }) => price?.currency ?? "");
     const text = found.map((change) => changeText(change, currency, { oldCurrency })).join("; ");

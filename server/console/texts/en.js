@@ -40,7 +40,7 @@ export const en = {
   "held.operator": "Expiry is held until {time}. Unpaid orders keep their stock, and can still be paid.",
   "held.outage": "Expiry is held until {time} after an outage, so that delayed payments can be confirmed.",
   "frame.awaits_take_over":
-    "This cluster was restored or recovered, and sells nothing yet. First recover the paid orders with qiang order recover, and then run qiang raft take-over. The steps are in docs/operations/restore.md.",
+    "This cluster was restored or recovered, and sells nothing yet. First recover the paid orders with `qiang order recover`, and then run `qiang raft take-over`. The steps are in docs/operations/restore.md.",
   "frame.lowered": "Load shedding is on. Traffic limits are at {degraded_percent}%, so more requests are declined.",
   "dialog.close": "Close",
   "dialog.try_again": "Try again",
@@ -127,7 +127,7 @@ export const en = {
   "standing.unavailable": "The cluster sells nothing at the moment, so nobody can buy.",
   "standing.unknown": "It sells as far as its state, its times and its pools allow.",
   "standing.other": "Nobody can buy. A new order is declined with the code {code}.",
-  "standing.pool_ended": "The stock pool {pool} has ended, so nobody can buy.",
+  "standing.pool_ended": "The stock pool {pool} has ended or was called off, so nobody can buy.",
   "standing.pool_stopped": "The stock pool {pool} is stopped, so nobody can buy until it is resumed.",
   "standing.pool_deleted": "The stock pool {pool} is deleted, so nobody can buy.",
   "standing.pool_promotion_not_found": "The stock pool {pool} no longer exists, so nobody can buy.",
@@ -223,7 +223,6 @@ export const en = {
   "audited.promotion_resumed": "Resumed",
   "audited.promotion_reopened": "Reopened",
   "audited.promotion_called_off": "Called off",
-  "audited.call_off_continued": "Call-off continued",
   "audited.orders_released": "Unpaid orders cancelled",
   "audited.orders_refunded": "Paid orders refunded",
   "audited.orders_released_and_refunded": "Unpaid orders cancelled, paid orders refunded",
@@ -278,6 +277,7 @@ export const en = {
   "mistake.several_sales": "Several promotions have the title “{typed}”. Select one from the list.",
   "mistake.pool_as_item": "“{typed}” is a stock pool, not an item. Enter one of the promotions that sell from it.",
   "mistake.keys": "Enter each key once with its value, such as card=fp_8Xq2.",
+  "mistake.missing_key": "The new item has a limit per “{key}”. Enter the customer's value, as in {key}=fp_8Xq2.",
   "mistake.digits": "{currency} allows {digits} decimal places.",
   "mistake.not_a_number": "“{typed}” is not a number. Enter only digits, with a point before any decimals.",
   "mistake.ambiguous": "“{typed}” could mean {large} or {small}. Enter it without a thousands separator.",
@@ -324,7 +324,7 @@ export const en = {
   "question.flow_retention_ms":
     "The change feed will be kept for {to} instead of {from}. Older changes are deleted permanently, even if a sink or the archiver has not read them.",
   "pool.stopped": "The stock pool {pool} is stopped, so nobody can buy until it is resumed.",
-  "pool.ended": "The stock pool {pool} has ended by the time this sale runs, so nobody can buy.",
+  "pool.ended": "The stock pool {pool} has ended by the time this sale runs, or was called off, so nobody can buy.",
   "pool.deleted": "The stock pool {pool} is deleted, so nobody can buy.",
   "pool.not_started": "This sale ends before the stock pool {pool} starts, so nobody can buy.",
   "doubt.starts_at_once": "Starts immediately",
@@ -469,6 +469,8 @@ export const en = {
   "call_off.about_ended": "The sale has ended. This releases all reserved units (currently {held}).",
   "call_off.keeps": "{confirmed|unit has|units have} been paid for. Paid orders stay as they are.",
   "call_off.refunds": "{confirmed|paid unit|paid units} will be refunded.",
+  "call_off.free_units":
+    "Units without a price, or at 0, leave no refund in their orders. If such an order keeps another item, it disappears from the orders of this sale. This command still lists it:",
   "call_off.members":
     "This is a stock pool, so these figures include the orders of its {count|member|members}. Nobody can buy from them any more:",
   "call_off.shop":
@@ -544,7 +546,7 @@ export const en = {
   "download.importable": "You can import the file again.",
   "download.search": "Search",
   "download.orders":
-    "Exports all orders of the selected promotion, customer and status as CSV. It includes all dates, and all kinds of closed orders.",
+    "Exports all orders of the selected promotion, customer and status as CSV. It includes all dates, and all kinds of closed orders. Refunded orders are exported together with all others.",
   "download.action": "Export CSV",
   "download.done": "{name} exported.",
   "sheet.title": "Import promotions",
@@ -774,6 +776,8 @@ export const en = {
   // The picture of a sale
   "picture.title": "Sales activity",
   "picture.nothing": "No activity yet.",
+  "picture.unrecorded":
+    "No activity is recorded. New orders appear here within seconds, but a backup does not restore the activity of earlier ones.",
   "picture.missing": "Node {nodes} did not respond. Requests declined there are not included.",
   "picture.first_sold_out": "First sold out at",
   "picture.took": "{span} after the first order",
@@ -847,7 +851,7 @@ export const en = {
   "orders.none": "No orders found.",
   "orders.no_more": "No more orders found.",
   "orders.unknown_alias":
-    "This link is for one customer, but this tab does not know which. It is from another tab, or from before a sign-out or an erasure. Search for the customer ID.",
+    "This link is for one customer, but this tab does not know which. It is from another tab, or from before a sign-out, a revoked token or an erasure. Search for the customer ID.",
   "orders.unfinished": "Not all orders have been searched yet. Go to the next page to keep searching.",
   "order.id": "Order ID",
   "order.is_now": "Order {id} now has the status “{state}”.",
@@ -985,7 +989,7 @@ export const en = {
   "metrics.written": "Log writes",
   "metrics.free": "Free disk space",
   "cluster.command_line":
-    "Use the command line for backups and for qiang raft recover, add-node, remove-node and transfer-leader.",
+    "Use the command line for backups and for `qiang raft recover`, `add-node`, `remove-node` and `transfer-leader`.",
   "health.sells": "Sales are running, but the cluster needs attention.",
   "health.rate_is_zero": "Sales are stopped, because the default rate limit is 0.",
   "health.rate_remedy":
@@ -1018,8 +1022,8 @@ export const en = {
     "Open the console of a node in the cluster that continues. Do not start a recovery here. If no other cluster sells, run `qiang status --server {server}`.",
   "quorum.lost": "No quorum is reachable from this node. Sales are unavailable without a quorum.",
   "quorum.in_short":
-    "Start the missing nodes, or repair the network. If a data centre is permanently lost, use qiang raft recover.",
-  "quorum.recovering": "A recovery has not finished. If none is running now, run qiang raft recover again.",
+    "Start the missing nodes, or repair the network. If a data centre is permanently lost, use `qiang raft recover`.",
+  "quorum.recovering": "A recovery has not finished. If none is running now, run `qiang raft recover` again.",
   "quorum.what_to_do": "How to fix this",
   "quorum.bring_back":
     "Start node {nodes}, or repair the network connection. Sales then resume automatically, with no data loss.",
@@ -1028,7 +1032,7 @@ export const en = {
   "quorum.primary_lost":
     "Data centre {dc} is the primary, and may still be selling alone. A recovery here loses the grabs that it sold alone. So recover its paid orders afterwards, and then let the buyers in:",
   "quorum.recover_with_care":
-    "If these nodes are permanently lost, read docs/operations/disaster-recovery.md before you run qiang raft recover.",
+    "If these nodes are permanently lost, read docs/operations/disaster-recovery.md before you run `qiang raft recover`.",
   "plan.title": "Leader and replicas",
   "plan.leadership_goes": "Moving leadership from node {leader} to node {planned}",
   "plan.stands_in": "Node {leader} is the leader while node {planned} is unavailable",
@@ -1079,7 +1083,7 @@ export const en = {
   "alone.button": "Continue alone",
   "alone.title": "Continue in data centre {dc} alone?",
   "alone.about":
-    "Confirm only if nobody has run qiang raft recover in the other data centre. Otherwise both sell the same stock.",
+    "Confirm only if nobody has run `qiang raft recover` in the other data centre. Otherwise both sell the same stock.",
   "alone.action": "Sell in {dc} alone",
   "alone.done": "Data centre {dc} continues alone.",
   "drain.button": "Drain",
@@ -1213,6 +1217,8 @@ export const en = {
     "A custom channel must be listed once in the cluster configuration. Its name is a letter followed by up to 31 of a-z, 0-9, - and _, and differs from the built-in ones.",
   "invalid.limits.per_key":
     "Enter up to four keys. A key's name is a letter followed by up to 63 of A-Z, a-z, 0-9 and . _ : -",
+  "invalid.keys":
+    "Enter up to four keys, each with a value of up to 128 bytes. A key's name is a letter followed by up to 63 of A-Z, a-z, 0-9 and . _ : -",
   "invalid.payment_timeout_ms": "Enter more than 0 minutes, and at most 30 days.",
   "invalid.pay_by": "Enter a time in the future, at most 30 days after the order was placed.",
   "invalid.expiry_held_until": "Enter a time within the next 24 hours.",

@@ -41,7 +41,7 @@ export const zh = {
   "held.operator": "已暂停超时取消，至 {time}：未支付订单继续占用库存，仍可支付。",
   "held.outage": "故障恢复后暂停超时取消，至 {time}，以便确认延迟到达的支付。",
   "frame.awaits_take_over":
-    "本集群由备份或强制恢复而来，尚未开始售卖。请先用 qiang order recover 找回已支付的订单，再运行 qiang raft take-over。步骤见 docs/operations/restore.md。",
+    "本集群由备份或强制恢复而来，尚未开始售卖。请先用 `qiang order recover` 找回已支付的订单，再运行 `qiang raft take-over`。步骤见 docs/operations/restore.md。",
   "frame.lowered": "已降级：限流阈值降至 {degraded_percent}%，更多抢购请求会被拒绝。",
   "dialog.close": "关闭",
   "dialog.try_again": "重试",
@@ -127,7 +127,7 @@ export const zh = {
   "standing.unavailable": "集群目前不售卖，无人能抢。",
   "standing.unknown": "能否抢购，取决于它的状态、时间和库存池。",
   "standing.other": "无人能抢，新订单会以 {code} 被拒绝。",
-  "standing.pool_ended": "库存池 {pool} 已结束，无人能抢。",
+  "standing.pool_ended": "库存池 {pool} 已结束或已终止，无人能抢。",
   "standing.pool_stopped": "库存池 {pool} 已暂停，恢复之前无人能抢。",
   "standing.pool_deleted": "库存池 {pool} 已删除，无人能抢。",
   "standing.pool_promotion_not_found": "库存池 {pool} 已不存在，无人能抢。",
@@ -222,7 +222,6 @@ export const zh = {
   "audited.promotion_resumed": "恢复活动",
   "audited.promotion_reopened": "重新开放",
   "audited.promotion_called_off": "终止活动",
-  "audited.call_off_continued": "继续终止",
   "audited.orders_released": "取消未支付订单",
   "audited.orders_refunded": "退回已支付订单",
   "audited.orders_released_and_refunded": "取消未支付订单，退回已支付订单",
@@ -276,6 +275,7 @@ export const zh = {
   "mistake.several_sales": "有多个活动的标题是“{typed}”，请从列表中选择一个。",
   "mistake.pool_as_item": "“{typed}”是库存池，不是商品。请填写使用它的某个活动。",
   "mistake.keys": "每个标识写一次并带上取值，如 card=fp_8Xq2。",
+  "mistake.missing_key": "新增的商品按「{key}」限购。请填写买家的取值，如 {key}=fp_8Xq2。",
   "mistake.digits": "{currency} 最多 {digits} 位小数。",
   "mistake.not_a_number": "“{typed}”不是数字。请只填写数字，小数用小数点分隔。",
   "mistake.ambiguous": "“{typed}”可能是 {large}，也可能是 {small}。请不要使用千分位符号。",
@@ -317,7 +317,7 @@ export const zh = {
   "question.flow_retention_ms":
     "流水的保留时间将从 {from}缩短到 {to}。更早的流水会被永久删除，即使同步程序或归档程序还没有读取。",
   "pool.stopped": "库存池 {pool} 已暂停，恢复之前无人能抢。",
-  "pool.ended": "本场开抢时库存池 {pool} 已经结束，无人能抢。",
+  "pool.ended": "本场开抢时库存池 {pool} 已经结束或已终止，无人能抢。",
   "pool.deleted": "库存池 {pool} 已删除，无人能抢。",
   "pool.not_started": "本场结束时库存池 {pool} 还未开始，无人能抢。",
   "doubt.starts_at_once": "立即开抢",
@@ -455,6 +455,8 @@ export const zh = {
   "call_off.about_ended": "活动已结束。所有待支付的资格都将被收回（目前 {held} 件）。",
   "call_off.keeps": "另有 {confirmed} 件已支付，已支付的订单保持不变。",
   "call_off.refunds": "已支付的 {confirmed} 件将被退单。",
+  "call_off.free_units":
+    "没有价格或价格为 0 的商品，订单里不会留下退款记录。这样的订单如果还有其他商品，就不再出现在本活动的订单列表中。用这条命令仍可查到：",
   "call_off.members": "这是一个库存池，以上数量包含使用它的 {count} 个活动的订单，这些活动也将无法再抢购：",
   "call_off.shop": "qiang 不会退钱，也不会拦截发货。如果商城没有订阅变更流，请在商城里取消已支付的订单。",
   "call_off.awaits_take_over":
@@ -520,7 +522,8 @@ export const zh = {
   "download.promotions": "把符合搜索条件和状态的全部活动导出为 CSV。",
   "download.importable": "该文件可以再导入。",
   "download.search": "搜索",
-  "download.orders": "把所选活动、账号和状态的全部订单导出为 CSV。导出不受日期限制，已关闭的订单也不再细分。",
+  "download.orders":
+    "把所选活动、账号和状态的全部订单导出为 CSV。导出不受日期限制，已关闭的订单也不再细分。已退款的订单与其他所有订单一起导出。",
   "download.action": "导出",
   "download.done": "已导出 {name}。",
   "sheet.title": "导入表格",
@@ -728,6 +731,7 @@ export const zh = {
   // The picture of a sale
   "picture.title": "抢购战报",
   "picture.nothing": "还没有人来抢。",
+  "picture.unrecorded": "没有抢购记录。新的订单几秒内就会显示，但从备份恢复的订单不带抢购记录。",
   "picture.missing": "节点 {nodes} 没有响应，在那里被拒绝的请求未计入。",
   "picture.first_sold_out": "首次抢光时间",
   "picture.took": "首单后 {span}抢光",
@@ -801,7 +805,7 @@ export const zh = {
   "orders.none": "没有符合条件的订单。",
   "orders.no_more": "没有更多订单了。",
   "orders.unknown_alias":
-    "这个链接针对某一位买家，但当前标签页不知道是谁：链接来自其他标签页，或者此后退出过登录、删除过该买家的信息。请按账号重新查询。",
+    "这个链接针对某一位买家，但当前标签页不知道是谁：链接来自其他标签页，或者此后退出过登录、令牌被吊销、删除过该买家的信息。请按账号重新查询。",
   "orders.unfinished": "还有订单没有查完，可翻到下一页继续查找。",
   "order.id": "订单号",
   "order.is_now": "订单 {id} 现在的状态是「{state}」。",
@@ -932,7 +936,7 @@ export const zh = {
   "metrics.written": "日志写入速率",
   "metrics.free": "磁盘剩余空间",
   "cluster.command_line":
-    "以下操作只能在命令行执行：qiang raft recover、add-node、remove-node、transfer-leader 以及备份。",
+    "以下操作只能在命令行执行：`qiang raft recover`、`add-node`、`remove-node`、`transfer-leader` 以及备份。",
   "health.sells": "集群仍可抢购，但有问题需要处理。",
   "health.rate_is_zero": "活动默认限流为 0，售卖已停止。",
   "health.rate_remedy": "只有单独设置了限流的活动还能抢购。请在「配置」页面清空或调高默认限流。",
@@ -960,8 +964,8 @@ export const zh = {
   "health.replaced_remedy":
     "请打开继续运行的集群中某个节点的控制台。不要在这里执行灾难恢复。如果没有其他集群在售卖，请运行 `qiang status --server {server}`。",
   "quorum.lost": "当前节点联系不上多数派。没有多数派就无法抢购。",
-  "quorum.in_short": "请先启动失联的节点或修复网络；如果整个机房已无法恢复，需执行 qiang raft recover。",
-  "quorum.recovering": "灾难恢复尚未完成。如果当前没有正在执行的恢复，请再次执行 qiang raft recover。",
+  "quorum.in_short": "请先启动失联的节点或修复网络；如果整个机房已无法恢复，需执行 `qiang raft recover`。",
+  "quorum.recovering": "灾难恢复尚未完成。如果当前没有正在执行的恢复，请再次执行 `qiang raft recover`。",
   "quorum.what_to_do": "处理办法",
   "quorum.bring_back": "启动节点 {nodes} 或修复其网络。之后抢购自动继续，数据不会丢失。",
   "quorum.recover":
@@ -969,7 +973,7 @@ export const zh = {
   "quorum.primary_lost":
     "机房 {dc} 是主机房，可能仍在单独售卖。在这里恢复会丢失它单独售出的订单。因此恢复之后请先找回已支付的订单，再用这条命令放行买家：",
   "quorum.recover_with_care":
-    "如果这些节点无法恢复，请先阅读 docs/operations/disaster-recovery.md，再执行 qiang raft recover。",
+    "如果这些节点无法恢复，请先阅读 docs/operations/disaster-recovery.md，再执行 `qiang raft recover`。",
   "plan.title": "主节点与副本",
   "plan.leadership_goes": "正在从节点 {leader} 切主到节点 {planned}",
   "plan.stands_in": "节点 {planned} 不可用，暂由节点 {leader} 担任主节点",
@@ -1017,7 +1021,7 @@ export const zh = {
   "no_primary.done": "正在取消主机房。",
   "alone.button": "单独继续",
   "alone.title": "让机房 {dc} 单独继续售卖？",
-  "alone.about": "请先确认没有人在另一个机房执行过 qiang raft recover，否则两边会售卖同一批库存。",
+  "alone.about": "请先确认没有人在另一个机房执行过 `qiang raft recover`，否则两边会售卖同一批库存。",
   "alone.action": "只在 {dc} 售卖",
   "alone.done": "机房 {dc} 已单独继续售卖。",
   "drain.button": "摘流",
@@ -1142,6 +1146,7 @@ export const zh = {
   "invalid.channels":
     "其他渠道必须在集群配置中声明，且不能重复。名称以字母开头，由 a-z、0-9、- 和 _ 组成，最长 32 个字符，不能与内置渠道同名。",
   "invalid.limits.per_key": "最多四个标识。名称以字母开头，由字母、数字和 . _ : - 组成，最长 64 个字符。",
+  "invalid.keys": "最多四个标识，每个取值最长 128 字节。名称以字母开头，由字母、数字和 . _ : - 组成，最长 64 个字符。",
   "invalid.payment_timeout_ms": "必须大于 0，最长 30 天。",
   "invalid.pay_by": "必须是将来的时间，且不晚于下单后 30 天。",
   "invalid.expiry_held_until": "请填写未来 24 小时内的时间。",

@@ -296,7 +296,8 @@ fn the_console_says_that_the_cluster_waits() {
     };
     let node = restored(&mut source(), "--replace", Node::builder());
     page.open(&node, "promotions").sees("First recover the paid orders with qiang order recover");
-    page.sees("A Blocked");
+    page.until("return find('code', 'qiang raft take-over')");
+    page.sees("A Blocked").press("A").sees("a backup does not restore the activity");
     page.press("Orders").until("front.querySelector('.orders tbody a').click(); return true");
     page.sees("Orders cannot be changed here");
     page.until("return !find('button', 'Refund') && !find('button', 'Confirm payment')");

@@ -79,6 +79,7 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
     let hall = node.promotion_by_id("hall");
     page.open(node, "promotion?id=hall").press("Call off").press("Also cancel paid orders");
     page.sees("1 paid unit will be refunded").sees("include the orders of its 2 members");
+    page.does_not_see("qiang changes");
 
     buy(node, "o-4", 2);
     page.press("Call off sale").sees(CHANGED).sees("3 paid units will be refunded");
@@ -91,12 +92,15 @@ fn a_call_off_refunds_only_the_units_that_it_showed(page: &Browser, node: &Node)
 
     page.sees("6 units have been paid for").press("Also cancel paid orders");
     page.press("Call off sale").sees("6 paid units refunded");
-    page.sees("Paid orders refunded Released 6 units").sees("Call-off continued");
+    page.sees("Paid orders refunded Released 6 units").does_not_see("Call-off continued");
+    let call_offs = "return [...front.querySelectorAll('td')].filter((cell) => cell.innerText === 'Called off').length";
+    assert_eq!(page.until(call_offs), "1");
     page.open(node, "orders?order=o-5").sees("Reason Sale called off Items");
     page.open(node, "orders?order=o-3").sees("Not selected, or the sale was closed first");
 
     // The node would refuse to discard a sale that has had an entry.
     page.open(node, "promotion?id=box").sees("Waiting list sign-ups").does_not_see("Discard");
+    page.sees("The stock pool hall has ended or was called off");
 }
 
 fn a_new_member_makes_a_dialog_ask_again(page: &Browser, node: &Node) {

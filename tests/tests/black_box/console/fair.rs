@@ -17,6 +17,8 @@ fn a_fair_sale_is_created_changed_and_followed() {
     a_paid_unit_is_swapped_at_its_price(&page, &node);
     an_exchange_keeps_the_deadline_that_its_form_shows(&page, &node);
     a_sale_lists_the_order_that_its_call_off_has_refunded_in_part(&page, &node);
+    a_call_off_names_the_command_for_refunds_without_an_amount(&page, &node);
+    an_exchange_asks_for_a_missing_key(&page, &node);
 }
 
 fn the_form_creates_a_draw_in_a_pool(page: &Browser, node: &Node) {
@@ -172,4 +174,30 @@ fn a_sale_lists_the_order_that_its_call_off_has_refunded_in_part(page: &Browser,
     mug.call_off(true).expect(200);
 
     page.open(node, "orders?promotion=mug").sees("o-8").sees("CN¥20.00 (mug)");
+    page.open(node, "orders?state=refunded").sees("o-8 Paid").does_not_see("gus");
+}
+
+fn a_call_off_names_the_command_for_refunds_without_an_amount(page: &Browser, node: &Node) {
+    let slip = node.promotion("slip").price(900, 0).create();
+    node.grab("o-9", "ida").of("slip", 1).granted();
+    node.order("o-9").confirm().expect(200);
+    slip.merge(&json!({"price": {"promotion_cents": 500}})).expect(200);
+
+    for id in ["sofa", "slip"] {
+        page.open(node, &format!("promotion?id={id}")).press("Call off").sees("been paid for");
+        page.does_not_see("qiang changes").press("Also cancel paid orders");
+        page.sees(&format!("still lists it: qiang changes --promotion {id}")).press("Close");
+    }
+}
+
+fn an_exchange_asks_for_a_missing_key(page: &Browser, node: &Node) {
+    node.promotion("lamp").with("limits", json!({"per_key": {"card": 1}})).create();
+
+    page.open(node, "orders?order=o-7").sees("Customer ID gus").press("Edit");
+    page.fill("Promotion ID of the new item", "lamp").press("Save");
+    page.sees("Customer keys: The new item has a limit per “card”");
+
+    page.fill("Customer keys", &format!("card={}", "x".repeat(129))).press("Save");
+    page.sees("each with a value of up to 128 bytes");
+    page.fill("Customer keys", "card=fp_1").press("Save").sees("Changes to o-7 saved");
 }

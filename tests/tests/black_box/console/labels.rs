@@ -1,6 +1,6 @@
 //! Figures and labels say what has happened to a sale or an order.
 
-use qiang_tests::{Browser, Node};
+use qiang_tests::{Browser, Node, rfc3339};
 use serde_json::json;
 
 /// All steps share one browser, because starting it takes longer than they do.
@@ -21,6 +21,7 @@ fn a_page_says_what_became_of_a_sale_or_an_order() {
     a_link_that_has_lost_its_customer_lists_nobody(&page, &node);
     a_history_states_no_total_that_its_record_lacks(&page, &node);
     an_unpaid_order_is_not_told_only_of_a_refund(&page, &node);
+    an_expired_order_shows_its_last_deadline(&page, &node);
 }
 
 fn a_deleted_sale_keeps_its_revenue(page: &Browser, node: &Node) {
@@ -116,7 +117,7 @@ fn a_restocked_sale_explains_its_sell_out(page: &Browser, node: &Node) {
     sale.merge(&json!({"add_quantity": 1})).expect(200);
     node.order("o-5").cancel("user").expect(200);
     page.sees("First sold out at").sees("Units have been released or added since");
-    page.sees("Paid units ÷ total reserved. A late payment reserves its units a second time");
+    page.sees("Revenue – Payment rate 0%").does_not_see("A late payment");
 }
 
 fn a_link_that_has_lost_its_customer_lists_nobody(page: &Browser, node: &Node) {
@@ -165,4 +166,17 @@ fn an_unpaid_order_is_not_told_only_of_a_refund(page: &Browser, node: &Node) {
     node.promotion_by_id("jam").call_off(true).expect(200);
 
     page.open(node, "orders?order=o-7").sees("Unpaid orders cancelled, paid orders refunded");
+}
+
+/// The history has only the deadline that staff have set, and not that of the buyer's later grab.
+fn an_expired_order_shows_its_last_deadline(page: &Browser, node: &Node) {
+    node.promotion("slow").create();
+    node.promotion("quick").payment_timeout_ms(1).create();
+    node.grab("o-8", "hal").of("slow", 1).replace(1).granted();
+    node.order("o-8").change(&json!({"pay_by": rfc3339(604_800_000)})).expect(200);
+    let granted = node.grab("o-8", "hal").of("slow", 1).of("quick", 1).replace(2).granted();
+    let time = page.until(&format!("return new Date({}).toLocaleString('sv')", granted["pay_by"]));
+
+    page.open(node, "orders?order=o-8").sees("o-8 Expired").sees(&format!("Payment due {time}"));
+    page.open(node, "promotion?id=quick").sees("A late payment reserves its units a second time");
 }

@@ -28,6 +28,16 @@ fn no_tile_of_a_promotion_stands_alone_in_a_row() {
 
     page.set_width(LAPTOP_PX).open(&node, "promotion?id=mug").sees("Ends No end date");
     assert_eq!(page.until(TILES_PER_ROW), "4,3");
+
+    a_long_customer_id_wraps(&page, &node);
+}
+
+fn a_long_customer_id_wraps(page: &Browser, node: &Node) {
+    node.grab("o-2", &"b".repeat(128)).of("mug", 1).granted();
+
+    page.open(node, "orders").sees("o-2 Awaiting payment");
+    let width: u32 = page.until("return find('th', 'Customer ID').offsetWidth").parse().unwrap();
+    assert!(width < LAPTOP_PX / 5, "the column is {width} px wide");
 }
 
 #[test]

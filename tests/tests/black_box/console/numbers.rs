@@ -72,9 +72,9 @@ fn amounts_are_read_in_their_currency(page: &Browser, node: &Node) {
 
 fn counts_and_durations_are_read(page: &Browser, node: &Node) {
     let tea = node.promotion_by_id("tea");
-    // The form shows this as 1.125 minutes, which it would refuse if somebody typed it.
+    // These are 1.125 minutes, which the form would refuse if somebody typed them.
     tea.patch(&json!({"payment_timeout_ms": 67_500})).expect(200);
-    page.reload().press("Edit");
+    page.reload().press("Edit").sees_in("Payment window (minutes)", "1.13");
     for (typed, shown) in [
         ("1,5", "Limit per order: Enter a whole number"),
         ("1.000", "could mean 1000 or 1.000"),

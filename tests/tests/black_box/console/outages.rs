@@ -94,6 +94,7 @@ fn a_replaced_node_says_so(page: &Browser, replaced: &mut Node) {
         page.open(replaced, view).reload().sees("This node was replaced");
         page.does_not_see("No quorum is reachable").does_not_see("Start node");
         page.does_not_see("until the cluster has a quorum").does_not_see("take-over");
+        page.sees("run qiang status --server").does_not_see("`");
     }
 
     // The page gets a changed copy of the token, which may not read the cluster.
@@ -195,9 +196,10 @@ fn without_a_quorum_the_console_says_to_keep_a_faulted_voter_running() {
     );
 
     let advice = "Node 2 may have the only copy of some orders. Keep it running";
-    page.sees(advice).does_not_see("Start node 2");
+    page.sees(advice).does_not_see("Start node 2").does_not_see("`");
     page.sees("start the voters that are down, wait ten seconds, and then ask each");
     page.press("Promotions").sees(advice).does_not_see("Start the missing nodes");
+    page.does_not_see("`");
     page.sees("Start node 3, or repair the network connection");
 }
 

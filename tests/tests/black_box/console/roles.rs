@@ -117,4 +117,5 @@ fn a_sign_out_and_a_revocation_leave_no_account_behind(page: &Browser, node: &No
     page.until(
         "return !document.querySelector('[name=pin]') && !document.body.innerText.includes('bob')",
     );
+    assert_eq!(page.until("return Object.keys(sessionStorage).join()"), "qiang.token");
 }

@@ -12,6 +12,7 @@ fn a_dialog_shows_the_times_that_it_will_save() {
     let node = Node::start();
 
     the_end_and_the_draw_follow_an_edited_start(&page, &node);
+    an_end_is_not_saved_beside_a_start_that_has_moved(&page, &node);
     a_reschedule_shows_the_times_of_each_sale(&page, &node);
     an_end_in_a_repeated_hour_keeps_its_duration(&page, &node);
 }
@@ -38,6 +39,17 @@ fn the_end_and_the_draw_follow_an_edited_start(page: &Browser, node: &Node) {
     page.press("Edit").fill("Ends", "2099-11-11T14:00").fill("Starts", "2099-11-10T12:00");
     page.sees("Starts: 2099-11-10 12:00:00 · Ends: 2099-11-11 14:00:00 · Duration: 1 day 2 h");
     page.fill("Starts", "").sees("Starts: Immediately · Ends: 2099-11-11 14:00:00").press("Close");
+}
+
+fn an_end_is_not_saved_beside_a_start_that_has_moved(page: &Browser, node: &Node) {
+    let sale = node.promotion_by_id("noon");
+    page.press("Edit").fill("Ends", "2099-11-11T14:00").sees("Duration: 2 h");
+
+    sale.merge(&json!({"starts_at": "2099-11-10T04:00:00Z"})).expect(200);
+    page.press("Save").sees("just changed this: Start time: 2099-11-11 12:00:00 → 2099-11-10");
+    assert_eq!(sale.view()["ends_at"], "2099-11-11T05:00:00.000Z");
+
+    page.fill("Ends", "2099-11-11T13:00").fill("Title", "Noon").press("Save").sees("noon saved");
 }
 
 fn a_reschedule_shows_the_times_of_each_sale(page: &Browser, node: &Node) {

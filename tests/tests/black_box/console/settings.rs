@@ -52,4 +52,12 @@ fn a_setting_that_stops_sales_or_deletes_orders_is_questioned() {
     page.sees("Current Version 2").press("Roll back").press("Roll back");
     page.sees("kept for 30 days instead of 180 days");
     assert_eq!(config()["version"], 3);
+
+    // A duration that the form shows rounded is saved as it was.
+    let short = json!({"version": 3, "order_retention_ms": 360_000});
+    node.with_token(&token("admin")).put("/v1/config", &short).expect(200);
+    page.press("Close").sees("Current Version 3").press("Edit");
+    page.sees_in("Closed order retention (days)", "0.0042").fill("Custom channels", "kiosk");
+    page.press("Apply").sees("Configuration version 5 applied");
+    assert_eq!(config()["order_retention_ms"], 360_000);
 }
