@@ -219,7 +219,9 @@ fn read_with(bytes: &[u8], options: &SheetOptions, guess: Option<Guess>) -> Resu
 
     let score = &|grid: &Grid| headings::score(grid, &assignments);
     let encoding = options.encoding().or(guess.map(|guess| guess.0));
-    let (mut visible, hidden) = match file::open(bytes, encoding, options.bounds, score)? {
+    // Rows that are filtered out or over do not count, so only the bytes limit the table.
+    let opened = file::open(bytes, encoding, options.bounds, usize::MAX, score)?;
+    let (mut visible, hidden) = match opened {
         // The node reads the lines, and cannot tell which ids a wrong guess has garbled.
         Opened::Lines(_) if guess.is_some() => {
             return Err(SheetError::OtherKind("JSON that is not in UTF-8"));

@@ -83,12 +83,9 @@ pub struct PaidTotal {
 
 /// Reads the orders. The error says what is wrong, and where.
 pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
-    let check_rows = |rows| options.bounds.check_rows(rows).map_err(|error| error.to_string());
-    check_rows(text_rows(bytes).saturating_sub(ROWS_SEARCHED))?;
-
     let guess = if options.encoding.is_none() { file::guess_encoding(bytes) } else { None };
     let encoding = options.encoding.as_deref().or(guess.map(|guess| guess.0));
-    let opened = file::open(bytes, encoding, options.bounds, &score);
+    let opened = file::open(bytes, encoding, options.bounds, ROWS_SEARCHED, &score);
     let Opened::Tables(grids, _) = opened.map_err(|error| error.to_string())? else {
         return Err("it is JSON, and not a table".to_owned());
     };
@@ -104,7 +101,7 @@ pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
     let grid = &grids[sheet];
     let table = Table::of(grid, options, guess)?;
     let rows = grid.rows.range(table.columns.heading_row + 1..);
-    check_rows(rows.clone().count())?;
+    options.bounds.check_rows(rows.clone().count()).map_err(|error| error.to_string())?;
 
     let mut orders: Vec<PaidOrder> = Vec::new();
     let mut positions = HashMap::new();
@@ -127,21 +124,6 @@ pub fn read(bytes: &[u8], options: &PaidOptions) -> Result<PaidFile, String> {
 
     let key_names = table.columns.keys.keys().cloned().collect();
     Ok(PaidFile { orders, key_names, added_rows: equal_rows.added })
-}
-
-/// The filled rows of a text file, which is far quicker to count than to parse. It is 0 for a
-/// workbook and for UTF-16, where the byte of a line break may be part of something else.
-fn text_rows(bytes: &[u8]) -> usize {
-    if bytes.contains(&0) {
-        return 0;
-    }
-
-    let mut is_quoted = false;
-    let rows = bytes.split(|byte| {
-        is_quoted ^= *byte == b'"';
-        !is_quoted && matches!(byte, b'\n' | b'\r')
-    });
-    rows.filter(|row| row.iter().any(u8::is_ascii_alphanumeric)).count()
 }
 
 /// The sheet that has the orders.
@@ -197,7 +179,7 @@ impl<'a> Table<'a> {
 
         Ok(Some(PaidOrder {
             row,
-            order_id: self.required(row, "order_id", |cell| self.id(cell))?,
+            order_id: self.required(row, "order_id", |cell| self.order_id(cell))?,
             pin: self.required(row, "pin", |cell| self.id(cell))?,
             ip: self.required(row, "ip", ip)?,
             channel: self.required(row, "channel", channel)?,
@@ -283,9 +265,22 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Decimals are refused even if they are zeros, because `999.00` is hardly an amount in cents.
+    /// qiang would not know a number with the backtick, and would book its order a second time.
+    fn order_id(&self, text: &str) -> Parsed<String> {
+        let id = self.id(text)?;
+        if id.starts_with('`') {
+            return Err(invalid(
+                "begins with a backtick, which WeChat Pay's bill puts before each value: remove it",
+            ));
+        }
+        Ok(id)
+    }
+
+    /// A program such as pandas writes `99900.0` in a column that has empty cells. Other decimals
+    /// are refused even if they are zeros, because `999.00` is hardly an amount in cents.
     fn whole_number(&self, text: &str, least: u64, most: u64) -> Parsed<u64> {
-        let mut digits = normalized(text);
+        let text = normalized(text);
+        let mut digits = text.strip_suffix(".0").unwrap_or(&text).to_owned();
         let has_thousands_commas = matches!(self.grid.separator, None | Some(b','));
         if number::is_grouped(&digits, ' ')
             || has_thousands_commas && number::is_grouped(&digits, ',')
@@ -302,7 +297,13 @@ impl<'a> Table<'a> {
     }
 
     fn time(&self, text: &str) -> Parsed<Time> {
-        let written = self.date_orders.resolve(Written::parse(text)?)?;
+        let written = self.date_orders.resolve(Written::parse(text)?).map_err(|error| {
+            if self.options.date_order.is_some() {
+                return error;
+            }
+            invalid("is an ambiguous date: add --date-order mdy or --date-order dmy")
+        })?;
+
         let zone = written.offset.map(TimeZone::fixed).or_else(|| self.options.time_zone.clone());
         let zone = zone.ok_or_else(|| invalid("has no time zone: add --time-zone"))?;
 

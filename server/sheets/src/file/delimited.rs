@@ -12,14 +12,25 @@ pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 
 /// Splits a text into cells. Its lines must end with `\n`. After an error, the grid has the cells
 /// that were read until then, which show whether the separator was the right one.
-pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> (Grid, Result<()>) {
+pub(super) fn read(
+    text: &str,
+    separator: u8,
+    bounds: FileBounds,
+    spare_rows: usize,
+) -> (Grid, Result<()>) {
     let mut grid = Grid { separator: Some(separator), ..Grid::default() };
-    let result = fill(&mut grid, text, separator, bounds);
+    let result = fill(&mut grid, text, separator, bounds, spare_rows);
     (grid, result)
 }
 
 /// Reads one field at a time, because a parser of whole records stores millions of empty fields.
-fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Result<()> {
+fn fill(
+    grid: &mut Grid,
+    text: &str,
+    separator: u8,
+    bounds: FileBounds,
+    spare_rows: usize,
+) -> Result<()> {
     let mut parser = ReaderBuilder::new().delimiter(separator).build();
     let mut budget = Budget::new(bounds);
     // No field is longer than the text, so one call reads a whole field.
@@ -56,6 +67,8 @@ fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Resul
             cells.oddity = quoted_rows(record, separator, fields).or(unterminated);
             cells.fields = fields;
         }
+
+        bounds.check_rows(grid.rows.len().saturating_sub(spare_rows))?;
     }
 
     // An unclosed quotation mark has put all later rows into one cell.
@@ -90,7 +103,7 @@ mod tests {
     type Record = (Vec<(u32, String)>, usize, Option<Oddity>);
 
     fn records(text: &str) -> Vec<Record> {
-        let rows = read(text, b',', BOUNDS).0.rows.into_values();
+        let rows = read(text, b',', BOUNDS, 0).0.rows.into_values();
         let is_quoted = |oddity: &Oddity| *oddity != Oddity::Unterminated;
         rows.map(|row| (row.filled, row.fields, row.oddity.filter(is_quoted))).collect()
     }

@@ -74,10 +74,12 @@ pub(super) fn guess_encoding(bytes: &[u8]) -> Option<Guess> {
 }
 
 /// Opens a file. For CSV, it tries each separator and keeps the one that gives the best headings.
+/// It stops reading CSV that has more than `spare_rows` filled rows beyond those of `bounds`.
 pub(super) fn open(
     bytes: &[u8],
     encoding: Option<&str>,
     bounds: FileBounds,
+    spare_rows: usize,
     score: Scorer<'_>,
 ) -> Result<Opened> {
     if bytes.starts_with(WORKBOOK_MAGIC) {
@@ -98,7 +100,7 @@ pub(super) fn open(
         return Ok(Opened::Lines(text.into_bytes()));
     }
 
-    let table = read_delimited(&text, bounds, score);
+    let table = read_delimited(&text, bounds, spare_rows, score);
     let has_headings = matches!(table, Ok(((Fit::ProductId | Fit::Complete, ..), _)));
     match text.trim_start().chars().next() {
         Some('{' | '[') if !has_headings => {
@@ -111,7 +113,12 @@ pub(super) fn open(
 
 /// Reads CSV with the separator that gives the best headings. A wrong separator can make valid
 /// quotation marks look unclosed, so a failed trial counts only if its headings are better.
-fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(Score, Grid)> {
+fn read_delimited(
+    text: &str,
+    bounds: FileBounds,
+    spare_rows: usize,
+    score: Scorer<'_>,
+) -> Result<(Score, Grid)> {
     // The first row is compared, because a description may have more separators than any heading.
     let rank = |(fit, known, _): Score, grid: &Grid| {
         let first_row = grid.rows.values().next();
@@ -129,7 +136,7 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
     let mut best = None::<(Score, Grid)>;
     let mut failure = None::<(Score, SheetError)>;
     for separator in separators {
-        let (grid, result) = delimited::read(text, separator, bounds);
+        let (grid, result) = delimited::read(text, separator, bounds, spare_rows);
         let grid_score = score(&grid);
         match result {
             Ok(()) if best.as_ref().is_none_or(|(best, _)| grid_score > *best) => {

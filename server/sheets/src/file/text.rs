@@ -27,14 +27,14 @@ impl fmt::Display for Guess {
 
 /// Guesses the encoding of a text. `None` if it has a byte-order mark, or is UTF-8.
 pub(super) fn guess(bytes: &[u8]) -> Option<Guess> {
-    if Encoding::for_bom(bytes).is_some() {
+    // The detector would also choose UTF-8 if that is valid, but is far slower.
+    if Encoding::for_bom(bytes).is_some() || str::from_utf8(bytes).is_ok() {
         return None;
     }
 
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
     detector.feed(bytes, true);
-    let encoding = detector.guess(None, Utf8Detection::Allow);
-    (encoding != UTF_8).then(|| Guess(encoding.name()))
+    Some(Guess(detector.guess(None, Utf8Detection::Deny).name()))
 }
 
 /// Fails if the encoding that a mapping has saved for an earlier file would garble UTF-8. Such a

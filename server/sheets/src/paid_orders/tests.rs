@@ -56,8 +56,10 @@ fn a_file_as_a_spreadsheet_saves_it_is_read_like_a_clean_one() {
         format!("\u{feff}{}\no-1\tann\t::1\tweb\tA\t1\t99900\tCNY", HEADINGS.replace(',', "\t"));
     let utf16: Vec<u8> = tabs.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let grouped = format!("{HEADINGS}\no-1,ann,::1,web,A,1,\"99,900\",CNY\n");
+    let floats = format!("{HEADINGS}\no-1,ann,::1,web,A,1.0,99900.0,CNY\n");
 
-    for file in [titled.as_bytes(), tabs.as_bytes(), &utf16, grouped.as_bytes()] {
+    for file in [titled.as_bytes(), tabs.as_bytes(), &utf16, grouped.as_bytes(), floats.as_bytes()]
+    {
         assert_eq!(orders(file), clean, "{}", String::from_utf8_lossy(file));
     }
 }
@@ -74,6 +76,12 @@ fn a_time_without_an_offset_is_read_in_the_stated_zone() {
 fn a_doubtful_cell_refuses_the_file_and_is_named() {
     for (rows, reason) in [
         ("o-1,ann,::1,web,A,1,999.00,CNY,", "total_cents \"999.00\" in cell G2 is not a whole"),
+        ("o-1,ann,::1,web,A,1,99.900,CNY,", "in cell G2 is not a whole"),
+        ("o-1,ann,::1,web,A,1,999.0.0,CNY,", "in cell G2 is not a whole"),
+        ("o-1,ann,::1,web,A,1,.0,CNY,", "in cell G2 is not a whole"),
+        ("`1001,ann,::1,web,A,1,,,", "in cell A2 begins with a backtick, which WeChat Pay"),
+        (" `1001,ann,::1,web,A,1,,,", "in cell A2 begins with a backtick"),
+        ("o-1,ann,::1,web,A,1,,,2/1/2027 10:00Z", "ambiguous date: add --date-order"),
         ("o-1,ann,::1,web,A,0,,,", "in cell F2 is not a whole number from 1"),
         ("o-1,ann,::1,web,A,1,999,,", "row 2 needs both"),
         ("1.2E+17,ann,::1,web,A,1,,,", "may have lost digits"),
@@ -161,7 +169,9 @@ fn too_many_rows_are_refused_and_a_long_file_is_not_parsed() {
     assert!(refusal(file(101)).contains("more than 100 rows"));
 
     // A parser would fail at the unclosed quotation mark.
-    assert!(refusal(file(200) + "\"a\nb").contains("more than 100 rows"));
+    let long = file(200) + "\"a\nb";
+    assert!(refusal(&long).contains("more than 100 rows"));
+    assert!(refusal(long.replacen("ann", "24\" ann", 1)).contains("more than 100 rows"));
 }
 
 #[test]
@@ -173,10 +183,11 @@ fn only_filled_rows_count_against_the_limit() {
     };
     let empty_rows = file("") + &",,,,,,,,\r\n".repeat(100);
     let addresses = file("\"1 Bund\nShanghai\"");
+    let inch_mark = addresses.replacen(",ann,", ",24\" ann,", 1);
     // In UTF-16, one byte of 上 is that of a line break.
     let utf16: Vec<u8> = file("上海市").encode_utf16().flat_map(u16::to_le_bytes).collect();
 
-    for file in [empty_rows.as_bytes(), addresses.as_bytes(), &utf16] {
+    for file in [empty_rows.as_bytes(), addresses.as_bytes(), inch_mark.as_bytes(), &utf16] {
         assert_eq!(orders(file)[99]["order_id"], "o-99");
     }
 }
