@@ -190,6 +190,9 @@ fn skip_losers<'a>(
 }
 
 /// Fails if `chosen` is an [attempt](super::attempts), and names the series from before it.
+///
+/// The error does not offer the attempt itself. Its restore would lack the old cluster's changes,
+/// so a webhook that lags would never deliver them.
 pub(super) fn check_no_attempt(
     all: &[ArchiveSeries],
     chosen: &ArchiveSeries,
@@ -205,8 +208,7 @@ pub(super) fn check_no_attempt(
     let number = chosen.dir.number;
     Err(Failure::Usage(format!(
         "series {number} is of a restored or recovered cluster, and shows no take-over. To start \
-         again without that cluster's changes, {advice}. To keep those changes, choose --series \
-         {number}{}",
+         again without that cluster's changes, {advice}.{}",
         describe(all.iter())
     )))
 }
