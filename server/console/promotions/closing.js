@@ -139,6 +139,12 @@ export function deletePromotion(promotion) {
  */
 const isAffectedByCallOff = (member) => isOpen(member) || member.held + member.confirmed > 0;
 
+/** @param {Promotion} promotion */
+async function readToCallOff(promotion) {
+  if (currentToken()?.awaits_take_over) throw objection(t("call_off.awaits_take_over"));
+  return readSale(promotion, isAffectedByCallOff);
+}
+
 /**
  * Whether some paid units may have cost nothing. The price may have been corrected since, so the revenue is checked too.
  * @param {Promotion} promotion
@@ -188,7 +194,7 @@ export function callOff(promotion, notice) {
   openDialog({
     title: t("call_off.title", { id }),
     subject: {
-      read: () => readSale(promotion, isAffectedByCallOff),
+      read: () => readToCallOff(promotion),
       name: nameOfSale,
       // While buyers keep paying, the dialog asks again only once. `closeAndRefund` has the last word.
       essence: (sale, { refund, meant }) => [
@@ -201,7 +207,6 @@ export function callOff(promotion, notice) {
     fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
     action: t("call_off.action"),
     danger: true,
-    doubts: () => (currentToken()?.awaits_take_over ? [t("call_off.awaits_take_over")] : []),
     send: ({ refund }, tell, { shown }) => closeAndRefund(shown.promotion, Boolean(refund), tell),
     done: (text) => text,
   });

@@ -476,7 +476,7 @@ export const en = {
   "call_off.shop":
     "qiang moves no money and stops no shipment. Unless your shop reads qiang's change feed, cancel the paid orders in the shop.",
   "call_off.awaits_take_over":
-    "This cluster waits for its take-over, so orders that show as reserved may have been paid. A call-off cancels them too. Recover the paid orders first.",
+    "A sale cannot be called off here until the cluster has taken over, because orders that show as reserved may have been paid. If the sale is open, stop it now. Call it off after the take-over.",
   "call_off.refund": "Also cancel paid orders",
   "call_off.action": "Call off sale",
   "call_off.progress": "Releasing units: {left} left…",

@@ -197,20 +197,18 @@ impl Sale {
             *parsed = Err(problem);
         } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
             *parsed = Err(problem);
-        } else if self.is_recovery(identity, intent) && !command.is_read() {
+        } else if self.is_recovery(intent) && !command.is_read() {
             *command = command.clone().as_recovery(identity.name());
         } else if is_audited(command) {
             *command = command.clone().audited(identity.name());
         }
     }
 
-    /// Whether a client's changes are marked as recovered. Consumers may skip such a change, so
-    /// only an admin can ask for the mark.
+    /// Whether the changes of a client that has passed [`Self::check_take_over`] are marked as
+    /// recovered.
     #[inline]
-    pub(crate) fn is_recovery(&self, identity: &ClientIdentity, intent: Intent) -> bool {
-        intent == Intent::Recovery
-            && identity.may(Permission::Administer)
-            && self.service.node().protocol_version() >= protocol::RECOVERY
+    pub(crate) fn is_recovery(&self, intent: Intent) -> bool {
+        intent == Intent::Recovery && self.service.node().protocol_version() >= protocol::RECOVERY
     }
 
     /// Admits and executes prepared commands. All share one deadline.

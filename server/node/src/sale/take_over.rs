@@ -20,7 +20,8 @@ impl Sale {
     /// Checks that this client may change orders now.
     ///
     /// # Errors
-    /// 503 until the take-over, or 403 for a recovery without the role `admin`.
+    /// 503 until the take-over. A recovery without the role `admin` gets 403, also afterwards:
+    /// consumers may skip a change that is marked as recovered, and repeat one that is not.
     #[inline]
     pub(crate) fn check_take_over(
         &self,
@@ -28,9 +29,9 @@ impl Sale {
         intent: Intent,
     ) -> Result<(), Problem> {
         match (self.service.node().take_over(), intent) {
-            (TakeOver::NotAwaited, _) => Ok(()),
+            (TakeOver::NotAwaited, Intent::Sale) => Ok(()),
             (TakeOver::Unknown, _) => Err(Problem::unavailable()),
-            (TakeOver::Awaited, Intent::Recovery) => Ok(identity.check(Permission::Administer)?),
+            (_, Intent::Recovery) => Ok(identity.check(Permission::Administer)?),
             (TakeOver::Awaited, Intent::Sale) => Err(awaits_take_over()),
         }
     }

@@ -22,6 +22,10 @@ use crate::cli::values::Prompt;
 /// this time, and the prompt then says "at least".
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
 
+const AWAITS_TAKE_OVER: &str = "the cluster waits for its take-over, so nothing was called off. To \
+    repeat a lost call-off, book the settled orders first, and then add --recovery. For a new one, \
+    run `qiang promo stop` now, and call the sale off after the take-over";
+
 #[derive(Debug, Args)]
 pub(crate) struct CallOffArgs {
     #[command(flatten)]
@@ -29,7 +33,8 @@ pub(crate) struct CallOffArgs {
     /// Release the units of paid orders too
     #[arg(long)]
     refund: bool,
-    /// Repeat a lost call-off: mark its changes as recovered, so that no buyer is refunded twice
+    /// Repeat a lost call-off, also before the take-over. Its changes are marked as recovered, so
+    /// that no buyer is refunded twice
     #[arg(long)]
     recovery: bool,
 }
@@ -41,6 +46,10 @@ pub(super) async fn run(
     client: &Client,
 ) -> Result<ClientResponse, Failure> {
     let before = client.get(&args.promotion.path("")).await?.read()?;
+    if !args.recovery && awaits_take_over(&before) {
+        return Err(Failure::Server(AWAITS_TAKE_OVER.to_owned()));
+    }
+
     if args.refund && may_have_free_units(&before) {
         print_unlisted_refunds(args.promotion.promotion.as_str());
     }
@@ -55,6 +64,12 @@ pub(super) async fn run(
     let released = release(args, total, &client, &mut progress).await;
     progress.end();
     released
+}
+
+/// The node would refuse the call-off too, but with a 503, which [`release`] retries.
+fn awaits_take_over(promotion: &PromotionJson<'_>) -> bool {
+    let mut obstacles = promotion.buying.iter().flat_map(|buying| &buying.obstacles);
+    obstacles.any(|obstacle| obstacle.code == "unavailable")
 }
 
 async fn release(

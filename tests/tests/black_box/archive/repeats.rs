@@ -1,4 +1,4 @@
-//! Repeats the changes that a restore has lost, as restore.md says.
+//! Repeats the changes that a restore has lost, as undo.md says.
 
 use super::attempts::changes_to_repeat;
 use super::{Archive, text};
@@ -12,7 +12,7 @@ fn pay(node: &Node, order: &str, promotion: &str, units: u64) {
 }
 
 #[test]
-fn only_a_repeated_call_off_marks_its_refunds_as_recovered() {
+fn until_the_take_over_a_call_off_must_mark_its_refunds_as_recovered() {
     let mut node = Node::start();
     let mut archive = Archive::of(&node, &[]);
     for id in ["flag", "header", "new"] {
@@ -26,10 +26,18 @@ fn only_a_repeated_call_off_marks_its_refunds_as_recovered() {
     }
 
     archive.restore_in_place(&mut node, &[]);
+    for refund in [false, true] {
+        node.promotion_by_id("new").call_off(refund).refused(503, "unavailable");
+    }
+    let refused = node.cli(&["promo", "call-off", "new", "--refund"]);
+    refused.fails_naming(5, &["nothing was called off", "--recovery", "qiang promo stop"]);
+    assert_eq!(node.promotion_by_id("new").state(), "active");
+    node.cli(&["promo", "stop", "new"]).ok();
+
     node.cli(&["promo", "call-off", "flag", "--refund", "--recovery", "--yes"]).ok();
     node.recovering().promotion_by_id("header").call_off(true).expect(200);
-    node.cli(&["promo", "call-off", "new", "--refund", "--yes"]).ok();
     node.cli(&["raft", "take-over", "--yes"]).ok();
+    node.cli(&["promo", "call-off", "new", "--refund", "--yes"]).ok();
 
     let mark = |change: &Value| json!([change["order_id"], change["paid"], change["recovered"]]);
     let marks: Value = node.changes("&type=order.returned").iter().map(mark).collect();

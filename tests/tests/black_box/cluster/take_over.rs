@@ -129,6 +129,14 @@ fn only_an_admin_with_the_header_recovers_orders() {
     let grab = ["grab", "--recovery", "--order=cai", "--pin=cai", "--ip=203.0.113.9", "A:1"];
     qiang(&grab).ok();
     assert_eq!(admin.promotion_by_id("A").number("confirmed"), 2);
+
+    // Without its mark, the shop's repeat would look like a new change.
+    qiang(&["raft", "take-over", "--yes"]).ok();
+    shop.recovering().order("cai").cancel("user").refused(403, "forbidden");
+    let batch = json!({"requests": [{"confirm": {"order_id": "cai"}}]});
+    shop.recovering().post("/v1/batch", &batch).refused(403, "forbidden");
+    assert_eq!(shop.recovering().order("cai").state(), "held");
+    shop.order("cai").confirm().expect(200);
 }
 
 #[test]

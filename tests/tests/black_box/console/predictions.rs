@@ -183,7 +183,7 @@ fn an_open_dialog_learns_of_the_wait_for_a_take_over(page: &Browser, node: &Node
     page.press("Erase personal data").press("Erase permanently").sees("which may have been paid");
     page.does_not_see("Cancel them first").press("Close");
 
-    page.open(node, "promotion?id=cap").press("Call off").press("Call off sale");
-    page.sees("orders that show as reserved may have been paid").sees(CONFIRMATION);
+    page.open(node, "promotion?id=cap").press("Call off");
+    page.sees("cannot be called off here until the cluster has taken over").sees("stop it now");
     assert_eq!(node.order("unpaid").view()["state"], "held");
 }

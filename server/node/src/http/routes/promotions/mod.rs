@@ -220,7 +220,8 @@ pub(crate) async fn call_off(
     let promotion_id = parse_target(id, request.query)?;
     let refund = !request.body.is_empty() && parse::<Object<CallOffBody>>(request.body)?.0.refund;
 
-    let is_recovery = context.sale.is_recovery(request.identity, request.trace.intent);
+    context.sale.check_take_over(request.identity, request.trace.intent)?;
+    let is_recovery = context.sale.is_recovery(request.trace.intent);
     let call_off = CallOffRequest { refund, by: request.by(), is_recovery };
 
     let called_off = context.service.call_off(&promotion_id, call_off).await?;
