@@ -76,7 +76,8 @@ fn the_page_books_the_settled_orders_and_then_those_that_were_paid_during_the_ou
         ('unsold', 'unsold', 'watch', 'steel', 1, 99900, 'settled', 0),
         ('unpaid', 'unpaid', 'watch', 'steel', 1, 99900, 'unpaid', NULL),
         ('closed', 'closed', 'watch', 'gold', 1, 99900, 'paid', NULL),
-        ('other', 'other', 'cable', 'usb', 1, 900, 'settled', 1)";
+        ('other', 'other', 'cable', 'usb', 1, 900, 'settled', 1);
+        UPDATE orders SET paid_at = '2026-06-18T12:03:05.123Z' WHERE order_id = 'cai'";
     let page = fs::read_to_string(root().join("docs/operations/restore.md")).expect("the page");
     let query = &page[page.find("SELECT order_id, pin").expect("the query")..];
     let (query, _) = query.split_once("```").expect("its end");
@@ -87,6 +88,7 @@ fn the_page_books_the_settled_orders_and_then_those_that_were_paid_during_the_ou
     let flags: Vec<&str> = step.command.split(' ').skip(4).collect();
     let first = recover(&node, &export(rows, query), &flags);
     assert!(matches_printed(&step.printed, &(first.stderr.clone() + first.ok())), "{first}");
+    assert_eq!(node.order("cai").view()["confirmed_at"], "2026-06-18T12:03:05.123Z");
 
     let second = recover(&node, &export(rows, &query.replace("--", "")), &flags);
     let expected = "late: refused: sold_out (watch)\nOrders booked: 1\nOrders that differ: 1\n";
@@ -96,6 +98,91 @@ fn the_page_books_the_settled_orders_and_then_those_that_were_paid_during_the_ou
     node.grab("new", "new").of("watch", 1).refused(409, "sold_out");
     let items = json!([{"promotion_id": "watch", "quantity": 1}]);
     assert_eq!(node.order("outage").settle(&json!({"items": items})).expect(200)["sold"], items);
+}
+
+/// A file with one unit for each order and sale.
+fn one_unit_each(lines: &[(&str, &str)]) -> String {
+    let row = |(order, sale): &(&str, &str)| format!("{order},{order},::1,web,{sale},1,,\n");
+    format!("{HEADINGS}\n{}", lines.iter().map(row).collect::<String>())
+}
+
+#[test]
+fn a_repeated_call_off_keeps_the_settled_orders_and_refuses_the_late_payers() {
+    let source = Node::start();
+    source.promotion("watch").quantity(4).create();
+    for id in ["ann", "bob"] {
+        source.grab(id, id).of("watch", 1).replace(1).granted();
+    }
+    let node = restored(&source);
+
+    // Bob was settled before the call-off. Ann and Cai, whose grab is lost, were still paying.
+    repair(&node, &one_unit_each(&[("bob", "watch")])).ok();
+    node.cli(&["promo", "call-off", "watch", "--recovery", "--yes"]).ok();
+    let all = one_unit_each(&[("ann", "watch"), ("bob", "watch"), ("cai", "watch")]);
+    let expected = "ann: refused: called_off (watch)\ncai: refused: called_off (watch)\n\
+                    Orders booked: 0\nOrders that differ: 2\n";
+    assert_eq!(repair(&node, &all).exits(1), expected);
+
+    node.cli(&["raft", "take-over", "--yes"]).ok();
+    let last_change = changes_of(&node, "bob").pop().expect("a change");
+    assert_eq!(last_change["type"], "order.confirmed");
+
+    // Each late payer's settle ends, so that the shop refunds her.
+    node.cli(&["order", "cancel", "cai", "--promotions", "watch", "--reason", "downstream"]).ok();
+    let paid = json!({"items": [{"promotion_id": "watch", "quantity": 1}]});
+    for id in ["ann", "cai"] {
+        assert_eq!(node.order(id).settle(&paid).expect(200)["sold"], json!([]), "{id}");
+    }
+    assert_eq!(node.promotion_by_id("watch").number("confirmed"), 1);
+}
+
+#[test]
+fn units_that_were_sold_again_are_booked_after_the_call_off_and_the_reopening() {
+    let source = Node::start();
+    source.promotion("watch").quantity(1).create();
+    let node = restored(&source);
+
+    repair(&node, &one_unit_each(&[("ann", "watch")])).ok();
+    node.cli(&["promo", "call-off", "watch", "--refund", "--recovery", "--yes"]).ok();
+    let resold = one_unit_each(&[("bob", "watch")]);
+    assert!(repair(&node, &resold).exits(1).contains("bob: refused: called_off"));
+
+    node.cli(&["promo", "update", "watch", "--ends-at", "+1h", "--yes"]).ok();
+    assert_eq!(repair(&node, &resold).ok(), "Orders booked: 1\nOrders that differ: 0\n");
+    assert_eq!(["ann", "bob"].map(|id| node.order(id).state()), ["returned", "confirmed"]);
+}
+
+#[test]
+fn a_called_off_pool_refuses_a_whole_cart_until_its_line_is_removed() {
+    let node = Node::start();
+    node.promotion("hall").create();
+    node.promotion("seat").pools(&["hall"]).create();
+    node.promotion("cable").create();
+    node.cli(&["promo", "call-off", "hall", "--yes"]).ok();
+
+    let refused = repair(&node, &one_unit_each(&[("ann", "cable"), ("ann", "seat")]));
+    let finding = "ann: refused: called_off (hall): none of its lines is booked. If this one";
+    assert!(refused.exits(1).contains(finding), "{refused}");
+    node.order("ann").response().refused(404, "order_not_found");
+
+    repair(&node, &one_unit_each(&[("ann", "cable")])).ok();
+    let line = |id| json!({"promotion_id": id, "quantity": 1});
+    let settled = node.order("ann").settle(&json!({"items": [line("cable"), line("seat")]}));
+    assert_eq!(settled.expect(200)["sold"], json!([line("cable")]));
+}
+
+#[test]
+fn a_deletion_does_not_revive_the_orders_of_a_call_off() {
+    let node = Node::start();
+    node.promotion("watch").create();
+    node.grab("ann", "ann").of("watch", 1).replace(1).granted();
+    for command in ["call-off", "delete"] {
+        node.cli(&["promo", command, "watch", "--yes"]).ok();
+    }
+
+    let refused = repair(&node, &one_unit_each(&[("ann", "watch")]));
+    assert!(refused.exits(1).contains("ann: refused: deleted (watch)"), "{refused}");
+    assert_eq!(node.order("ann").state(), "returned");
 }
 
 #[test]
@@ -408,7 +495,7 @@ fn a_booked_order_counts_for_its_card_and_needs_no_open_sale_or_place_in_a_list(
     source.promotion("over").create();
     source.grab("ahead", "ahead").of("list", 1).waits();
     source.grab("o-2", "o-2").of("list", 2).waits();
-    source.cli(&["promo", "call-off", "over", "--yes"]).ok();
+    source.cli(&["promo", "delete", "over", "--yes"]).ok();
 
     let node = restored(&source);
     node.promotion_by_id("list").merge(&json!({"add_quantity": 1})).expect(200);

@@ -10,6 +10,9 @@ use serde::Serialize;
 
 use crate::cli::cells::money_cell;
 
+const WHOLE_CART: &str =
+    "none of its lines is booked. If this one cannot be sold, remove it and book again";
+
 #[derive(Debug, Serialize)]
 pub(super) struct Difference {
     order_id: String,
@@ -39,7 +42,7 @@ impl Difference {
 
     /// Adds why an order that qiang lacks as paid may be wrong.
     pub(super) fn with_contradiction(self, detail: Option<String>) -> Self {
-        Difference { is_contradiction: detail.is_some(), detail, ..self }
+        Difference { is_contradiction: detail.is_some(), detail: detail.or(self.detail), ..self }
     }
 
     pub(super) fn other_lines(order: &PaidOrder, mismatch: &Mismatch) -> Self {
@@ -65,12 +68,22 @@ impl Difference {
         if reason == BookingOutcome::OTHER_LINES {
             return Some(Self::of(&order.order_id, Finding::OtherLines));
         }
-        Some(Self::of(&order.order_id, Finding::Refused { reason, promotion_id }))
+        Some(Self::refused(order, &reason, promotion_id.as_ref()))
     }
 
-    pub(super) fn sold_out(order: &PaidOrder, promotion_id: &PromotionId) -> Self {
-        let promotion_id = Some(promotion_id.clone());
-        Self::of(&order.order_id, Finding::Refused { reason: "sold_out".to_owned(), promotion_id })
+    /// An order that cannot be booked. `promotion_id` is the sale or pool that refuses it, if any.
+    pub(super) fn refused(
+        order: &PaidOrder,
+        reason: &str,
+        promotion_id: Option<&PromotionId>,
+    ) -> Self {
+        let has_other_lines = promotion_id.is_some() && order.items.len() > 1;
+        let finding =
+            Finding::Refused { reason: reason.to_owned(), promotion_id: promotion_id.cloned() };
+        Difference {
+            detail: has_other_lines.then(|| WHOLE_CART.to_owned()),
+            ..Self::of(&order.order_id, finding)
+        }
     }
 }
 

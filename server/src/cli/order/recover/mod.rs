@@ -2,7 +2,7 @@
 //!
 //! `sales` checks the file against its sales, and `compare` finds the differences. `plan` decides
 //! which holds must give way, and `preview` shows the plan. The node decides whether an order can
-//! be booked, and what stock it takes.
+//! be booked, and what stock it takes. Only `sales` refuses the units of a call-off.
 //!
 //! Invariant: the command keeps no state, and never changes a paid order. So it is safe to run
 //! again.
@@ -101,7 +101,7 @@ pub(super) async fn run(args: RecoverArgs, session: &mut Session) -> Result<(), 
         return report(&differences, None, &mut session.out);
     }
 
-    let (lost, bookings) = check(lost, &mut differences, &session.client).await?;
+    let (lost, bookings) = check(lost, &sales, &mut differences, &session.client).await?;
     let has_contradiction = differences.iter().any(|difference| difference.is_contradiction)
         || lost.iter().any(|lost| lost.contradiction.is_some());
     if has_contradiction && !args.ignore_contradictions && !lost.is_empty() {
@@ -174,10 +174,11 @@ fn only_in_shop(lost: Lost<'_>) -> Difference {
     Difference::of(&lost.order.order_id, Finding::OnlyInShop).with_contradiction(lost.contradiction)
 }
 
-/// Asks a node which of the `lost` orders it would book. Returns those, and what each takes. The
-/// others are added to `differences`.
+/// Returns the `lost` orders that a node would book and that no call-off refuses, and what each
+/// takes. The others are added to `differences`.
 async fn check<'a>(
     lost: Vec<Lost<'a>>,
+    sales: &Sales,
     differences: &mut Vec<Difference>,
     client: &Client,
 ) -> Result<(Vec<Lost<'a>>, Vec<Booking<'a>>), Failure> {
@@ -197,8 +198,13 @@ async fn check<'a>(
     for (lost, outcome) in zip(lost, send(client, &orders, true).await?) {
         match outcome {
             BookingOutcome::Bookable { known, stock } => {
-                bookings.push(Booking { order: lost.order, is_known: known, stock });
-                bookable.push(lost);
+                let booking = Booking { order: lost.order, is_known: known, stock };
+                if let Some(refused) = sales.refusal(&booking) {
+                    differences.push(refused.with_contradiction(lost.contradiction));
+                } else {
+                    bookings.push(booking);
+                    bookable.push(lost);
+                }
             }
             BookingOutcome::Refused { reason, .. } if reason == BookingOutcome::OTHER_LINES => {
                 differences.extend(compare::compare_unlisted(lost.order, client).await?);
@@ -233,7 +239,9 @@ async fn book(
         holds = Some(unpaid_holds(client, &plan::short_promotions(&bookings), listed).await?);
     }
     let plan = Plan::of(bookings, holds);
-    differences.extend(plan.sold_out.iter().map(|(order, id)| Difference::sold_out(order, id)));
+    for (order, id) in &plan.sold_out {
+        differences.push(Difference::refused(order, "sold_out", Some(id)));
+    }
     if plan.orders.is_empty() {
         return Ok(0);
     }

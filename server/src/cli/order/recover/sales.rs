@@ -1,4 +1,4 @@
-//! The sales that a file of paid orders names, and the checks of the file that need their terms.
+//! The sales that a file of paid orders names, and the checks that need their terms or state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,33 +11,68 @@ use qiang_engine::limits::ITEMS_MAX;
 use qiang_engine::promotion::Price;
 use qiang_sheets::paid_orders::{PaidFile, PaidOrder};
 
+use super::difference::Difference;
+use super::plan::Booking;
+
 pub(super) struct Sales {
     /// The terms of each sale that the file names. `None` if qiang lacks the sale.
     terms: BTreeMap<PromotionId, Option<TermsJson<'static>>>,
     /// The keys that those sales or their pools limit.
     key_names: BTreeSet<String>,
+    /// Those sales and pools that are called off, and were not reopened.
+    called_off: BTreeSet<String>,
+    /// Those that are deleted. Their view no longer shows a call-off.
+    deleted: BTreeSet<String>,
 }
 
 impl Sales {
     pub(super) async fn fetch(orders: &[PaidOrder], client: &Client) -> Result<Self, Failure> {
-        let mut terms = BTreeMap::new();
+        let mut views = BTreeMap::new();
         for line in orders.iter().flat_map(|order| &order.items) {
-            if !terms.contains_key(&line.promotion_id) {
-                let fetched = fetch_terms(&line.promotion_id, client).await?;
-                terms.insert(line.promotion_id.clone(), fetched);
+            if !views.contains_key(&line.promotion_id) {
+                let fetched = fetch_view(&line.promotion_id, client).await?;
+                views.insert(line.promotion_id.clone(), fetched);
             }
         }
 
         let pool_ids: BTreeSet<&PromotionId> =
-            terms.values().flatten().flat_map(|sale| sale.pools.iter()).collect();
+            views.values().flatten().flat_map(|sale| sale.terms.pools.iter()).collect();
         let mut pools = Vec::new();
         for id in pool_ids {
-            pools.extend(fetch_terms(id, client).await?);
+            pools.extend(fetch_view(id, client).await?);
         }
 
-        let limits = terms.values().flatten().chain(&pools).map(|sale| &sale.limits);
-        let key_names = limits.flat_map(|it| it.per_key.keys()).map(ToString::to_string).collect();
-        Ok(Sales { terms, key_names })
+        let mut key_names = BTreeSet::new();
+        let mut called_off = BTreeSet::new();
+        let mut deleted = BTreeSet::new();
+        for view in views.values().flatten().chain(&pools) {
+            key_names.extend(view.terms.limits.per_key.keys().map(ToString::to_string));
+            if view.called_off_at.is_some() {
+                called_off.insert(view.promotion_id.to_string());
+            } else if view.state == "deleted" {
+                deleted.insert(view.promotion_id.to_string());
+            }
+        }
+
+        let terms = views.into_iter().map(|(id, view)| (id, view.map(|it| it.terms))).collect();
+        Ok(Sales { terms, key_names, called_off, deleted })
+    }
+
+    /// Refuses a booking that takes units of a called-off sale or pool, because staff may have put
+    /// those units on sale under another id. The node has no such rule.
+    ///
+    /// A deleted sale may have been called off. It refuses only the orders that qiang knows without
+    /// these units, as a call-off leaves them, because nothing could reopen it for the others.
+    pub(super) fn refusal(&self, booking: &Booking<'_>) -> Option<Difference> {
+        booking.stock.iter().filter(|change| change.taken > 0).find_map(|change| {
+            let id = &change.promotion_id;
+            if self.called_off.contains(id.as_str()) {
+                return Some(Difference::refused(booking.order, "called_off", Some(id)));
+            }
+
+            let is_refused = booking.is_known && self.deleted.contains(id.as_str());
+            is_refused.then(|| Difference::refused(booking.order, "deleted", Some(id)))
+        })
     }
 
     /// The file's sales that qiang has.
@@ -110,12 +145,12 @@ impl Sales {
     }
 }
 
-async fn fetch_terms(
+async fn fetch_view(
     id: &PromotionId,
     client: &Client,
-) -> Result<Option<TermsJson<'static>>, Failure> {
+) -> Result<Option<PromotionJson<'static>>, Failure> {
     match client.get(&format!("/v1/promotions/{}", url_encode(id.as_str()))).await {
         Err(failure) if failure.has_code("promotion_not_found") => Ok(None),
-        response => Ok(Some(response?.read::<PromotionJson<'_>>()?.terms)),
+        response => Ok(Some(response?.read()?)),
     }
 }
