@@ -328,20 +328,29 @@ check_identities() {
     prints 'is node 7 of' ssh "root@$archiver" "$restore seven --replace --node-id 7"
 }
 
+# Usage: undo HEADING SED_SCRIPT MISTAKE. The section has the target. The saved changes must match the pattern MISTAKE.
+undo() {
+    local restored cursor
+    page 'undo#Undo a mistake'
+    page "undo#$1" "$2" &>undone || die "$(<undone)"
+    prints 'once its files have replaced those in /var/lib/qiang: systemctl start qiang' cat undone
+    restored=$(file_id "$archiver" lost+found/new/identity.json)
+
+    cursor=$(grep 'with the state of' undone | grep -o '[0-9]\{20\}')
+    page 'undo#Replace the cluster' "s/[0-9]\{20\}/$cursor/" 1
+    prints "$3" cat later.ndjson
+
+    sets_aside "$archiver" page 'restore#Stop the old cluster'
+    page 'undo#Replace the cluster' '' 2
+    prints "^$restored$" file_id "$archiver" identity.json
+    start_restored
+}
+
 undo_call_off() {
-    local restored
     qiang promo call-off phone --refund --yes
     await_archive
     check_identities
-    page 'restore#Undo a call-off' '' 1 &>undone || die "$(<undone)"
-    prints 'once its files have replaced those in /var/lib/qiang: systemctl start qiang' cat undone
-    restored=$(file_id "$archiver" lost+found/new/identity.json)
-    page 'restore#Undo a call-off' "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
-    test -e later.ndjson
-    sets_aside "$archiver" page 'restore#Stop the old cluster'
-    page 'restore#Undo a call-off' '' 3
-    prints "^$restored$" file_id "$archiver" identity.json
-    start_restored
+    undo 'Undo a call-off' '' call_off
 }
 
 # Usage: retire MACHINE STATE. The page removes this node, and no other. 10.1.0.3 has been added.
@@ -606,9 +615,7 @@ restore_until() {
     sleep 1
     qiang promo create mistake --quantity 1 --yes
     await_archive
-    page 'restore#Stop the old cluster'
-    page 'restore#Choose the point in time' "s/2027[^\"]*/$until/"
-    start_restored
+    undo 'Choose the point in time' "s/2027[^\"]*/$until/" mistake
     fails qiang promo get mistake
     units stop "$archiver"
     prints 'started from the snapshot' ssh "root@$archiver" "$(blocks sh 'operations/damaged-disk#Replay flows to rebuild the counters')"
@@ -824,7 +831,7 @@ sql() {
     page 'restore#From a single backup'
     start_restored
     page 'restore#Reconcile SQL tables' '' 1
-    eventually prints 'flows were put into lost.ndjson' ssh "root@$archiver" journalctl -u qiang-sink
+    eventually prints 'flows were put into lost.ndjson' ssh "root@$archiver" journalctl -u "qiang-$sql_sink"
     page 'restore#Reconcile SQL tables' '' 2
     grep -q '"lost"' lost.ndjson
     eventually has_order "${orders[-1]}"

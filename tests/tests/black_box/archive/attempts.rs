@@ -108,7 +108,7 @@ fn waiting_sink(database: &Database, node: &Node, lost_flows: &Path) -> Sink {
 
 /// Runs the manual's query for the changes to repeat after `cursor`.
 pub(super) fn changes_to_repeat(database: &Database, cursor: &str) -> Vec<Value> {
-    let page = include_str!("../../../../docs/operations/restore.md");
+    let page = include_str!("../../../../docs/reference/sql-tables.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sql\n"));
     let query = blocks.find(|block| block.contains("FROM flows")).expect("the query");
 
@@ -306,6 +306,20 @@ fn a_restart_on_empty_disks_after_an_attempt_keeps_and_names_the_series_from_bef
 
     archive.restore("new", &[]).fails_naming(2, &["--series 1 for the orders from before"]);
     assert!(has_order(&archive.restored("new", &["--series", "1"]), "old"));
+}
+
+#[test]
+fn an_attempt_is_not_offered_but_can_be_restored() {
+    let mut node = Node::start();
+    let mut archive = archive_with_an_order(&node);
+    archive.restore_in_place(&mut node, &[]);
+    sell(&node, "repeated");
+    add_series(&mut archive, &node);
+
+    let refused = archive.restore("new", &[]);
+    refused.fails_naming(2, &["choose --series 1."]);
+    assert!(!refused.stderr.contains("--series 2"), "{refused}");
+    assert!(has_order(&archive.restored("new", &["--series", "2"]), "repeated"));
 }
 
 #[test]
