@@ -1,4 +1,4 @@
-//! The `qiang` binary. It passes its arguments to the library and returns the exit code.
+//! The `qiang` binary. It passes its arguments to the command line, and returns the exit code.
 
 use std::process::ExitCode;
 
@@ -7,7 +7,7 @@ const ARCHIVE_COMMIT: &str = "$Format:%H$";
 
 fn main() -> ExitCode {
     // `./dev` sets the variable. Only this file reads it, so a new commit relinks the binary but
-    // does not recompile the library.
+    // does not recompile the command line.
     let commit = option_env!("BUILD_COMMIT")
         .filter(|commit| !commit.is_empty())
         .or((!ARCHIVE_COMMIT.starts_with('$')).then_some(ARCHIVE_COMMIT));

@@ -107,7 +107,7 @@ fn has_flag(command: &clap::Command, flag: &str) -> bool {
 
 #[test]
 fn commands_mentioned_in_messages_and_docs_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut found =
         vec![(root.join("README.md"), fs::read_to_string(root.join("README.md")).unwrap())];
     texts(&root.join("docs"), &["md", "toml"], &mut found);
@@ -115,7 +115,7 @@ fn commands_mentioned_in_messages_and_docs_exist() {
         "engine",
         "storage",
         "raft",
-        "server",
+        "server/cli",
         "server/allocator",
         "server/api",
         "server/sheets",
@@ -125,7 +125,7 @@ fn commands_mentioned_in_messages_and_docs_exist() {
         texts(&root.join(part).join("src"), &["rs"], &mut found);
     }
     // Skip this file: it contains the search patterns, not real commands.
-    found.retain(|(path, _)| !path.ends_with("server/src/cli/tests.rs"));
+    found.retain(|(path, _)| !path.ends_with("server/cli/src/cli/tests.rs"));
     let known = all();
     let mut count = 0;
     for (path, text) in &found {

@@ -17,7 +17,7 @@ pub(super) const FOLDER: &str = "prometheus";
 
 const CONFIGURATION: &str = "prometheus/prometheus.yml";
 
-const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
+const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
 
 const NODES_JOB: &str = "\
 # Scrapes every process of one qiang cluster. The alerts depend on the names of the jobs.
