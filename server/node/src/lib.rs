@@ -5,7 +5,7 @@
 //! 1. [`serve`]: the composition root of a node.
 //! 2. `fast_path`: event-loop threads that serve sale requests in both protocols.
 //! 3. `http`, `redis`: the two protocols. Neither imports the other.
-//! 4. `frontend`: what the protocols share, such as connections and authorization.
+//! 4. `serving`: what the protocols share, such as connections and authorization.
 //! 5. [`sale`]: prepares, admits and finishes every sale request. Then `access_log`.
 //! 6. [`auth`]: tokens, roles, TLS, and the `Host` and `Origin` checks.
 //! 7. `metrics`, then `timeline` (sales over time).
@@ -18,7 +18,6 @@
 mod access_log;
 pub mod auth;
 mod fast_path;
-mod frontend;
 mod http;
 mod metrics;
 mod process;
@@ -26,14 +25,15 @@ mod redis;
 pub mod sale;
 pub mod serve;
 pub mod service;
+mod serving;
 pub mod settings;
 mod striped;
 mod timeline;
 
 #[cfg(fuzzing)]
 pub use fast_path::fuzz_tests::check_http;
-pub use frontend::Workers;
 pub use http::cluster_health;
 pub use process::stderr;
 #[cfg(fuzzing)]
 pub use redis::fuzz_tests::check_redis;
+pub use serving::Workers;

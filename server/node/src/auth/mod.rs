@@ -1,7 +1,7 @@
 //! Authentication, roles and TLS for clients.
 //!
 //! [`Auth`] turns the token of a request into a `ClientIdentity`. An identity has roles, and each
-//! role has a fixed set of permissions. `frontend/authorization.rs` defines the permission that
+//! role has a fixed set of permissions. `serving/authorization.rs` defines the permission that
 //! each operation requires.
 
 // Tokens are hashed with SHA-256. A slow password hash would let anyone keep the cores busy, and

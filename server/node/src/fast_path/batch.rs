@@ -17,8 +17,8 @@ use super::http::CallerCache;
 use super::http_request::HttpRequest;
 use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
-use crate::frontend::panics::catch_async;
-use crate::frontend::{ServerContext, batches};
+use crate::serving::panics::catch_async;
+use crate::serving::{ServerContext, batches};
 
 /// A batch that has no response yet.
 pub(super) struct RunningBatch<'a>(Pin<Box<dyn Future<Output = Reply> + 'a>>);

@@ -21,12 +21,12 @@ use mio::{Events, Interest, Poll, Token};
 use super::connection::{Connection, NextAction};
 use super::http::HeaderCache;
 use super::inbox::{Inbox, Message, NewConnection};
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::stream::ClientStream;
-use crate::frontend::{Phase, ServerContext};
 use crate::http::serve_by_hyper;
 use crate::sale::{Submission, SubmissionResults};
 use crate::service::RedisNode;
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::stream::ClientStream;
+use crate::serving::{Phase, ServerContext};
 
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);

@@ -21,11 +21,11 @@ use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, ClientIdentity, Intent, Permission, TokenCache};
-use crate::frontend::availability::{AvailabilityRequest, ServerTime, add_shared_headers};
-use crate::frontend::panics::catch;
-use crate::frontend::{ServerContext, sale};
 use crate::metrics::Latency;
 use crate::sale::{Completion, Failure};
+use crate::serving::availability::{AvailabilityRequest, ServerTime, add_shared_headers};
+use crate::serving::panics::catch;
+use crate::serving::{ServerContext, sale};
 
 /// Header values shared by all responses of one event-loop iteration.
 #[derive(Debug, Default)]

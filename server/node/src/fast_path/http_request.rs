@@ -11,7 +11,7 @@ use qiang_api::Route;
 use crate::access_log::request_ids::{REQUEST_ID, TRACEPARENT};
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, SEC_FETCH_SITE};
-use crate::frontend::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
+use crate::serving::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
 
 /// How the request line of a sale request starts.
 const POST_START: &[u8] = b"POST /v1/";

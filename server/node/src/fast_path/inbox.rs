@@ -10,10 +10,10 @@ use std::task::{self, Wake};
 use crossbeam::queue::SegQueue;
 use mio::{Registry, Token, Waker};
 
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::stream::ClientStream;
 use crate::redis::Session;
 use crate::sale::SubmissionResults;
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::stream::ClientStream;
 
 /// A message to a fast-path thread.
 pub(super) enum Message {

@@ -1,12 +1,12 @@
-//! The fast path: event-loop threads that serve [sale requests](crate::frontend::sale) without an
+//! The fast path: event-loop threads that serve [sale requests](crate::serving::sale) without an
 //! async task per connection. They serve HTTP and the Redis protocol, with or without TLS. After
 //! parsing, both protocols use the same code.
 //!
 //! All sale requests that have arrived are submitted together, including the pipelined requests of
 //! one connection. Responses are sent in request order. Any other request waits until the earlier
 //! ones have completed. For such a request, an HTTP connection is handed over to hyper. A Redis
-//! command runs on the fast-path thread itself. So does a small [batch](crate::frontend::batches),
-//! and a read of [availability](crate::frontend::availability) that the replica can answer at once.
+//! command runs on the fast-path thread itself. So does a small [batch](crate::serving::batches),
+//! and a read of [availability](crate::serving::availability) that the replica can answer at once.
 //! - `event_loop` processes the ready connections.
 //! - `connection` reads and writes one connection, of either protocol.
 //! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.
@@ -14,7 +14,7 @@
 //! - `inbox` carries messages from other threads.
 //!
 //! Invariant: this module does not define request semantics, authorization or response content.
-//! [`crate::frontend`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
+//! [`crate::serving`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
 //! requests of one connection in order.
 
 // Rejected alternatives:
@@ -46,10 +46,10 @@ use tokio::runtime::Handle;
 
 use self::event_loop::{EventLoop, INBOX};
 use self::inbox::{Inbox, NewConnection};
-use crate::frontend::ServerContext;
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::stream::ClientStream;
 use crate::redis::Session;
+use crate::serving::ServerContext;
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::stream::ClientStream;
 
 /// The fast-path threads. Dropping this value stops them and abandons requests in flight.
 pub(crate) struct FastPath(Vec<(Arc<Inbox>, Option<JoinHandle<()>>)>);

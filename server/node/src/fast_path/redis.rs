@@ -9,10 +9,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use super::parsed::{Parsed, ResponseFormat};
-use crate::frontend::ServerContext;
-use crate::frontend::panics::{catch, catch_async};
 use crate::redis::{AfterCommand, Replies, Session, parse_pipelined, read_command, run};
 use crate::service::RedisNode;
+use crate::serving::ServerContext;
+use crate::serving::panics::{catch, catch_async};
 
 /// The session of a Redis client, and its running command.
 pub(super) struct RedisState<'a> {

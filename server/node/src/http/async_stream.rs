@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::frontend::connection::stream::ClientStream;
+use crate::serving::connection::stream::ClientStream;
 
 /// A client's stream that is registered with the runtime of one thread.
 pub(super) struct AsyncStream(ClientStream<NonBlocking>);

@@ -29,13 +29,13 @@ use super::respond::respond;
 use super::routes::events;
 use super::socket::Socket;
 use crate::auth::Auth;
-use crate::frontend::accept::{accept, after_handshake};
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::idle::{ConnectionEnd, TrackedBody};
-use crate::frontend::connection::linger::linger;
-use crate::frontend::connection::stream::ClientStream;
-use crate::frontend::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
-use crate::frontend::{Phase, ServerContext, wait_past_phase};
+use crate::serving::accept::{accept, after_handshake};
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::idle::{ConnectionEnd, TrackedBody};
+use crate::serving::connection::linger::linger;
+use crate::serving::connection::stream::ClientStream;
+use crate::serving::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
+use crate::serving::{Phase, ServerContext, wait_past_phase};
 
 /// Maximum size of the request headers, and of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;

@@ -1,7 +1,7 @@
 //! The HTTP/1.1 interface. It turns requests into calls of the [service](crate::service).
 //!
 //! Sale requests usually take the fast path instead. Their parsing, authorization and responses are
-//! in [`crate::frontend`], which both paths use.
+//! in [`crate::serving`], which both paths use.
 //! - `listener` accepts connections and serves their requests with hyper.
 //! - `respond` authorizes a request, reads its body and logs it.
 //! - `router` dispatches a request to its handler.

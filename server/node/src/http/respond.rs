@@ -25,13 +25,13 @@ use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::access_log::{AccessLog, LoggedOrders};
 use crate::auth::{Caller, Intent, TokenCache, host};
-use crate::frontend::availability;
-use crate::frontend::body::{discard, read_body};
-use crate::frontend::connection::idle::OpenConnection;
-use crate::frontend::panics::catch_async;
-use crate::frontend::sale::{is_sale_request, order_in_path};
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::sale::Failure;
+use crate::serving::availability;
+use crate::serving::body::{discard, read_body};
+use crate::serving::connection::idle::OpenConnection;
+use crate::serving::panics::catch_async;
+use crate::serving::sale::{is_sale_request, order_in_path};
+use crate::serving::{ApiRequest, ServerContext};
 
 /// Produces the response to a request. `tracker` and `token_cache` belong to its connection.
 pub(super) async fn respond(

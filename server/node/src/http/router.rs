@@ -14,9 +14,9 @@ use super::routes::{
     audit, availability, changes, cluster, config, console, downloads, events, feed_snapshot,
     flows, health, openapi, orders, paid_orders, pins, timeline, token,
 };
-use crate::frontend::availability::preflight;
-use crate::frontend::sale::{self, is_sale_request};
-use crate::frontend::{ApiRequest, ServerContext, batches};
+use crate::serving::availability::preflight;
+use crate::serving::sale::{self, is_sale_request};
+use crate::serving::{ApiRequest, ServerContext, batches};
 
 /// Calls the handler of a request whose method has been checked.
 pub(super) async fn dispatch(

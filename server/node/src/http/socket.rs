@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frontend::connection::idle::OpenConnection;
+use crate::serving::connection::idle::OpenConnection;
 
 /// Maximum size of the write buffer. Larger writes go directly to the stream.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -264,7 +264,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::frontend::connection::idle::Connections;
+    use crate::serving::connection::idle::Connections;
 
     fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
         let tracker = Connections::new(Duration::from_secs(10)).open();

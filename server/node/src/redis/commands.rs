@@ -17,7 +17,7 @@ use super::session::{self, Session};
 use super::subscriptions::SubscriptionKind::{self, Channel, Pattern};
 use super::topology;
 use super::transaction::{self, Transaction};
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// The supported commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

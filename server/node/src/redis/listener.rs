@@ -8,10 +8,10 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 
 use super::session::Session;
-use crate::frontend::accept::{accept, after_handshake};
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::stream::ClientStream;
-use crate::frontend::{Phase, ServerContext, wait_past_phase};
+use crate::serving::accept::{accept, after_handshake};
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::stream::ClientStream;
+use crate::serving::{Phase, ServerContext, wait_past_phase};
 
 /// The reply to a client that connects to a TLS port without TLS.
 const TLS_REQUIRED: &[u8] =

@@ -19,12 +19,12 @@ use crate::access_log::LoggedOrders;
 use crate::access_log::request_ids::RequestIds;
 use crate::access_log::request_trace::RequestTrace;
 use crate::auth::{ClientIdentity, Intent};
-use crate::frontend::ServerContext;
-use crate::frontend::authorization::authorize_route;
-use crate::frontend::panics::catch;
-use crate::frontend::sale::{success_status, write_answer};
 use crate::metrics::Latency;
 use crate::sale::{Completion, Failure, success_label};
+use crate::serving::ServerContext;
+use crate::serving::authorization::authorize_route;
+use crate::serving::panics::catch;
+use crate::serving::sale::{success_status, write_answer};
 
 /// The sale commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ pub(super) fn parse(
             SaleCommand::Rollback(rollback, format) => (format, Some(&rollback.order_id)),
         };
         #[cfg(test)]
-        crate::frontend::panics::fail_point("parse", order_id);
+        crate::serving::panics::fail_point("parse", order_id);
 
         let log = context.access_log.as_ref();
         let ids = RequestIds::default();

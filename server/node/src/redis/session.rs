@@ -7,8 +7,8 @@ use super::subscriptions::Subscriptions;
 use super::topology::replication_info;
 use super::transaction::Transaction;
 use crate::auth::{ClientIdentity, TokenCache};
-use crate::frontend::ServerContext;
 use crate::service::RedisNode;
+use crate::serving::ServerContext;
 
 /// The Redis version reported to clients. It is the first version with `CLIENT SETINFO`, which
 /// clients use to identify themselves.

@@ -12,8 +12,8 @@ use qiang_raft::CONTIGUOUS_COMMANDS_MAX;
 
 use super::reply::Replies;
 use super::sale::{RedisFormat, SaleCommand};
-use crate::frontend::ServerContext;
 use crate::sale::{Failure, SaleList};
+use crate::serving::ServerContext;
 
 /// Maximum size of the queued arguments. It is enough for a full transaction of `EVAL` calls, each
 /// with the text of the published script.

@@ -12,8 +12,8 @@ use tokio::runtime::Handle;
 
 use crate::auth::Auth;
 use crate::fast_path::{FastPath, FastPathHandle};
-use crate::frontend::{ServerContext, ServerLimits, Workers};
 use crate::service::{Service, initial_policy};
+use crate::serving::{ServerContext, ServerLimits, Workers};
 use crate::settings::node_config::NodeConfig;
 use crate::timeline::Timeline;
 use crate::{http, redis};

@@ -22,13 +22,13 @@ use super::http::{CallerCache, HeaderCache};
 use super::inbox::{Inbox, NewConnection};
 use super::parsed::ResponseFormat;
 use super::redis::{RedisState, RedisStep};
-use crate::frontend::ServerContext;
-use crate::frontend::connection::client::ClientInfo;
-use crate::frontend::connection::idle::InFlightRequest;
-use crate::frontend::connection::linger::LINGER_AFTER_INPUT;
-use crate::frontend::connection::stream::ClientStream;
 use crate::redis::Replies;
 use crate::sale::{Completion, Pipeline};
+use crate::serving::ServerContext;
+use crate::serving::connection::client::ClientInfo;
+use crate::serving::connection::idle::InFlightRequest;
+use crate::serving::connection::linger::LINGER_AFTER_INPUT;
+use crate::serving::connection::stream::ClientStream;
 
 /// What the event loop should do next with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use super::{Connection, ConnectionState};
 use crate::fast_path::batch::RunningBatch;
 use crate::fast_path::http::{self, HeaderCache};
 use crate::fast_path::parsed::Parsed;
-use crate::frontend::Phase;
-use crate::frontend::connection::linger::LINGER_AFTER_INPUT;
 use crate::sale::Submission;
+use crate::serving::Phase;
+use crate::serving::connection::linger::LINGER_AFTER_INPUT;
 
 impl<'a> Connection<'a> {
     /// Reads available input and adds its commands to `submission`.

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use crate::frontend::connection::stream::ClientStream;
+use crate::serving::connection::stream::ClientStream;
 
 /// Maximum size of unsent responses. Beyond it, the node reads no further requests until the client
 /// has read some responses.

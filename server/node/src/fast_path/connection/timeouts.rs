@@ -8,10 +8,10 @@
 use std::time::{Duration, Instant};
 
 use super::{Connection, ConnectionState};
-use crate::frontend::Phase;
-use crate::frontend::connection::idle::ConnectionEnd;
-use crate::frontend::connection::linger::LINGER_IDLE;
 use crate::service::RedisNode;
+use crate::serving::Phase;
+use crate::serving::connection::idle::ConnectionEnd;
+use crate::serving::connection::linger::LINGER_IDLE;
 
 /// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
 use crate::auth::Permission;
-use crate::frontend::audit_json::entry_json;
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::audit::{ACTIONS, AuditQuery};
+use crate::serving::audit_json::entry_json;
+use crate::serving::{ApiRequest, ServerContext};
 
 /// Maximum number of audit records per page.
 const LIST_MAX: u64 = 1000;

@@ -1,12 +1,12 @@
-//! Serves an [availability request](crate::frontend::availability) that the fast path left to
+//! Serves an [availability request](crate::serving::availability) that the fast path left to
 //! hyper.
 
 use hyper::header::{HeaderValue, IF_NONE_MATCH};
 use qiang_api::Route;
 use qiang_api::reply::response::ApiResult;
 
-use crate::frontend::availability::{AvailabilityRequest, ServerTime};
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::serving::availability::{AvailabilityRequest, ServerTime};
+use crate::serving::{ApiRequest, ServerContext};
 
 pub(crate) async fn get(
     context: &ServerContext,

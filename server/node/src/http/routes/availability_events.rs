@@ -25,8 +25,8 @@ use tokio::time::sleep;
 
 use super::change_tracker::{ChangeTracker, Reader};
 use super::events::{CHUNK_PAUSE, modify_silently};
-use crate::frontend::event_feed::{EventFeed, MESSAGES_MAX};
 use crate::service::Service;
+use crate::serving::event_feed::{EventFeed, MESSAGES_MAX};
 
 /// How often changes are collected. A promotion causes at most four events per second.
 const INTERVAL: Duration = Duration::from_millis(250);

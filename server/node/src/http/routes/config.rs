@@ -19,8 +19,8 @@ use serde::de::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::{ConfigRefusal, DecodedConfig};
+use crate::serving::{ApiRequest, ServerContext};
 
 /// The field that is sent with the configuration but is not part of it.
 const VERSION: &str = "version";

@@ -22,9 +22,9 @@ use tokio::sync::Semaphore;
 
 use super::promotions::sheets::take_zone;
 use super::{orders, promotions};
-use crate::frontend::ServerContext;
 use crate::service::order_list::{Listing, OrderCursor, OrderPage};
 use crate::service::{PromotionFilter, Service};
+use crate::serving::ServerContext;
 
 /// Number of promotions or orders fetched at a time.
 const PAGE_SIZE: usize = 256;

@@ -25,12 +25,12 @@ use tokio::time::{sleep, sleep_until};
 
 use super::availability_events;
 use super::change_tracker::{ChangeTracker, Reader};
-use crate::frontend::connection::probes::Probes;
-use crate::frontend::event_feed::{
+use crate::service::Service;
+use crate::serving::connection::probes::Probes;
+use crate::serving::event_feed::{
     EventFeed, LastStates, MESSAGES_MAX, ScanResult, remaining_message,
 };
-use crate::frontend::{ApiRequest, Phase, ServerContext, wait_past_phase};
-use crate::service::Service;
+use crate::serving::{ApiRequest, Phase, ServerContext, wait_past_phase};
 
 /// The minimum pause between scans. An event is usually delayed by at most this long.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);

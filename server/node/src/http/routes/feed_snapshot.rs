@@ -13,7 +13,7 @@ use qiang_api::reply::time::Time;
 use qiang_api::request::query::Query;
 use qiang_raft::backup::{SalesItem, TakeError};
 
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// Streams the snapshot. The state is built in the background, like a backup, so no grab waits.
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {

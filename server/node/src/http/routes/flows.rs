@@ -15,8 +15,8 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{OrderId, PromotionId, ShardId};
 use qiang_raft::{FlowError, ScanLimit, TakeOver};
 
-use crate::frontend::{Phase, ServerContext, wait_past_phase};
 use crate::service::FlowQuery;
+use crate::serving::{Phase, ServerContext, wait_past_phase};
 
 /// Maximum number of flows per response. The response is built in memory.
 pub(super) const FLOWS_MAX: u64 = 10_000;

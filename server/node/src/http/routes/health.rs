@@ -6,7 +6,7 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_raft::NotReady;
 use tokio::sync::Semaphore;
 
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// The name of the Raft group that holds the cluster's metadata.
 pub(crate) const META: &str = "meta";

@@ -1,5 +1,5 @@
 //! `/v1/orders`: list orders, and change one. Reading, confirming and cancelling one order are
-//! [sale requests](crate::frontend::sale).
+//! [sale requests](crate::serving::sale).
 
 use qiang_api::Problem;
 use qiang_api::reply::order_view::{OrderJson, OrdersPage};
@@ -12,8 +12,8 @@ use qiang_engine::Command;
 use qiang_engine::command::{OrderFilter, OrderStage};
 
 use crate::auth::Permission;
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::order_list::{ListRefusal, NewestCursor, OrderCursor};
+use crate::serving::{ApiRequest, ServerContext};
 
 /// Maximum number of orders per page.
 const LIST_MAX: u64 = 1000;

@@ -10,7 +10,7 @@ use qiang_api::request::query::Query;
 use qiang_engine::protocol;
 use qiang_raft::TakeOver;
 
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::serving::{ApiRequest, ServerContext};
 
 pub(crate) async fn book(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     let service = &context.service;

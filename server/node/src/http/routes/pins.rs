@@ -8,7 +8,7 @@ use qiang_api::request::json::check_no_body;
 use qiang_api::request::query::{Query, path_id};
 use qiang_engine::Pin;
 
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::serving::{ApiRequest, ServerContext};
 
 /// Erases the account in the path segment `pin`.
 pub(crate) async fn erase(

@@ -8,7 +8,7 @@ use qiang_api::reply::time::Time;
 use qiang_api::reply::timeline_view::{Counts, Steps, TimelineJson};
 use qiang_api::request::query::Query;
 
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 use crate::timeline::{CountKind, MergedTimeline, TimelineQuery};
 
 /// Maximum number of steps per response: one hour at one-second resolution.

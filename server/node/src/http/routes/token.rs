@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::cluster::expiry_hold_view;
 use crate::auth::Permission;
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::serving::{ApiRequest, ServerContext};
 
 #[derive(Debug, Serialize)]
 struct TokenJson<'a> {

@@ -21,7 +21,7 @@ use self::page::{FeedFilter, FeedPage, FeedView};
 use super::flows::{
     FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, check_history_is_named, problem_for_reader,
 };
-use crate::frontend::{Phase, ServerContext, wait_past_phase};
+use crate::serving::{Phase, ServerContext, wait_past_phase};
 
 /// Minimum interval between two log reads of a long poll. Without it, a request whose filter
 /// matches nothing would read the log on every commit.

@@ -9,8 +9,8 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::query::{Query, parse_number};
 use qiang_raft::backup::LogPosition;
 
-use crate::frontend::ServerContext;
 use crate::http::routes::flows::problem_of;
+use crate::serving::ServerContext;
 
 /// The highest log index that a cursor can hold.
 const INDEX_MAX: u64 = Cursor(u64::MAX).index();

@@ -40,8 +40,8 @@ use self::bodies::{
 use self::generation_view::generation_view;
 pub(super) use self::view::expiry_hold_view;
 use self::view::{ClusterReport, NodeResponse};
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::http::routes::health::META;
+use crate::serving::{ApiRequest, ServerContext};
 
 /// The response to a finalized upgrade.
 #[derive(Debug, Serialize)]

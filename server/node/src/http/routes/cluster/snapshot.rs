@@ -11,7 +11,7 @@ use qiang_api::request::json::check_no_body;
 use qiang_api::request::query::Query;
 use qiang_raft::backup::TakeError;
 
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// Takes a backup and streams it.
 pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {

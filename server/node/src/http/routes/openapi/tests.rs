@@ -79,7 +79,7 @@ fn sources() -> Vec<String> {
     let mut files = vec![root.join("sale/mod.rs")];
     files.push(root.join("../../sheets/src/error.rs"));
     gather(&root.join("../../api/src"), &mut files);
-    gather(&root.join("frontend"), &mut files);
+    gather(&root.join("serving"), &mut files);
     gather(&root.join("http"), &mut files);
     let is_test = |path: &PathBuf| {
         path.to_string_lossy().ends_with("tests.rs")

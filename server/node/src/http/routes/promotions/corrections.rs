@@ -19,9 +19,9 @@ use serde_json::{Map, Value, json};
 use super::import::{LineOutcome, LineResult, Relations, Rules, create};
 use super::merge_patch::{fill_ipv6_prefix, merged, sets_ip_limit};
 use super::{live, plan_rule, warnings};
-use crate::frontend::ServerContext;
-use crate::frontend::audit_json::diff;
 use crate::service::import::PoolOrder;
+use crate::serving::ServerContext;
+use crate::serving::audit_json::diff;
 
 /// Maximum number of attempts to correct a promotion while other requests keep changing it.
 const ATTEMPTS_MAX: usize = 8;

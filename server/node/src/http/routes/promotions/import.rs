@@ -29,8 +29,8 @@ use serde_json::{Value, json};
 use super::corrections::{self, Line};
 use super::same_sku::ImportScope;
 use super::{live, other_sales, plans, pool_warnings, same_sku};
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
+use crate::serving::{ApiRequest, ServerContext};
 
 /// The approximate size of one result, used to preallocate the response.
 const RESULT_BYTES: usize = 96;

@@ -18,7 +18,7 @@ use qiang_engine::{Command, PromotionId, Refusal, Rejection};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// The objects that a patch merges into, and for which the promotion must be read first.
 const MERGED_OBJECTS: [&str; 4] = ["limits", "rate", "price", "waiting_list"];

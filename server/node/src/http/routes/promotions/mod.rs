@@ -29,8 +29,8 @@ use qiang_sheets::warnings::Warning;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::{CallOffRequest, PromotionFilter};
+use crate::serving::{ApiRequest, ServerContext};
 
 /// Maximum number of promotions per page.
 const LIST_MAX: u64 = 1000;
@@ -124,7 +124,7 @@ async fn show_written(
 }
 
 /// Reads a promotion from a replica, with `consistency=stale`. A read without parameters is a
-/// [sale request](crate::frontend::sale).
+/// [sale request](crate::serving::sale).
 pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
@@ -359,7 +359,7 @@ mod tests {
     use qiang_api::Route;
 
     use super::*;
-    use crate::frontend::sale::is_sale_request;
+    use crate::serving::sale::is_sale_request;
 
     #[test]
     fn a_list_takes_a_state_a_cursor_and_a_limit() {

@@ -17,7 +17,7 @@ use qiang_engine::{PromotionId, UnixMs};
 
 use super::import::{LineOutcome, LineResult, Relations};
 use super::plans::json_of;
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// The most sales of each kind that one line lists.
 const LISTED_MAX: usize = 8;

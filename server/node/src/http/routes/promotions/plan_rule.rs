@@ -22,8 +22,8 @@ use super::corrections::{
     Line, Step, changes_between, check_same_stock, corrected, offer_of, update, view,
 };
 use super::import::LineOutcome;
-use crate::frontend::ServerContext;
 use crate::service::plan_merge::{Versions, merge_terms};
+use crate::serving::ServerContext;
 
 pub(super) fn decide(
     context: &ServerContext,

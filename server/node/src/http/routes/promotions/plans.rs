@@ -20,8 +20,8 @@ use qiang_engine::{Command, PromotionId, Refusal, UnixMs};
 use qiang_sheets::plan::Planned;
 use serde::Deserialize;
 
-use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::PoolOrder;
+use crate::serving::{ApiRequest, ServerContext};
 
 /// The most promotions in one action. Each discard briefly stops all shards.
 const ACTION_IDS_MAX: usize = 1000;

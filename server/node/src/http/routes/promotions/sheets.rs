@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 use super::import::{Batch, LineOutcome, Rules, numbered_lines, parse_offer};
 use super::plans;
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
 const BOUNDS: FileBounds = FileBounds { rows: IMPORT_LINES_MAX, bytes: 16 << 20 };

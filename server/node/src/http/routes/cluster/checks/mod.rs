@@ -21,7 +21,7 @@ use self::findings::Findings;
 pub(super) use self::nodes::health;
 use super::bodies::check_dc;
 use super::status;
-use crate::frontend::ServerContext;
+use crate::serving::ServerContext;
 
 pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse_with_repeats(query, &["sink", "archive"])?;
