@@ -1,4 +1,4 @@
-# Publishes a release when a tag such as v0.11.0 is pushed. CONTRIBUTING.md has the steps before that.
+# Publishes a release when a tag such as v0.12.0 is pushed. CONTRIBUTING.md has the steps before that.
 name: Release
 
 on:

@@ -6,7 +6,7 @@
 
     <groupId>qiang</groupId>
     <artifactId>qiang-client</artifactId>
-    <version>0.11.0</version>
+    <version>0.12.0</version>
     <name>qiang client</name>
     <description>Client for the qiang flash-sale engine, with automatic batching and failover</description>
 

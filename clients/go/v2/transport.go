@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	userAgent = "qiang-go/0.11.0"
+	userAgent = "qiang-go/0.12.0"
 	// copiesMax is the most copies of one request that are in flight at a time.
 	copiesMax = 3
 	// After stallDelays hedge delays, the connection counts as lost even though its node is ready.

@@ -5,7 +5,7 @@ import * as http from "node:http";
 import * as https from "node:https";
 import type { Node } from "./nodes.js";
 
-const USER_AGENT = "qiang-typescript/0.11.0";
+const USER_AGENT = "qiang-typescript/0.12.0";
 /** Below the node's idle timeout of 10 s. */
 const IDLE_TIMEOUT_MS = 5000;
 /** The error codes of Node.js that prove that a request was not sent. */

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import aiohttp
 from yarl import URL
 
-USER_AGENT = "qiang-python/0.11.0"
+USER_AGENT = "qiang-python/0.12.0"
 # Below the node's idle timeout of 10 s.
 IDLE_TIMEOUT_S = 5.0
 TOKEN = re.compile("[!-~]+")

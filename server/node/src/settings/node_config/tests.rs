@@ -332,7 +332,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     // The first and the last of the releases with the same settings, newest first. The first one
     // has the file, and the last one has the row.
     let same_settings = [
-        ("30a682a", "30a682a"),
+        ("30a682a", "0a7039a"),
         ("5ed098e", "5ed098e"),
         ("3429df9", "a024ef1"),
         ("66c8744", "66c8744"),

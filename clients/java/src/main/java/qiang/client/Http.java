@@ -40,7 +40,7 @@ import javax.net.ssl.SSLContext;
  * alternating rounds of 20,000 reads, after 500,000 to warm up, on two busy AMD EPYC cores.
  */
 final class Http {
-    private static final String USER_AGENT = "qiang-java/0.11.0";
+    private static final String USER_AGENT = "qiang-java/0.12.0";
 
     /** Below the node's idle timeout of 10 s. */
     private static final long IDLE_NANOS = Duration.ofSeconds(5).toNanos();
