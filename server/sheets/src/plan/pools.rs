@@ -58,9 +58,11 @@ pub(super) fn match_pools(rows: &mut [Row], mentions: &BTreeMap<u32, Mention>, p
         };
         row.rename(&id);
 
-        // The first order fixes a promotion's start.
+        // The first order fixes a promotion's start. A row may still follow a move by staff.
+        let start = row.time("starts_at");
         if let (Some(promotion), Some(pool)) = (&mut row.promotion, pool)
             && pool.has_orders
+            && start != pool.starts_at.map(Time::timestamp)
         {
             promotion["starts_at"] = json!(pool.planned_starts_at);
         }

@@ -266,3 +266,31 @@ fn neither_the_last_sheet_nor_one_that_has_caught_up_changes_a_moved_sale() {
         }
     }
 }
+
+#[test]
+fn a_sheet_catches_up_with_a_pool_that_has_sold_since_it_was_moved() {
+    let Some(clock) = FakeClock::ahead(seconds_until(1)) else {
+        return;
+    };
+    let node = clock.apply_to(Node::builder()).start();
+    let mut shop = Shop { node, clock, random: Random::from_environment(), today: 1 };
+    let form = &FORMS[2];
+    let plan = |row_day| {
+        let sale = Sale { name: "c0-21010104".into(), row_day, day: 3, quantity: 10, price: 20 };
+        Plan::from([("c0".to_owned(), vec![sale])])
+    };
+
+    shop.import(form, &plan(4));
+    for (suffix, start, end) in form.promotions() {
+        let times = json!({"starts_at": time(3, *start), "ends_at": time(3, *end)});
+        shop.node.promotion_by_id(&format!("c0-21010104-{suffix}")).patch(&times).expect(200);
+    }
+
+    // The first slot is running at 11:00.
+    shop.clock.restart_ahead(&mut shop.node, seconds_until(3) - 12 * 3600);
+    let item = json!({"promotion_id": "c0-21010104-1000", "quantity": 1});
+    let grab = json!({"order_id": "o", "pin": "ann", "ip": "203.0.113.9", "channel": "web", "items": [item]});
+    shop.node.post("/v1/grabs", &grab).expect(200);
+
+    shop.import_twice(form, &plan(3), &shop.on_sale());
+}
