@@ -165,10 +165,11 @@ impl Model {
         }
         let terms = self.with_extras(promotion_id, terms, change)?;
 
+        let held = self.units(promotion_id, open);
         let sale = self.sale(promotion_id)?;
         let terms = with_prefix(&sale.terms, terms);
         let correction = if change.caps_remaining && imported != imported_before {
-            let known = imported_before.max(remaining + self.units(promotion_id, open));
+            let known = imported_before.max(remaining + held);
             let remaining_after = imported.min(remaining + imported.saturating_sub(known));
             i128::from(remaining_after) - i128::from(remaining)
         } else {
