@@ -255,20 +255,27 @@ impl<'a> Group<'a> {
     ///
     /// Both pairings find equally many if staff have swapped two sales, or if the first moved
     /// sale is over, so that the plan no longer lists it. Then count the rows that are in both and
-    /// have the quantity and the price of their sale. At last count the coming rows, because one
-    /// without a sale would create another.
-    fn fit(&self, pairing: &Pairing<'_>, other: &Pairing<'_>) -> (usize, usize, usize) {
+    /// have the quantity and the price of their sale. Then count the coming rows, because one
+    /// without a sale would create another. At last, such a row should not double a sale.
+    fn fit(&self, pairing: &Pairing<'_>, other: &Pairing<'_>) -> [isize; 4] {
+        let open_sales = self.sales.iter().filter(|sale| sale.is_open());
+        let open_starts: HashSet<_> = open_sales.filter_map(|sale| current_start(sale)).collect();
+
         let mut sales = 0;
         let mut same_offers = 0;
         let mut coming_rows = 0;
+        let mut doubled = 0;
         for ((entry, sale), other_sale) in self.entries.iter().zip(pairing).zip(other) {
-            let Some(sale) = sale else { continue };
+            let Some(sale) = sale else {
+                doubled += isize::from(open_starts.contains(&entry.start));
+                continue;
+            };
             let planned_offer = (sale.planned_quantity, sale.planned_promotion_cents);
 
-            sales += usize::from(sale.is_open() && !sale.kept);
-            same_offers += usize::from(other_sale.is_some() && entry.offer == Some(planned_offer));
-            coming_rows += usize::from(entry.offer.is_some() && !entry.is_over);
+            sales += isize::from(sale.is_open() && !sale.kept);
+            same_offers += isize::from(other_sale.is_some() && entry.offer == Some(planned_offer));
+            coming_rows += isize::from(entry.offer.is_some() && !entry.is_over);
         }
-        (sales, same_offers, coming_rows)
+        [sales, same_offers, coming_rows, -doubled]
     }
 }

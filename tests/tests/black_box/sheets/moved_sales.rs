@@ -294,3 +294,31 @@ fn a_sheet_catches_up_with_a_pool_that_has_sold_since_it_was_moved() {
 
     shop.import_twice(form, &plan(3), &shop.on_sale());
 }
+
+#[test]
+fn a_sheet_that_has_caught_up_doubles_no_sale_after_the_first_was_discarded() {
+    let Some(clock) = FakeClock::ahead(seconds_until(1)) else {
+        return;
+    };
+    let node = clock.apply_to(Node::builder()).start();
+    let shop = Shop { node, clock, random: Random::from_environment(), today: 1 };
+    let form = &FORMS[0];
+    let name = |day| format!("a0-210101{day:02}");
+    let plan = |shift| {
+        let sale =
+            |day| Sale { name: name(day), row_day: day + shift, day, quantity: 9, price: 20 };
+        Plan::from([("a0".to_owned(), (3..=5).map(sale).collect())])
+    };
+
+    shop.import(form, &plan(0));
+    for day in 3..=5 {
+        let times = json!({"starts_at": time(day + 1, 10), "ends_at": time(day + 1, 12)});
+        shop.node.promotion_by_id(&format!("{}-1000", name(day))).patch(&times).expect(200);
+    }
+    shop.node.post(&format!("/v1/promotions/{}-1000/discard", name(3)), &json!({})).expect(200);
+    shop.import(form, &plan(1));
+
+    let on_sale = shop.on_sale();
+    let starting_on = |day| on_sale.values().filter(|sale| sale[0] == time(day, 10)).count();
+    assert_eq!([5, 6].map(starting_on), [1, 1], "{on_sale:?}");
+}
