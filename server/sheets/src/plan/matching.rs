@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
-use qiang_api::reply::plan_view::PlannedJson;
+use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_api::reply::time::Time;
 use qiang_engine::limits::SKUS_MAX;
 
@@ -256,8 +256,10 @@ impl<'a> Group<'a> {
     /// Both pairings find equally many if staff have swapped two sales, or if the first moved
     /// sale is over, so that the plan no longer lists it. Then count the rows that are in both and
     /// have the quantity and the price of their sale. Then count the coming rows, because one
-    /// without a sale would create another. At last, such a row should not double a sale.
+    /// without a sale would create another. A discarded sale has lost its current start, so no
+    /// pairing finds it there. Only then, at last, prefer the pairing that doubles fewer sales.
     fn fit(&self, pairing: &Pairing<'_>, other: &Pairing<'_>) -> [isize; 4] {
+        let has_discarded = self.sales.iter().any(|sale| sale.state == DISCARDED);
         let open_sales = self.sales.iter().filter(|sale| sale.is_open());
         let open_starts: HashSet<_> = open_sales.filter_map(|sale| current_start(sale)).collect();
 
@@ -267,7 +269,7 @@ impl<'a> Group<'a> {
         let mut doubled = 0;
         for ((entry, sale), other_sale) in self.entries.iter().zip(pairing).zip(other) {
             let Some(sale) = sale else {
-                doubled += isize::from(open_starts.contains(&entry.start));
+                doubled += isize::from(has_discarded && open_starts.contains(&entry.start));
                 continue;
             };
             let planned_offer = (sale.planned_quantity, sale.planned_promotion_cents);
